@@ -20,9 +20,9 @@ stacks/      operations on stacks: deploys, rollbacks, settings, adoption and th
 views/       the API representations of resources
 app.py       the ASGI application; socket_app.py: its WebSockets, on Quart
 catalog.py   the list of all routes and WebSockets
-catch_up.py  brings a node's lagging copy of the cluster state up to date before the node responds
+state_catch_up.py  brings a node's lagging copy of the cluster state up to date before the node responds
 deps.py      the API's dependencies on the rest of the daemon
-repeatable.py  seeded random values, so that a retried request gets the same response
+seeded_random.py  seeded random values, so that a retried request gets the same response
 serve.py     serves the API over HTTP, with Hypercorn's protocols and our own connection handling
 
 Conventions for all resources:

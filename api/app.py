@@ -10,32 +10,32 @@ from typing import TYPE_CHECKING, Any
 import trio
 from werkzeug.routing import Map, MapAdapter
 
-from api.auth import run_tokens
+from api.auth import pipeline_run_tokens
+from api.auth.audit_journal import AuditJournal
 from api.auth.authenticator import Authenticator, parse_bearer
-from api.auth.journal import AuditJournal
 from api.auth.rate_limits import RateLimits
 from api.catalog import get_route_table, list_websocket_routes
-from api.catch_up import CatchUp
 from api.deps import Deps
 from api.dispatch.background import BackgroundTasks
-from api.dispatch.call import Call, Services
+from api.dispatch.call import Call, SharedApiServices
 from api.dispatch.dispatcher import Caller, Dispatcher
 from api.dispatch.response_store import ResponseStore
-from api.dispatch.sockets import SocketRoute
+from api.dispatch.websocket_routes import SocketRoute
 from api.events.frames import FrameCache
 from api.http import cors
-from api.http.closing import ShutdownSignal
 from api.http.connection import HttpConnection
-from api.http.errors import AuthenticationFailed, PermissionDenied, translate
-from api.http.matching import MatchOnlyRule
+from api.http.errors import AuthenticationFailed, PermissionDenied, to_api_error
+from api.http.match_only_rule import MatchOnlyRule
 from api.http.proxies import came_from_pipeline_run, find_client_address, is_sent_in_cleartext
 from api.http.request import Request
 from api.http.responses import Reply, make_error_reply
-from api.resources.memo import Memo
+from api.http.shutdown_signal import ShutdownSignal
+from api.resources.identity_cache import SourceIdentityCache
 from api.resources.route import Route, RouteTable
 from api.site import acme_challenges, install, logos, registry, static
+from api.state_catch_up import StateCatchUp
 from api.views.health_counts import HealthCounts
-from consensus.replica.acme_challenges import PREFIX, AcmeChallenges
+from consensus.replica.acme_challenges import PREFIX, AcmeChallengeResponder
 from runtime.registry.messages import RegistryRequest, RegistryResponse
 
 if TYPE_CHECKING:
@@ -65,8 +65,8 @@ class Api:
         self._deps = deps
         self._settings = deps.settings
         self._probes = RouteTable(route for route in self.routes if route.probe)
-        catch_up = CatchUp(deps)
-        services = Services(
+        catch_up = StateCatchUp(deps)
+        services = SharedApiServices(
             deps=deps,
             table=table,
             authenticator=Authenticator(deps, self.journal, catch_up),
@@ -77,17 +77,17 @@ class Api:
             background=self.background,
             limits=RateLimits(deps.settings),
             frames=FrameCache(),
-            items=Memo(),
+            items=SourceIdentityCache(),
             health=HealthCounts(),
-            answers=Memo(most=MAX_CACHED_RESPONSES, one_source=True),
+            answers=SourceIdentityCache(most=MAX_CACHED_RESPONSES, one_source=True),
         )
         self.dispatcher = Dispatcher(services)
         self._by_name = {route.name: route for route in self.routes}
         self._paths = build_url_matcher(table)
-        self._dashboard = static.LazyFiles(deps.static)
-        self._manual = static.LazyFiles(deps.manual)
+        self._dashboard = static.LazyStaticFiles(deps.static)
+        self._manual = static.LazyStaticFiles(deps.manual)
         self._installer = deps.installer
-        self._challenges = AcmeChallenges(deps.replica)
+        self._challenges = AcmeChallengeResponder(deps.replica)
         self._socket_routes = tuple(socket_routes)
 
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
@@ -125,15 +125,15 @@ class Api:
         try:
             reply = await self._route_request(request, caller)
         except (Exception, BaseExceptionGroup) as error:
-            reply = make_error_reply(translate(error))
+            reply = make_error_reply(to_api_error(error))
         return self._add_headers(reply, request, caller)
 
     async def serve_registry(self, request: RegistryRequest, address: str) -> RegistryResponse:
         """Handle a user's image registry request that arrived through another server, such as the loopback listener."""
-        return await registry.serve(self.dispatcher, request, Caller(address))
+        return await registry.serve_registry_request(self.dispatcher, request, Caller(address))
 
     def _add_headers(self, reply: Reply, request: Request, caller: Caller | None) -> Reply:
-        for name, value in self.dispatcher.make_headers(caller).items():
+        for name, value in self.dispatcher.make_common_reply_headers(caller).items():
             reply.headers.setdefault(name, value)
         origin = request.headers.get("origin")
         cors.add_cors_headers(reply.headers, origin, self._list_allowed_origins(origin, request.scope))
@@ -161,7 +161,7 @@ class Api:
         if not (is_probe or request.path.startswith("/api/")):
             files = await (self._manual if request.path.startswith("/docs") else self._dashboard).load()
             file = static.serve_static_file(files, request, partial(self._list_member_origins, request.scope))
-            file = file or await logos.serve_logo(self.dispatcher.services, request)
+            file = file or await logos.serve_template_logo(self.dispatcher.services, request)
             if file is not None:
                 return file
         origins = self._list_allowed_origins(request.headers.get("origin"), request.scope)
@@ -169,7 +169,9 @@ class Api:
         if permission is not None:
             return permission
         cost = 0 if is_probe or came_from_pipeline_run(request.scope) else 1
-        self.dispatcher.admit(caller, "reads" if request.method in ("GET", "HEAD") else "writes", cost=cost)
+        self.dispatcher.charge_address_rate_limit(
+            caller, "reads" if request.method in ("GET", "HEAD") else "writes", cost=cost
+        )
         if request.path in (install.SCRIPT, install.PROGRAM):
             return await install.serve_installer(self._installer, request, self._settings.trusted_proxies)
         if request.path == install.PROGRESS:
@@ -179,7 +181,7 @@ class Api:
     def is_run_token(self, authorization: str) -> bool:
         """Return whether an Authorization header holds a token that this daemon issued to a pipeline run."""
         try:
-            run_tokens.verify(parse_bearer(authorization) or "", self._deps.run_key)
+            pipeline_run_tokens.verify(parse_bearer(authorization) or "", self._deps.run_key)
         except AuthenticationFailed:
             return False
         return True
@@ -200,7 +202,7 @@ class Api:
     def _admit_websocket(self, scope: Mapping[str, Any], caller: Caller, origin: str | None, host: str | None) -> None:
         """Raise ApiError if a WebSocket must be rejected before its credentials are read."""
         self._require_tls(scope)
-        self.dispatcher.admit(caller, "WebSockets")
+        self.dispatcher.charge_address_rate_limit(caller, "WebSockets")
         if not cors.may_open_websocket(
             origin, host, self._settings.cors_origins and self._list_allowed_origins(origin, scope)
         ):
@@ -208,7 +210,7 @@ class Api:
 
     def reply_with_error(self, error: Exception, request: Request) -> Reply:
         """Build the response for an `error` that occurred after the handler of `request` had returned."""
-        return self._add_headers(make_error_reply(translate(error)), request, None)
+        return self._add_headers(make_error_reply(to_api_error(error)), request, None)
 
 
 @cache

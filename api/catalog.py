@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cache
 
 from api.dispatch.call import Call
-from api.dispatch.sockets import SocketRoute
+from api.dispatch.websocket_routes import SocketRoute
 from api.graphql import routes as graphql
 from api.resources.route import Route, RouteTable
 from api.routes import batch, docs, exec, requests, stream

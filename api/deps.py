@@ -3,7 +3,7 @@
 `hivemind/node/components/api_deps.py` provides them; tests use fakes.
 
 Reads use the node's replica of the cluster state, and changes go through the Raft proposer. Data that only one node
-has, such as logs and images, is fetched through `Nodes`.
+has, such as logs and images, is fetched through `NodeRpc`.
 """
 
 from __future__ import annotations
@@ -26,24 +26,24 @@ from consensus.model.image import ImageFound
 from consensus.model.restore import Restore
 from consensus.model.secret import DataKey, SealedValue
 from consensus.outcomes import Refusal
-from consensus.replica.proposer import UserProposer
+from consensus.replica.proposer import UserCommandProposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from runtime.builds.gateway import BuildGateway
+from runtime.builds.build_router import BuildGateway
 from runtime.container_gateway.client import ContainerGateway
-from runtime.engine.image_facts import ImageFacts
+from runtime.engine.image_metadata import ImageFacts
 from runtime.engine.registry_login import RegistryLogins
-from runtime.node.resource_sample import NodeVitals
-from runtime.peers.nodes import Nodes
+from runtime.node.resource_sample import NodeResourceSample
+from runtime.peers.rpc import NodeRpc
 from runtime.registry.messages import RegistryHandler
-from runtime.scanning.gateway import ScanGateway
+from runtime.scanning.scan_dispatch import ScanGateway
+from runtime.ssrf_protection import Network, UserUrlGuard
 from runtime.tasks.image_pulls import ImageRequest
-from runtime.user_urls import Network, UserUrls
 from runtime.volumes.folders.store import FolderStore
 from runtime.volumes.gateway import VolumeGateway
 
 if TYPE_CHECKING:
-    from api.formats.detection.description import InspectionRequest, ProjectDescription
+    from api.formats.detection.inspection_types import InspectionRequest, ProjectDescription
 
 # -- the cluster as this node sees it
 
@@ -52,7 +52,7 @@ class MemberView(Struct, frozen=True, kw_only=True):
     """A node's gossip membership status. `state` is alive, suspect, dead or left. `last_seen_s` is Unix time."""
 
     state: str
-    vitals: NodeVitals | None = None
+    vitals: NodeResourceSample | None = None
     rtt_s: float | None = None
     last_seen_s: float | None = None
 
@@ -90,7 +90,7 @@ class ClusterView(Protocol):
 
     def members(self) -> Mapping[str, MemberView]: ...
 
-    def add_observations(self, state: State) -> State:
+    def add_uncommitted_observations(self, state: State) -> State:
         """Return `state` plus this node's observations that cannot be committed because the quorum is lost."""
         ...
 
@@ -176,7 +176,7 @@ class KeyRoundIncomplete(Exception):
     """
 
 
-class KeyRound(Struct, frozen=True, kw_only=True):
+class MemberKeyrings(Struct, frozen=True, kw_only=True):
     """The gossip keyrings of all live members. Keys are identified by their fingerprints.
 
     `rings` maps each member to its keys, primary key first. `failed` maps members to their errors, and is set only by
@@ -193,7 +193,7 @@ class GossipKeys(Protocol):
     Changes may raise KeyUnknown, KeyRoundRefused or KeyRoundIncomplete.
     """
 
-    async def list(self) -> KeyRound: ...
+    async def list(self) -> MemberKeyrings: ...
 
     async def install(self, key: bytes) -> str:
         """Make all members accept messages encrypted with `key` (32 bytes), and return its fingerprint."""
@@ -219,7 +219,7 @@ class PasswordHasher(Protocol):
     async def verify(self, password_hash: str, password: str) -> bool: ...
 
 
-class SecretValues(Protocol):
+class SecretCipher(Protocol):
     """Encrypts secret values before they enter the replicated state. `hivemind/credentials` implements it."""
 
     def seal(self, value: bytes, namespace: str, name: str, version: int) -> SealedValue:
@@ -389,17 +389,17 @@ class Deps(Struct, frozen=True, kw_only=True):
     """
 
     replica: StateMachine
-    proposer: UserProposer
+    proposer: UserCommandProposer
     cluster: ClusterView
     containers: ContainerGateway
-    nodes: Nodes
+    nodes: NodeRpc
     volumes: VolumeGateway
     folders: FolderStore
     check_login: Callable[[str, str, str], Awaitable[None]]
     upkeep: ClusterMaintenance
     gossip_keys: GossipKeys
     passwords: PasswordHasher
-    secret_values: SecretValues
+    secret_values: SecretCipher
     certificates: CertificateUploads
     rotate_ca: Callable[[], Awaitable[str]]
     rotate_member_key: Callable[[], Awaitable[str]]
@@ -417,7 +417,7 @@ class Deps(Struct, frozen=True, kw_only=True):
     inspect_image: InspectImage
     inspect_checkout: Callable[[InspectionRequest], Awaitable[ProjectDescription]]
     logins: RegistryLogins
-    urls: UserUrls
+    urls: UserUrlGuard
     backup_cache: Path | None = None
     registry: RegistryHandler
     builder: BuildGateway

@@ -14,11 +14,11 @@ from quart.routing import QuartRule
 from quart_trio import QuartTrio
 
 from api.dispatch.dispatcher import Caller, Dispatcher
-from api.dispatch.sockets import SocketRoute, serve_socket
+from api.dispatch.websocket_routes import SocketRoute, serve_socket
 from api.http.connection import App, HttpConnection
-from api.http.errors import translate
+from api.http.errors import to_api_error
 from api.http.hypercorn_fixes.websocket_messages import Websocket, WebsocketConnection
-from api.http.matching import MatchOnlyRule
+from api.http.match_only_rule import MatchOnlyRule
 from api.http.proxies import find_client_address
 from api.http.responses import JSON, encode_error
 
@@ -45,10 +45,10 @@ class SocketApp(QuartTrio):
         # A path with a double slash gets 404 instead of a redirect.
         self.url_map.merge_slashes = False
         for route in routes:
-            self.add_websocket(route.rule, route.name, self._make_view(route))
+            self.add_websocket(route.url_rule, route.name, self._make_websocket_handler(route))
         self.before_websocket(self._admit_websocket)
         # Quart's annotation does not allow a None response, but it passes one for accepted WebSockets.
-        self.after_websocket(self._complete_websocket)  # type: ignore[type-var]
+        self.after_websocket(self._add_handshake_headers)  # type: ignore[type-var]
         self.register_error_handler(Exception, self._handle_websocket_error)
 
     async def handle_websocket(self, websocket: Websocket) -> Any:  # type: ignore[override]
@@ -60,7 +60,7 @@ class SocketApp(QuartTrio):
             traceback.clear_frames(group.__traceback__)
             raise
 
-    def _make_view(self, route: SocketRoute) -> Callable[..., Awaitable[None]]:
+    def _make_websocket_handler(self, route: SocketRoute) -> Callable[..., Awaitable[None]]:
         async def run(**path: str) -> None:
             socket = websocket._get_current_object()  # type: ignore[attr-defined]
             await serve_socket(self._dispatcher, route, socket, g.caller, path)
@@ -72,12 +72,12 @@ class SocketApp(QuartTrio):
         g.caller = Caller(find_client_address(websocket.scope, trusted))
         self._admit(websocket.scope, g.caller, websocket.headers.get("Origin"), websocket.headers.get("Host"))
 
-    async def _complete_websocket(self, response: Response | None) -> Response | None:
+    async def _add_handshake_headers(self, response: Response | None) -> Response | None:
         if response is not None:
-            response.headers.update(self._dispatcher.make_headers(g.get("caller")))
+            response.headers.update(self._dispatcher.make_common_reply_headers(g.get("caller")))
         return response
 
     async def _handle_websocket_error(self, error: Exception) -> Response:
-        api_error = translate(error)
+        api_error = to_api_error(error)
         body = encode_error(api_error)
         return Response(body, status=api_error.status, content_type=JSON, headers=api_error.headers)

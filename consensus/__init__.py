@@ -12,7 +12,7 @@ authorization/  authorization: roles, permissions and their namespaces
 store/       the replicated state: immutable tables, their indexes, and the names of their rows
 clock.py     cluster time: the daemon's time source, which tolerates a wrong system clock
 clock_steps.py  records jumps in cluster time, so that they do not count towards the age of data
-durable.py   atomically replaces a file, so that a crash leaves either the old or the new one
+atomic_files.py  atomically replaces a file, so that a crash leaves either the old or the new one
 outcomes.py  command results
-steps.py     splits long work into generator steps, between which the event loop runs other tasks
+cooperative_steps.py  splits long work into generator steps, between which the event loop runs other tasks
 """

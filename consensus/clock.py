@@ -18,7 +18,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from consensus.clock_steps import NO_STEPS, TOLERANCE_S, ClockJumps, Period
+from consensus.clock_steps import NO_STEPS, TOLERANCE_S, ClockJumps, PeriodBetweenJumps
 
 SETTLED_S = 300.0
 """After a jump, the system clock is followed once it has run steadily for this long. Shorter errors have no effect."""
@@ -28,7 +28,7 @@ UNTRUSTED_CLOCK_POLL_S = 10.0
 """Poll interval for tasks that wait for the clock to become trusted."""
 
 
-class Reading(Struct, frozen=True):
+class ClockReading(Struct, frozen=True):
     """One node's clock values at one moment, in Unix seconds.
 
     Other versions read this struct, so fields may only be added.
@@ -49,17 +49,17 @@ class Reading(Struct, frozen=True):
     is_confirmed: bool
     has_jumped: bool = True
     is_rejected: bool = False
-    periods: tuple[Period, ...] = ()
+    periods: tuple[PeriodBetweenJumps, ...] = ()
 
     @property
-    def is_followed(self) -> bool:
+    def follows_system_clock(self) -> bool:
         """Whether the daemon is following its system clock."""
         return _times_agree(self.machine_s, self.agreed_s)
 
     @property
-    def is_settled(self) -> bool:
+    def has_no_recent_jump(self) -> bool:
         """Whether the system clock has had no recent jump."""
-        return self.even_s >= SETTLED_S or (self.is_followed and not self.has_jumped)
+        return self.even_s >= SETTLED_S or (self.follows_system_clock and not self.has_jumped)
 
 
 class StoredClockState(Struct, frozen=True):
@@ -156,7 +156,7 @@ class Clock:
             certain_s = self.limit_s(time_s)
             if self.has_unconfirmed_jump:
                 # The next daemon may count the downtime before this one's start as if it came after this record.
-                own = Period(steps.since_s, time_s + SETTLED_S, LEAP_S)
+                own = PeriodBetweenJumps(steps.since_s, time_s + SETTLED_S, LEAP_S)
                 steps = steps.merge((own,)).add(time_s, certain_s - time_s, certain_s)
             return StoredClockState(certain_s, self.error_s if self._is_rejected else 0.0, steps)
 
@@ -188,7 +188,7 @@ class Clock:
         # After a jump at startup, a jump back towards the recorded time is the correction.
         doubt_s = self._doubt_s
         is_return = doubt_s is not None and doubt_s - TOLERANCE_S <= base_s < max(former_s, doubt_s + LEAP_S)
-        self._hold(base_s if is_correction or is_return else former_s)
+        self._set_monotonic_offset(base_s if is_correction or is_return else former_s)
         self._has_jumped = self._held_s is not None or doubt_s is not None
 
     @property
@@ -224,15 +224,15 @@ class Clock:
         doubt_s = self._doubt_s
         return min(time_s, self.now_s(), time_s if doubt_s is None else doubt_s + self._steady_s())
 
-    def read(self) -> Reading:
+    def read(self) -> ClockReading:
         with self._lock:
             agreed_s, even_s = self.now_s(), self._steady_s() - self._even_since_s
             periods = self._steps.periods
-            return Reading(
+            return ClockReading(
                 self._machine_s(), agreed_s, even_s, self.is_confirmed, self._has_jumped, self._is_rejected, periods
             )
 
-    def compare(self, others: Sequence[Reading], absent: int = 0) -> None:
+    def compare(self, others: Sequence[ClockReading], absent: int = 0) -> None:
         """Adopt the majority's time or, if there is no majority, the time of the node with the most credible clock.
 
         `others` are the readings of the nodes that responded, adjusted to now. `absent` is the number of nodes that did
@@ -243,14 +243,14 @@ class Clock:
             best = max((own, *others), key=_rank_credibility)
             majority_s = _find_majority_s([own, *others], absent)
             if majority_s is not None:
-                self._set(majority_s)
+                self._set_cluster_time(majority_s)
                 self._is_rejected = self._has_jumped = self._held_s is not None
             elif best is not own:
-                self._set(best.agreed_s)
-                self._is_rejected = self._held_s is not None and (own.is_rejected or best.is_followed)
+                self._set_cluster_time(best.agreed_s)
+                self._is_rejected = self._held_s is not None and (own.is_rejected or best.follows_system_clock)
             # The nodes that have overruled this clock may only be restarting.
             elif own.even_s >= SETTLED_S and not (own.is_rejected and absent):
-                self._set(own.machine_s)
+                self._set_cluster_time(own.machine_s)
                 self._is_rejected = False
                 self._has_jumped = own.has_jumped and bool(absent)
             self.is_confirmed = majority_s is not None
@@ -258,7 +258,7 @@ class Clock:
             if self.is_confirmed or best.even_s >= SETTLED_S:
                 self._doubt_s = self._unverified = None
 
-    def confirm(self, leader: Reading) -> bool:
+    def confirm_with_leader(self, leader: ClockReading) -> bool:
         """Return whether the leader's reading confirms this clock, so that no other node needs to be asked."""
         with self._lock:
             if is_settled := leader.is_confirmed and not self.error_s and _times_agree(leader.agreed_s, self.now_s()):
@@ -269,10 +269,10 @@ class Clock:
     def adopt_system_time(self) -> None:
         """Adopt the system time, because a time service has just synchronised it for the first time."""
         with self._lock:
-            self._set(self.read().machine_s)
+            self._set_cluster_time(self.read().machine_s)
             self._doubt_s, self._is_rejected = None, False
 
-    def _merge_peer_jumps(self, others: Sequence[Reading]) -> None:
+    def _merge_peer_jumps(self, others: Sequence[ClockReading]) -> None:
         """Merge in the jumps that other nodes know of, and drop those that were merely this node's downtime."""
         time_s, record = self.now_s(), self._unverified
         agreeing = [each for each in others if _times_agree(each.agreed_s, time_s)]
@@ -283,12 +283,12 @@ class Clock:
         for each in agreeing:
             self._steps = self._steps.merge(each.periods)
 
-    def _set(self, time_s: float) -> None:
+    def _set_cluster_time(self, time_s: float) -> None:
         base_s = time_s - self._steady_s()
         if self._held_s is not None or not _times_agree(time_s, self._machine_s()):
-            self._hold(base_s)
+            self._set_monotonic_offset(base_s)
 
-    def _hold(self, base_s: float) -> None:
+    def _set_monotonic_offset(self, base_s: float) -> None:
         """Set cluster time to the monotonic clock plus `base_s`, and record the jump."""
         if self._seen_s is None:
             return
@@ -299,12 +299,17 @@ class Clock:
         self._held_s = None if abs(base_s - self._seen_s) <= TOLERANCE_S / 2 else base_s
 
 
-def _rank_credibility(reading: Reading) -> tuple[bool, bool, float, float]:
+def _rank_credibility(reading: ClockReading) -> tuple[bool, bool, float, float]:
     """Return a clock's credibility as a sort key. `even_s` only breaks ties, because a restart resets it."""
-    return not reading.is_rejected, reading.is_followed and not reading.has_jumped, reading.even_s, reading.agreed_s
+    return (
+        not reading.is_rejected,
+        reading.follows_system_clock and not reading.has_jumped,
+        reading.even_s,
+        reading.agreed_s,
+    )
 
 
-def _find_majority_s(readings: Sequence[Reading], absent: int) -> float | None:
+def _find_majority_s(readings: Sequence[ClockReading], absent: int) -> float | None:
     """Return the system time that most nodes agree on, or None if there is no credible majority yet."""
     group = max(
         ([each for each in readings if _times_agree(each.machine_s, one.machine_s)] for one in readings), key=len
@@ -314,7 +319,7 @@ def _find_majority_s(readings: Sequence[Reading], absent: int) -> float | None:
     if len(group) <= max(1, count / 2):
         return None
     # Machines share a time server, so a jump of all is no more credible than a jump of one.
-    if not any(each.is_settled for each in group) and not all(each.is_followed for each in group):
+    if not any(each.has_no_recent_jump for each in group) and not all(each.follows_system_clock for each in group):
         return None
     return sorted(each.machine_s for each in group)[len(group) // 2]
 

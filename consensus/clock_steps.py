@@ -17,7 +17,7 @@ TOLERANCE_S = 10.0
 MAX_PERIODS = 64
 
 
-class Period(Struct, frozen=True):
+class PeriodBetweenJumps(Struct, frozen=True):
     """A range of cluster time between two jumps. Adding `shift_s` converts its timestamps to the current clock."""
 
     first_s: float
@@ -31,22 +31,24 @@ class Period(Struct, frozen=True):
 class ClockJumps(Struct, frozen=True):
     """The most recent periods that ended with a clock jump, and the Unix time `since_s` when the current one began."""
 
-    periods: tuple[Period, ...] = ()
+    periods: tuple[PeriodBetweenJumps, ...] = ()
     since_s: float = 0.0
 
     def add(self, last_s: float, step_s: float, now_s: float) -> ClockJumps:
         """Return the record after a jump of `step_s` seconds to `now_s`, which ends the current period at `last_s`."""
-        ended = (*self.periods, Period(self.since_s, last_s, 0.0))
-        shifted = tuple(Period(each.first_s, each.last_s, each.shift_s + step_s) for each in ended)
+        ended = (*self.periods, PeriodBetweenJumps(self.since_s, last_s, 0.0))
+        shifted = tuple(PeriodBetweenJumps(each.first_s, each.last_s, each.shift_s + step_s) for each in ended)
         return ClockJumps(since_s=now_s).merge(shifted)
 
-    def merge(self, others: tuple[Period, ...]) -> ClockJumps:
+    def merge(self, others: tuple[PeriodBetweenJumps, ...]) -> ClockJumps:
         """Return the record merged with the periods of another node whose clock agrees with this one."""
         periods = list(self.periods)
         for new in others:
             for index, old in enumerate(periods):
                 if abs(old.shift_s - new.shift_s) <= TOLERANCE_S and old.overlaps(new.first_s, new.last_s):
-                    periods[index] = Period(min(old.first_s, new.first_s), max(old.last_s, new.last_s), old.shift_s)
+                    periods[index] = PeriodBetweenJumps(
+                        min(old.first_s, new.first_s), max(old.last_s, new.last_s), old.shift_s
+                    )
                     break
             else:
                 periods.append(new)
@@ -55,7 +57,7 @@ class ClockJumps(Struct, frozen=True):
 
     def to_current_clock_s(self, at_s: float, now_s: float) -> float:
         """Convert a timestamp to the current clock. A timestamp that is in no recorded period is returned unchanged."""
-        periods = (*self.periods, Period(self.since_s, now_s, 0.0))
+        periods = (*self.periods, PeriodBetweenJumps(self.since_s, now_s, 0.0))
         return at_s + max((each.shift_s for each in periods if each.overlaps(at_s, at_s)), default=0.0)
 
     def delay_s(self, at_s: float) -> float:

@@ -1,11 +1,11 @@
 """Hivemind's daemon, command line and Python client. docs/internals/architecture.md describes the design.
 
 __main__.py     the entry point of ``python -m hivemind`` and of the ``hivemind`` command
-own_packages.py  makes this project's packages take precedence over others with the same names
+package_import_priority.py  makes this project's packages take precedence over others with the same names
 deferred_imports.py  speeds up startup by deferring library modules that this program does not need
 config.py       loads the daemon's settings from flags, environment and file; settings.py: their definitions
 secret_files.py  reads passwords, passphrases and keys from files
-own_address.py  detects this machine's advertised address, even during boot
+advertise_address.py  detects this machine's advertised address, even during boot
 exception_groups.py  extracts the first error from an exception group
 interruptible.py  runs async code so that Ctrl-C cancels it
 

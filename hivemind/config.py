@@ -21,12 +21,12 @@ from msgspec import Struct
 
 from api.formats.text_files import decode_file
 from consensus.encoding import bounded_yaml
-from consensus.model.network import Encryption, OverlayMode, range_problem
 from consensus.model.node import normalize_host_name
-from hivemind.own_address import own_address
+from consensus.model.overlay_network import Encryption, OverlayMode, range_problem
+from hivemind.advertise_address import own_address
 from hivemind.secret_files import BadSecretFile, read_secret_file
 from hivemind.settings import DEFAULT_PEER_PORT, FIRST_START_SETTINGS, MIN_SECRET_LENGTH, SETTINGS, RateLimits, Setting
-from runtime.user_urls import Network
+from runtime.ssrf_protection import Network
 
 
 class ConfigError(Exception):
@@ -151,7 +151,7 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
                 "tls_client_ca is set, and clients may come without TLS: expected tls_cert and tls_key, or tls auto"
             )
 
-    def validate_first_start(self) -> None:
+    def validate_bootstrap_or_join(self) -> None:
         """Raise ConfigError if the settings for bootstrapping or joining a cluster are inconsistent."""
         if self.token is not None and not self.join:
             raise ConfigError("token is set, but join is not: expected the address of a member to join")
@@ -226,7 +226,7 @@ def _find_config_file(env: Mapping[str, str]) -> Path | None:
     return next((place for place in places if place.is_file()), None)
 
 
-class _Loader(yaml.SafeLoader):
+class _StringScalarLoader(yaml.SafeLoader):
     """A YAML loader that keeps scalars as strings, so that `version: 1.10` and `ssd: yes` work as labels."""
 
     yaml_implicit_resolvers = {  # noqa: RUF012 - as in the base class
@@ -239,8 +239,8 @@ def read_file(path: Path) -> dict[str, Any]:
     """Return the parsed settings of a config file by name. Raises ConfigError."""
     try:
         text = decode_file(path.read_bytes())
-        content = bounded_yaml.load(text, _Loader)
-        bounded_yaml.check_spaces(text)
+        content = bounded_yaml.load(text, _StringScalarLoader)
+        bounded_yaml.refuse_no_break_spaces(text)
     except OSError as error:
         raise ConfigError(f"config file {path}: {error.strerror}") from error
     except (yaml.YAMLError, ValueError) as error:
@@ -255,11 +255,11 @@ def read_file(path: Path) -> dict[str, Any]:
         setting = _BY_NAME.get(name)
         if setting is None:
             raise ConfigError(f"config file {path}: unknown setting {key!r}; expected one of {', '.join(_BY_NAME)}")
-        values[name] = _parse_yaml(setting, value, f"config file {path}, setting {key}")
+        values[name] = _parse_yaml_setting(setting, value, f"config file {path}, setting {key}")
     return values
 
 
-def _parse_yaml(setting: Setting, value: Any, origin: str) -> Any:
+def _parse_yaml_setting(setting: Setting, value: Any, origin: str) -> Any:
     """Parse a setting's value from the config file.
 
     The entries of a mapping or list are parsed one by one, so their values may contain commas.
@@ -268,7 +268,7 @@ def _parse_yaml(setting: Setting, value: Any, origin: str) -> Any:
         return _parse_setting(setting, _yaml_value_to_text(value), origin)
     if isinstance(value, list):
         # For backward compatibility, split an item that contains several comma-separated pairs.
-        items = [part for item in map(str, value) for part in (item.split(",") if _is_list_of_pairs(item) else [item])]
+        items = [part for item in map(str, value) for part in (item.split(",") if _is_key_value_list(item) else [item])]
         entries = [item.partition("=") for item in items if item]
     else:
         entries = [(str(key), "=", item or "") for key, item in value.items()]
@@ -283,7 +283,7 @@ def _parse_yaml(setting: Setting, value: Any, origin: str) -> Any:
     return parsed
 
 
-def _is_list_of_pairs(item: str) -> bool:
+def _is_key_value_list(item: str) -> bool:
     return all("=" in part for part in item.split(",") if part)
 
 
@@ -325,7 +325,7 @@ def _build_config(values: dict[str, Any]) -> DaemonConfig:
     config = DaemonConfig(**fields, first_start=first_start, is_address_automatic=is_automatic)
     config.validate()
     if not is_member:
-        config.validate_first_start()
+        config.validate_bootstrap_or_join()
     return config
 
 

@@ -30,9 +30,9 @@ class LazyModule(ModuleType):
     def __getattr__(self, attribute: str) -> Any:
         if attribute == "__path__":  # Every ``from … import`` looks this up.
             raise AttributeError(attribute)
-        return getattr(self._load(), attribute)
+        return getattr(self._import_real_module(), attribute)
 
-    def _load(self) -> ModuleType:
+    def _import_real_module(self) -> ModuleType:
         if sys.modules.get(self.__name__) is self:
             del sys.modules[self.__name__]
         return import_module(self.__name__)
@@ -42,7 +42,7 @@ class LazyPackage(LazyModule):
     """A lazy placeholder for a package. Anything but a plain ``import`` of its name loads the real package."""
 
     def __getattr__(self, attribute: str) -> Any:
-        return getattr(self._load(), attribute)
+        return getattr(self._import_real_module(), attribute)
 
 
 class _PlaceholderBase:
@@ -63,7 +63,7 @@ def make_lazy_function_module(name: str, *functions: str) -> LazyModule:
 
 
 @contextmanager
-def replace_modules(*stand_ins: LazyModule, hidden: tuple[str, ...] = ()) -> Iterator[None]:
+def temporarily_replace_modules(*stand_ins: LazyModule, hidden: tuple[str, ...] = ()) -> Iterator[None]:
     """Within the block, resolve imports to `stand_ins`, and make imports of the modules in `hidden` fail.
 
     Modules that are already imported are not affected.
@@ -88,7 +88,7 @@ def clean_docstring(text: str) -> str:
 
 def import_command_libraries() -> None:
     """Import the libraries that every CLI command needs, deferring their unused dependencies."""
-    with replace_modules(
+    with temporarily_replace_modules(
         LazyModule("inspect", cleandoc=clean_docstring),
         # click's messages are never translated, and each one would search the disk for a message catalog.
         LazyModule("gettext", gettext=lambda text: text, ngettext=lambda one, many, count: one if count == 1 else many),
@@ -112,30 +112,30 @@ def import_daemon_libraries() -> None:
     # Since Python 3.12, every log record would otherwise query asyncio for the current task.
     vars(import_module("logging"))["logAsyncioTasks"] = False
     # structlog supports asyncio, greenlet, and coloured tracebacks through rich. Our logging uses none of these.
-    with replace_modules(LazyPackage("asyncio"), hidden=("greenlet", "rich")):
+    with temporarily_replace_modules(LazyPackage("asyncio"), hidden=("greenlet", "rich")):
         import_module("structlog")
     # werkzeug's package imports its own server and test client. The API uses only its errors and its router.
-    with replace_modules(
+    with temporarily_replace_modules(
         make_lazy_function_module("werkzeug.serving", "run_simple"),
         make_lazy_function_module("werkzeug.test", "Client"),
     ):
         import_module("werkzeug")
     # hypercorn can read its logging configuration from a file, but the daemon never passes one.
-    with replace_modules(make_lazy_function_module("logging.config", "dictConfig", "fileConfig")):
+    with temporarily_replace_modules(make_lazy_function_module("logging.config", "dictConfig", "fileConfig")):
         import_module("hypercorn.logging")
     # The API serves HTTP/1.1 in one process. hypercorn uses multiprocessing's event only in type annotations.
-    with replace_modules(
+    with temporarily_replace_modules(
         make_lazy_function_module("hypercorn.protocol.h2", "H2Protocol"),
         LazyModule("multiprocessing.synchronize", Event=object),
     ):
         import_module("hypercorn.trio")
     # prometheus_client has an HTTP server of its own, which the daemon never starts.
-    with replace_modules(
+    with temporarily_replace_modules(
         LazyModule("http.server", BaseHTTPRequestHandler=_PlaceholderBase),
         LazyModule("socketserver", ThreadingMixIn=_PlaceholderBase),
         LazyModule("wsgiref.simple_server", make_server=None, WSGIRequestHandler=object, WSGIServer=object),
     ):
         import_module("prometheus_client")
     # Only image builds use HTTP/2, and h2's connection loads large tables for header compression.
-    with replace_modules(make_lazy_function_module("h2.connection", "H2Connection")):
+    with temporarily_replace_modules(make_lazy_function_module("h2.connection", "H2Connection")):
         import_module("runtime.engine.docker.grpc_server")

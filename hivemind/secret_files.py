@@ -17,7 +17,7 @@ class BadSecretFile(ValueError):
 
 def read_secret_file(path: Path, *, may_be_empty: bool = False) -> str:
     """Return the file's text, without a byte-order mark or surrounding whitespace. Raises BadSecretFile."""
-    text = decode_secret(_read(path), str(path)).strip()
+    text = decode_secret(_read_limited_bytes(path), str(path)).strip()
     if not (text or may_be_empty):
         raise BadSecretFile(f"{path} is empty")
     return text
@@ -46,7 +46,7 @@ def list_passphrase_candidates(path: Path) -> list[bytes]:
     Releases up to 0.6.0 used the file's raw bytes, even if it was empty, and the API accepts passphrases without
     stripping them. Raises BadSecretFile.
     """
-    data, forms = _read(path, limit=None), []
+    data, forms = _read_limited_bytes(path, limit=None), []
     with suppress(BadSecretFile):
         forms.append(decode_secret(data, str(path)).strip().encode())
     forms += [data.strip(), data.removesuffix(b"\n"), data]
@@ -55,7 +55,7 @@ def list_passphrase_candidates(path: Path) -> list[bytes]:
     return list(dict.fromkeys(forms))
 
 
-def _read(path: Path, limit: int | None = _MAX_BYTES) -> bytes:
+def _read_limited_bytes(path: Path, limit: int | None = _MAX_BYTES) -> bytes:
     try:
         with path.open("rb") as file:
             data = file.read(-1 if limit is None else limit + 1)

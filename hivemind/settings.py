@@ -11,10 +11,10 @@ from typing import Any
 
 from msgspec import Struct
 
-from consensus.model.network import Encryption, OverlayMode, range_problem
-from consensus.model.quantity import memory_bytes
+from consensus.model.overlay_network import Encryption, OverlayMode, range_problem
+from consensus.model.sizes_and_durations import memory_bytes
 from runtime.engine.registry_login import normalize_registry_prefix
-from runtime.user_urls import Network
+from runtime.ssrf_protection import Network
 
 NODE_ID = re.compile(r"[a-z0-9][a-z0-9.-]{0,62}")
 LABEL_KEY = re.compile(r"[A-Za-z0-9]([A-Za-z0-9./_-]{0,61}[A-Za-z0-9])?")
@@ -31,7 +31,7 @@ class RateLimits(Struct, frozen=True):
     per_user_per_hour: int = 1000
 
 
-def _parse_text(value: str) -> str:
+def _parse_nonempty_text(value: str) -> str:
     if not value:
         raise ValueError
     return value
@@ -75,20 +75,20 @@ def _make_reservation_parser(parse: Callable[[str], int]) -> Callable[[str], int
     return parse_reserve
 
 
-def _parse_size(value: str) -> int:
+def _parse_memory_size(value: str) -> int:
     """Parse a memory size of at least 1 MiB. A smaller value is probably megabytes with the unit left out."""
     if (size := memory_bytes(value)) < 1 << 20:
         raise ValueError
     return size
 
 
-def _parse_pool_size(value: str) -> int:
+def _parse_storage_pool_size(value: str) -> int:
     if (size := memory_bytes(value)) < 256 << 20:
         raise ValueError
     return size
 
 
-def _parse_address(value: str) -> str:
+def _parse_ip_address(value: str) -> str:
     return str(ipaddress.ip_address(value))
 
 
@@ -115,7 +115,7 @@ def _parse_seed(value: str) -> tuple[str, int]:
     host = host.strip("[]")
     if "/" in host or (":" in host and not _is_ipv6(host)):
         raise ValueError
-    return _parse_text(host), _parse_port(port)
+    return _parse_nonempty_text(host), _parse_port(port)
 
 
 def _is_ipv6(host: str) -> bool:
@@ -141,7 +141,7 @@ def _parse_credential_helper(place: str, name: str) -> tuple[str, str]:
     return normalize_registry_prefix(place.strip()), name.rstrip()
 
 
-def _make_pairs_parser(parse_pair: Callable[[str, str], tuple[str, str]]) -> Callable[[str], dict[str, str]]:
+def _make_key_value_list_parser(parse_pair: Callable[[str, str], tuple[str, str]]) -> Callable[[str], dict[str, str]]:
     def parse(value: str) -> dict[str, str]:
         parts = [part.partition("=") for part in value.split(",") if part]
         if not all(equals for _, equals, _ in parts):
@@ -163,7 +163,7 @@ def _parse_rate_limit(value: str) -> RateLimits | None:
 _EXPECTED_RANGE = "a private IPv4 range such as 10.246.0.0/16, a /24 or larger"
 
 
-def _parse_range(value: str) -> str:
+def _parse_ipv4_range(value: str) -> str:
     if ":" in value or range_problem(value, ()) is not None:
         raise ValueError
     return value
@@ -239,14 +239,14 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("pool_dir", Path, "a directory", "Directory for the storage pool (default: the data directory)."),
     Setting(
         "pool_max_size",
-        _parse_pool_size,
+        _parse_storage_pool_size,
         "a size of at least 256Mi, such as 100G",
         "Maximum size of the storage pool's file (default: until its disk is nearly full).",
     ),
-    Setting("bind", _parse_address, "an IP address", "Address to listen on."),
+    Setting("bind", _parse_ip_address, "an IP address", "Address to listen on."),
     Setting(
         "advertise",
-        _parse_address,
+        _parse_ip_address,
         "an IP address",
         "Address that other nodes connect to (default: from the default route, or a network interface).",
     ),
@@ -254,11 +254,11 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("peer_port", _parse_port, "a port (1-65535)", "Port for gossip (UDP) and the peer channel (TCP)."),
     Setting("registry_port", _parse_port, "a port (1-65535)", "Port of the image registry, on loopback only (TCP)."),
     Setting("join", _parse_seeds, "HOST or HOST:PORT", "Address of a member to join or find.", repeatable=True),
-    Setting("token", _parse_text, "a join token (hm1.…)", "Join token.", env="HIVEMIND_JOIN_TOKEN"),
+    Setting("token", _parse_nonempty_text, "a join token (hm1.…)", "Join token.", env="HIVEMIND_JOIN_TOKEN"),
     Setting("token_file", Path, "a readable file", "File with the join token."),
     Setting(
         "cluster_secret",
-        _parse_text,
+        _parse_nonempty_text,
         "a secret of 32 characters or more, as `openssl rand -hex 32` prints",
         "Secret for bootstrapping a cluster from several machines: give each the same secret and the same --join list,"
         " including itself.",
@@ -273,7 +273,7 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("docker_host", _parse_docker_host, "unix:///… or tcp://…", "Address of the Docker engine."),
     Setting(
         "reserved_memory",
-        _make_reservation_parser(_parse_size),
+        _make_reservation_parser(_parse_memory_size),
         "auto, off, or a size such as 512M",
         "Memory reserved for the daemon, the engine and the system.",
     ),
@@ -285,7 +285,7 @@ SETTINGS: tuple[Setting, ...] = (
     ),
     Setting(
         "label",
-        _make_pairs_parser(_parse_label),
+        _make_key_value_list_parser(_parse_label),
         "key=value",
         "Node label.",
         env="HIVEMIND_LABELS",
@@ -294,22 +294,27 @@ SETTINGS: tuple[Setting, ...] = (
     ),
     Setting(
         "credential_helper",
-        _make_pairs_parser(_parse_credential_helper),
+        _make_key_value_list_parser(_parse_credential_helper),
         "HOST=NAME, for the program docker-credential-NAME",
         "Credential helper for an image registry, such as 1234.dkr.ecr.eu-west-1.amazonaws.com=ecr-login.",
         parse_pair=_parse_credential_helper,
         repeatable=True,
     ),
-    Setting("trivy", _parse_text, "a program, or off", "Trivy executable for image scans (default: `trivy` in PATH)."),
+    Setting(
+        "trivy",
+        _parse_nonempty_text,
+        "a program, or off",
+        "Trivy executable for image scans (default: `trivy` in PATH).",
+    ),
     Setting(
         "trivy_db_repository",
-        _parse_text,
+        _parse_nonempty_text,
         "a repository, or off",
         "Source of Trivy's vulnerability database; off: copy it to DATA_DIR/trivy/db yourself.",
     ),
     Setting(
         "trivy_java_db_repository",
-        _parse_text,
+        _parse_nonempty_text,
         "a repository, or off",
         "Source of Trivy's Java database (default: next to the vulnerability database); off: copy it to"
         " DATA_DIR/trivy/java-db yourself.",
@@ -348,7 +353,9 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("tls_cert", Path, "a PEM file", "API certificate chain; reloaded when it changes."),
     Setting("tls_key", Path, "a PEM file", "Private key of the API certificate."),
     Setting("tls_client_ca", Path, "a PEM file", "Require client certificates from this CA (mutual TLS)."),
-    Setting("admin_password", _parse_text, "a password", "Admin password of a new cluster (default: generated)."),
+    Setting(
+        "admin_password", _parse_nonempty_text, "a password", "Admin password of a new cluster (default: generated)."
+    ),
     Setting("admin_password_file", Path, "a readable file", "File with the admin password."),
     Setting(
         "log_level",
@@ -362,12 +369,15 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("overlay_encryption", Encryption, "wireguard or off", "Encryption between nodes of a new cluster."),
     Setting(
         "overlay_range",
-        _parse_range,
+        _parse_ipv4_range,
         _EXPECTED_RANGE,
         "Container address range of a new cluster (default: a free one).",
     ),
     Setting(
-        "service_range", _parse_range, _EXPECTED_RANGE, "Service address range of a new cluster (default: a free one)."
+        "service_range",
+        _parse_ipv4_range,
+        _EXPECTED_RANGE,
+        "Service address range of a new cluster (default: a free one).",
     ),
     Setting("restart_grace", _parse_seconds, "seconds", "How long containers stay assigned to a restarting node."),
     Setting(

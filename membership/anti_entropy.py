@@ -149,7 +149,7 @@ class AntiEntropy:
             self._effects.append(AnswerExchange(number, Refusal(reason)))
             return
         self._merge_peer_state(peer, body, now_s)
-        self._effects.append(AnswerExchange(number, self._state(now_s, *self._make_sender_tombstones(body))))
+        self._effects.append(AnswerExchange(number, self._build_push_pull(now_s, *self._make_sender_tombstones(body))))
 
     asked = received
     """Backward-compatible alias from version 0.2.0."""
@@ -184,10 +184,12 @@ class AntiEntropy:
 
     def _start_exchange(self, token: JoinExchange | SyncExchange, now_s: float) -> None:
         self._effects.append(
-            Exchange(token, token.peer, PUSH_PULL_EXCHANGE, self._state(now_s), self._config.exchange_timeout_s)
+            Exchange(
+                token, token.peer, PUSH_PULL_EXCHANGE, self._build_push_pull(now_s), self._config.exchange_timeout_s
+            )
         )
 
-    def _state(self, now_s: float, *extra: MemberRecord) -> PushPull:
+    def _build_push_pull(self, now_s: float, *extra: MemberRecord) -> PushPull:
         return PushPull(
             LOWEST_VERSION,
             HIGHEST_VERSION,

@@ -72,13 +72,13 @@ def decode_packet(plain: bytes) -> Packet:
     try:
         packet = _packet_decoder.decode(plain)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        _check_versions(plain)
+        _check_packet_protocol_version(plain)
         raise CodecError(f"not a packet: {error}") from error
     check_overlap(packet.lowest_version, packet.highest_version)
     return packet
 
 
-def _check_versions(plain: bytes) -> None:
+def _check_packet_protocol_version(plain: bytes) -> None:
     """Raise `VersionMismatch` if an undecodable packet uses an unsupported protocol version."""
     try:
         versions = _versions_decoder.decode(plain)

@@ -113,7 +113,7 @@ class Coordinates:
         usual_s = max(ZERO_DISTANCE_S, sorted(round_trips)[len(round_trips) // 2])
         self._update_vivaldi(there, usual_s)
         self._update_adjustment(there, usual_s)
-        self._settle()
+        self._pull_towards_origin()
         packed = self.own.packed()
         if Coordinate.unpacked(packed) is None:
             # The result is implausible, and others would ignore it. Start again at the origin.
@@ -134,19 +134,19 @@ class Coordinates:
         gain = ERROR_GAIN * weight
         error = min(ERROR_MAX, wrongness * gain + self.own.error * (1 - gain))
         self.own = msgspec.structs.replace(self.own, error=error)
-        self._push(there, MOVE_GAIN * weight * (rtt_s - distance_s))
+        self._apply_force(there, MOVE_GAIN * weight * (rtt_s - distance_s))
 
     def _update_adjustment(self, there: Coordinate, rtt_s: float) -> None:
         self._residuals.append(rtt_s - self.own.raw_distance_s(there))
         adjustment_s = sum(self._residuals) / (2 * ADJUSTMENT_SAMPLES)
         self.own = msgspec.structs.replace(self.own, adjustment_s=adjustment_s)
 
-    def _settle(self) -> None:
+    def _pull_towards_origin(self) -> None:
         origin = Coordinate()
         distance_s = origin.raw_distance_s(self.own)
-        self._push(origin, -((distance_s / GRAVITY_RHO) ** 2))
+        self._apply_force(origin, -((distance_s / GRAVITY_RHO) ** 2))
 
-    def _push(self, there: Coordinate, force_s: float) -> None:
+    def _apply_force(self, there: Coordinate, force_s: float) -> None:
         """Move away from `there`, or towards it if the force is negative."""
         apart = [mine - theirs for mine, theirs in zip(self.own.vector, there.vector, strict=True)]
         length_s = math.hypot(*apart)

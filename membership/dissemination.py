@@ -65,10 +65,10 @@ class BroadcastQueue:
                     taken.append(message)
                     sent.append((subject, transmits, message))
         for subject, transmits, message in sent if counted else ():
-            self._count(subject, transmits, message, limit)
+            self._count_transmission(subject, transmits, message, limit)
         return taken
 
-    def _count(self, subject: str, transmits: int, message: bytes, limit: int) -> None:
+    def _count_transmission(self, subject: str, transmits: int, message: bytes, limit: int) -> None:
         del self._by_transmits[transmits][subject]
         if transmits + 1 >= limit:
             del self._transmits[subject]

@@ -136,15 +136,15 @@ class Membership:
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             try:
-                self._handle(Start())
+                self._feed_state_machine(Start())
                 # Reserve the incarnation before the first packet. Otherwise it could be used again after a crash.
                 await self._saver.flush()
                 nursery.start_soon(self._saver.run)
                 for early in self._before_start.values():
-                    self._handle(early)
+                    self._feed_state_machine(early)
                 nursery.start_soon(self._send_packets)
                 nursery.start_soon(self._receive_packets)
-                nursery.start_soon(self._timers.run, self._on_timer_fired, self._drain_packets)
+                nursery.start_soon(self._timers.run, self._on_timer_fired, self._handle_packet_backlog)
                 task_status.started()
                 await trio.sleep_forever()
             finally:
@@ -185,12 +185,12 @@ class Membership:
         joining = self._joins.begin(chosen)
         try:
             if chosen:
-                self._handle(Join(tuple(chosen.values())))
+                self._feed_state_machine(Join(tuple(chosen.values())))
                 await joining.done.wait()
         finally:
             self._joins.end(joining)
         for peer in self._other_keys.intersection(joining.joined):
-            await self._catch_up_with_keys(peer)
+            await self._adopt_peer_keyring(peer)
         return JoinReport(tuple(joining.joined), joining.failed)
 
     def contact(self, name: str) -> None:
@@ -200,7 +200,7 @@ class Membership:
         reconnect attempt.
         """
         if self._nursery is not None:
-            self._handle(Contact(name))
+            self._feed_state_machine(Contact(name))
 
     async def leave(self, *, timeout_s: float) -> None:
         """Announce that this member is leaving, and wait up to `timeout_s` for the announcement to spread.
@@ -208,19 +208,19 @@ class Membership:
         Raises `NotRunning`.
         """
         self._require_nursery()
-        self._handle(Leave())
+        self._feed_state_machine(Leave())
         with trio.move_on_after(timeout_s):
             await self._leave_spread.wait()
 
     def set_meta(self, meta: bytes) -> None:
         """Announce new metadata for this member (at most 512 bytes). Raises `MetaTooLarge`."""
         check_meta(meta)
-        self._handle_when_started(SetMeta(meta))
+        self._handle_or_defer_input(SetMeta(meta))
 
     def set_vitals(self, vitals: bytes) -> None:
         """Announce new vitals (application metrics, at most 256 bytes). Raises `MetaTooLarge`."""
         check_vitals(vitals)
-        self._handle_when_started(SetVitals(vitals))
+        self._handle_or_defer_input(SetVitals(vitals))
 
     def send_event(self, name: str, payload: bytes) -> None:
         """Broadcast an event of at most 512 bytes to the subscribers of all members, including this one.
@@ -228,7 +228,7 @@ class Membership:
         `name` follows the same rules as a member name. Raises `MetaTooLarge`, `CodecError` or `NotRunning`.
         """
         self._require_nursery()
-        self._handle(SendEvent(name, payload))
+        self._feed_state_machine(SendEvent(name, payload))
 
     def distance_s(self, one: str, other: str) -> float | None:
         """Return the estimated round-trip time between two members, or None if either coordinate is unknown."""
@@ -260,10 +260,10 @@ class Membership:
         if isinstance(body, KeyRequest):
             return encode_exchange(await self._key_distribution.serve(body))
         if isinstance(body, PushPull):
-            self._check_peer_keys(peer, body, joining=False)
+            self._fetch_peer_keys_if_behind(peer, body, joining=False)
         self._exchanges_served += 1
         number = self._exchanges_served
-        self._handle(ExchangeReceived(number, peer, body))
+        self._feed_state_machine(ExchangeReceived(number, peer, body))
         return self._encode_signed_exchange(self._answers.pop(number))
 
     def health(self) -> Health:
@@ -275,16 +275,16 @@ class Membership:
             raise NotRunning("Membership.run is not in progress")
         return self._nursery
 
-    def _handle_when_started(self, event: Input) -> None:
+    def _handle_or_defer_input(self, event: Input) -> None:
         if self._nursery is None:
             self._before_start[type(event)] = event
         else:
-            self._handle(event)
+            self._feed_state_machine(event)
 
     def _on_timer_fired(self, timer: Timer) -> None:
-        self._handle(TimerFired(timer))
+        self._feed_state_machine(TimerFired(timer))
 
-    def _handle(self, event: Input) -> None:
+    def _feed_state_machine(self, event: Input) -> None:
         for effect in self._swim.handle(event, trio.current_time()):
             self._perform_effect(effect)
 
@@ -305,7 +305,7 @@ class Membership:
             case ReserveIncarnations():
                 self._saver.reserve(effect.upto)
             case MemberChanged() | MemberReaped() | MemberConflict() | VitalsChanged() | UserEventHeard():
-                self._log(effect)
+                self._log_change(effect)
                 self._subscribers.publish(effect)
             case _:
                 assert_never(effect)
@@ -316,7 +316,7 @@ class Membership:
         except trio.WouldBlock:
             self._traffic.packets_dropped += 1
 
-    def _log(self, change: Change) -> None:
+    def _log_change(self, change: Change) -> None:
         match change:
             case MemberChanged(member=member, previous=previous) if previous is not member.state:
                 log.info(
@@ -341,32 +341,32 @@ class Membership:
             if isinstance(body, Refusal):
                 raise ExchangeRefused(body.reason)
             if isinstance(body, PushPull):
-                self._check_peer_keys(question.name, body, joining=isinstance(question.token, JoinExchange))
+                self._fetch_peer_keys_if_behind(question.name, body, joining=isinstance(question.token, JoinExchange))
             answer = ExchangeAnswered(question.token, body)
         except Exception as error:
             answer = ExchangeFailed(question.token, str(error) or type(error).__name__)
             log.debug("exchange_failed", member=question.name, kind=question.kind, reason=answer.reason)
-        self._handle(answer)
+        self._feed_state_machine(answer)
 
     def _encode_signed_exchange(self, body: ExchangeBody) -> bytes:
         if isinstance(body, PushPull):
             body = self._key_distribution.sign(body)
         return encode_exchange(body)
 
-    def _check_peer_keys(self, peer: str, state: PushPull, *, joining: bool) -> None:
+    def _fetch_peer_keys_if_behind(self, peer: str, state: PushPull, *, joining: bool) -> None:
         """Arrange to fetch the peer's keys if this member missed a key rotation while offline or partitioned."""
         if joining and self._key_distribution.differs(state):
             self._other_keys.add(peer)
         elif not joining and self._key_distribution.is_behind(state):
-            self._require_nursery().start_soon(self._catch_up_with_keys, peer)
+            self._require_nursery().start_soon(self._adopt_peer_keyring, peer)
 
     async def _send_packets(self) -> None:
         async for effect in self._outbox:
-            await self._send(effect)
+            await self._encrypt_and_send_packet(effect)
             for _ in range(min(self._outbox.statistics().current_buffer_used, SENT_AT_ONCE - 1)):
-                await self._send(self._outbox.receive_nowait())
+                await self._encrypt_and_send_packet(self._outbox.receive_nowait())
 
-    async def _send(self, effect: Send) -> None:
+    async def _encrypt_and_send_packet(self, effect: Send) -> None:
         try:
             await self._packets.send(seal_packet(self.keyring, effect.packet), effect.target)
         except OSError as error:
@@ -377,7 +377,7 @@ class Membership:
         while True:
             self._on_datagram(*await self._packets.receive())
 
-    def _drain_packets(self) -> None:
+    def _handle_packet_backlog(self) -> None:
         """Handle the packets that arrived while the process was paused."""
         for _ in range(MOST_CAUGHT_UP):
             arrived = self._packets.receive_nowait()
@@ -394,9 +394,9 @@ class Membership:
             self._traffic.packets_rejected += 1
             log.debug("packet_rejected", source=source, reason=str(error))
             return
-        self._handle(PacketReceived(source, packet))
+        self._feed_state_machine(PacketReceived(source, packet))
 
-    async def _catch_up_with_keys(self, peer: str) -> None:
+    async def _adopt_peer_keyring(self, peer: str) -> None:
         """Replace this member's keyring with a peer's, after a missed key rotation."""
         self._other_keys.discard(peer)
         try:

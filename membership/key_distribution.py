@@ -31,10 +31,10 @@ SaveKeyring: TypeAlias = Callable[[Keyring], Awaitable[None]]
 
 def fingerprint(key: bytes) -> str:
     """Return a non-secret identifier of a key: 16 hexadecimal digits."""
-    return _fingerprint(key).hex()
+    return _key_fingerprint_bytes(key).hex()
 
 
-def _fingerprint(key: bytes) -> bytes:
+def _key_fingerprint_bytes(key: bytes) -> bytes:
     return hashlib.blake2b(key, digest_size=FINGERPRINT_BYTES, person=b"hivemind-keyring").digest()
 
 
@@ -70,7 +70,7 @@ class KeyDistribution:
     def sign(self, state: PushPull) -> PushPull:
         """Return `state` with the fingerprint and generation of this member's active key added."""
         return msgspec.structs.replace(
-            state, key_fingerprint=_fingerprint(self._keyring.used), key_generation=self._keyring.generation
+            state, key_fingerprint=_key_fingerprint_bytes(self._keyring.used), key_generation=self._keyring.generation
         )
 
     @accept_former(told="state")
@@ -87,32 +87,34 @@ class KeyDistribution:
     """Backward-compatible alias from version 0.2.0."""
 
     def _uses_other_key(self, state: PushPull) -> bool:
-        return state.key_fingerprint not in (b"", _fingerprint(self._keyring.used))
+        return state.key_fingerprint not in (b"", _key_fingerprint_bytes(self._keyring.used))
 
     async def serve(self, request: KeyRequest) -> ExchangeBody:
         """Execute another member's key request. Respond with a `Refusal` if the keyring rejects it."""
         try:
-            await self._apply(request)
+            await self._apply_key_request(request)
         except KeyringError as error:
             return Refusal(str(error))
         if request.operation is KeyOperation.FETCH:
             return KeyAnswer(self._keyring.keys, self._keyring.generation)
-        return KeyAnswer(tuple(_fingerprint(key) for key in self._keyring.keys))
+        return KeyAnswer(tuple(_key_fingerprint_bytes(key) for key in self._keyring.keys))
 
     async def change(
         self, operation: KeyOperation, key: bytes, *, members: Sequence[str], timeout_s: float
     ) -> KeyReport:
         """Run a key operation on all `members`. USE and REMOVE start only if every member is ready."""
         if operation in (KeyOperation.USE, KeyOperation.REMOVE):
-            before = await self._send_to_all(KeyOperation.LIST, b"", members=members, timeout_s=timeout_s)
+            before = await self._send_key_request_to_all(KeyOperation.LIST, b"", members=members, timeout_s=timeout_s)
             unready = {
-                name: why for name, ring in before.rings.items() if (why := _unsafe_reason(operation, key, ring))
+                name: why
+                for name, ring in before.rings.items()
+                if (why := _key_operation_blocker(operation, key, ring))
             }
             if before.failed or unready:
                 return KeyReport({}, dict(sorted({**before.failed, **unready}.items())), begun=False)
-        return await self._send_to_all(operation, key, members=members, timeout_s=timeout_s)
+        return await self._send_key_request_to_all(operation, key, members=members, timeout_s=timeout_s)
 
-    async def _send_to_all(
+    async def _send_key_request_to_all(
         self, operation: KeyOperation, key: bytes, *, members: Iterable[str], timeout_s: float
     ) -> KeyReport:
         rings: dict[str, tuple[str, ...]] = {}
@@ -150,7 +152,7 @@ class KeyDistribution:
         payload = await self._exchange.exchange(name, KEYS_EXCHANGE, encode_exchange(request), timeout_s=timeout_s)
         return decode_exchange(payload)
 
-    async def _apply(self, request: KeyRequest) -> None:
+    async def _apply_key_request(self, request: KeyRequest) -> None:
         match request.operation:
             case KeyOperation.INSTALL:
                 self._keyring.install(request.key)
@@ -168,7 +170,7 @@ class KeyDistribution:
             await self._save(self._keyring)
 
 
-def _unsafe_reason(operation: KeyOperation, key: bytes, ring: Sequence[str]) -> str:
+def _key_operation_blocker(operation: KeyOperation, key: bytes, ring: Sequence[str]) -> str:
     """Return why the operation would make a member with these keys lose packets, or "" if it is safe."""
     if operation is KeyOperation.USE and fingerprint(key) not in ring:
         return "install the key before using it"

@@ -39,7 +39,7 @@ class PacketWriter:
     def send(self, target: Address, name: str, *messages: Message) -> None:
         """Send the messages to the member `name`, with as much gossip as fits."""
         parts = [encode_message(message) for message in messages]
-        accusation = self._make_accusation(name)
+        accusation = self._accusation_against_recipient(name)
         if accusation is not None:
             parts.append(encode_message(accusation))
         room = self._room_bytes - sum(len(part) for part in parts)
@@ -58,7 +58,7 @@ class PacketWriter:
         self._counters.bytes_sent += len(packet) + DATAGRAM_OVERHEAD_BYTES
         self._effects.append(Send(target, packet))
 
-    def _make_accusation(self, name: str) -> Suspect | Dead | None:
+    def _accusation_against_recipient(self, name: str) -> Suspect | Dead | None:
         """Return a `Suspect` or `Dead` claim about the packet's recipient, so that the recipient can refute it. None if
         it is considered neither suspect nor dead.
         """

@@ -86,7 +86,7 @@ class FailureDetector:
     def next_period(self, now_s: float) -> None:
         """Finish the current probe, suspecting its target if there was no ack, and start the next period."""
         self._finish_probe(now_s)
-        self._start(ProbePeriod(), self._awareness.stretch(self._config.probe_interval_s))
+        self._start_timer(ProbePeriod(), self._awareness.stretch(self._config.probe_interval_s))
         name = self.order.next(self._is_probe_candidate)
         if name is None:
             return
@@ -95,7 +95,7 @@ class FailureDetector:
         self._probe = _Probe(self._next_sequence(), target, now_s, now_s + timeout_s)
         self._counters.probes += 1
         self._writer.send(target.endpoint, name, Ping(self._probe.sequence, name))
-        self._start(DirectProbeTimeout(self._probe.sequence), self._direct_ack_timeout_s(timeout_s))
+        self._start_timer(DirectProbeTimeout(self._probe.sequence), self._direct_ack_timeout_s(timeout_s))
 
     def _direct_ack_timeout_s(self, timeout_s: float) -> float:
         """Return how long to wait for a direct ack before asking helpers."""
@@ -109,11 +109,11 @@ class FailureDetector:
 
         The stream ping follows memberlist.
         """
-        probe = self._waiting(timer.sequence)
+        probe = self._find_unacked_probe(timer.sequence)
         if probe is None:
             return
         if now_s < probe.verdict_s:
-            self._start(ProbeVerdict(probe.sequence), probe.verdict_s - now_s)
+            self._start_timer(ProbeVerdict(probe.sequence), probe.verdict_s - now_s)
         target = probe.target
         request = PingRequest(probe.sequence, target.name, target.address, target.port)
         helpers = [
@@ -146,8 +146,8 @@ class FailureDetector:
         sequence = self._next_sequence()
         self._relays[sequence] = _RelayedPing(sender, source, request.sequence)
         self._writer.send((request.host, request.port), request.target, Ping(sequence, request.target))
-        self._start(RelayNack(sequence), self._config.probe_timeout_s * self._config.nack_fraction)
-        self._start(RelayExpiry(sequence), self._config.probe_interval_s * self._config.awareness_max)
+        self._start_timer(RelayNack(sequence), self._config.probe_timeout_s * self._config.nack_fraction)
+        self._start_timer(RelayExpiry(sequence), self._config.probe_interval_s * self._config.awareness_max)
 
     def relay_overdue(self, timer: RelayNack) -> None:
         """Send a nack to the requester, because the target has not responded in time."""
@@ -165,7 +165,7 @@ class FailureDetector:
         if relay is not None:
             self._writer.send(relay.address, relay.requester, Ack(relay.sequence))
             return
-        probe = self._waiting(ack.sequence)
+        probe = self._find_unacked_probe(ack.sequence)
         if probe is not None:
             probe.acked = True
             self._awareness.adjust(-1)
@@ -175,14 +175,14 @@ class FailureDetector:
 
     def nacked(self, nack: Nack, sender: str, now_s: float) -> None:
         """Record that a helper got no response from the target."""
-        probe = self._waiting(nack.sequence)
+        probe = self._find_unacked_probe(nack.sequence)
         if probe is not None:
             probe.nacked_by.add(sender)
             self._finish_probe_if_all_nacked(probe, now_s)
 
     def verdict_due(self, timer: ProbeVerdict, now_s: float) -> None:
         """End the probe early if its timeout is over and all helpers have sent nacks."""
-        probe = self._waiting(timer.sequence)
+        probe = self._find_unacked_probe(timer.sequence)
         if probe is not None:
             self._finish_probe_if_all_nacked(probe, now_s)
 
@@ -197,7 +197,7 @@ class FailureDetector:
 
         UDP may be broken, so the local health score does not improve.
         """
-        probe = self._waiting(token.sequence)
+        probe = self._find_unacked_probe(token.sequence)
         if probe is not None:
             probe.acked = True
             self._counters.fallback_acks += 1
@@ -216,7 +216,7 @@ class FailureDetector:
     def _is_probe_candidate(self, name: str) -> bool:
         return name != self._own_name and self._table.members[name].is_live
 
-    def _waiting(self, sequence: int) -> _Probe | None:
+    def _find_unacked_probe(self, sequence: int) -> _Probe | None:
         probe = self._probe
         return probe if probe is not None and probe.sequence == sequence and not probe.acked else None
 
@@ -224,7 +224,7 @@ class FailureDetector:
         self._sequence = (self._sequence + 1) % 2**32
         return self._sequence
 
-    def _start(
+    def _start_timer(
         self, timer: ProbePeriod | DirectProbeTimeout | ProbeVerdict | RelayNack | RelayExpiry, delay_s: float
     ) -> None:
         self._effects.append(StartTimer(timer, delay_s))

@@ -195,7 +195,7 @@ class Swim:
             case TimerFired():
                 self._handle_timer(event.timer, now_s)
             case Start():
-                self._start(now_s)
+                self._add_self_and_start_timers(now_s)
             case Join():
                 self._anti_entropy.join([peer.name for peer in event.peers], now_s)
             case Contact():
@@ -223,7 +223,7 @@ class Swim:
                 assert_never(event)
         return self._collect_effects()
 
-    def _start(self, now_s: float) -> None:
+    def _add_self_and_start_timers(self, now_s: float) -> None:
         """Add this member to its own table and start the periodic timers.
 
         Each timer gets a random phase, so that members do not act in lockstep.
@@ -340,7 +340,7 @@ class Swim:
                     self.round_trips.forget(name)
                     self.coordinates.forget(name)
                     self._anti_entropy.forget(name)
-        if self._view.leaving and not self._leave_reported and self._is_leave_spread():
+        if self._view.leaving and not self._leave_reported and self._is_leave_fully_gossiped():
             self._leave_reported = True
             self._effects.append(LeaveSpread())
         self._gossip.wake()
@@ -348,6 +348,6 @@ class Swim:
         self._effects.clear()
         return effects
 
-    def _is_leave_spread(self) -> bool:
+    def _is_leave_fully_gossiped(self) -> bool:
         """Return whether the leave announcement has been gossiped often enough, or no other member is live."""
         return self.name not in self.news or not any(member.name != self.name for member in self.table.live())

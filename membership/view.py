@@ -75,14 +75,14 @@ class View:
 
     def set_meta(self, meta: bytes, now_s: float) -> None:
         """Announce new metadata under the next incarnation."""
-        self._announce(self.own.incarnation + 1, meta, now_s)
+        self._announce_alive(self.own.incarnation + 1, meta, now_s)
 
     def leave(self, now_s: float) -> None:
         """Declare that this member has left. It refutes no claims after that."""
         if not self.leaving:
             self.leaving = True
             claim = Left(self._own_name, self.own.incarnation)
-            self._set_state(self.own, claim.incarnation, MemberState.LEFT, now_s)
+            self._set_member_state(self.own, claim.incarnation, MemberState.LEFT, now_s)
             self._queue_for_gossip(claim)
 
     def suspicion_over(self, timer: SuspicionTimeout, now_s: float) -> None:
@@ -119,7 +119,9 @@ class View:
             self._accept_alive_claim(claim, now_s)
         elif not moved and claim.incarnation > known.meta_incarnation:
             # The suspicion or death of this incarnation arrived before its meta.
-            self._put(msgspec.structs.replace(known, meta=claim.meta, meta_incarnation=claim.incarnation), known.state)
+            self._store_and_report_member(
+                msgspec.structs.replace(known, meta=claim.meta, meta_incarnation=claim.incarnation), known.state
+            )
 
     def _apply_own_alive_claim(self, claim: Alive, now_s: float) -> None:
         own = self.own
@@ -148,7 +150,7 @@ class View:
     def _start_suspicion(self, claim: Suspect, known: Member, now_s: float) -> None:
         """Start a suspicion. It replaces one of an older incarnation, whose timer is then ignored."""
         self._counters.suspicions += 1
-        self._set_state(known, claim.incarnation, MemberState.SUSPECT, now_s)
+        self._set_member_state(known, claim.incarnation, MemberState.SUSPECT, now_s)
         suspicion = Suspicion(
             self._config,
             incarnation=claim.incarnation,
@@ -168,7 +170,7 @@ class View:
         if known is None:
             self._table.raise_floor(claim.name, claim.incarnation)
         elif overrides(claim.incarnation, state, known):
-            self._set_state(known, claim.incarnation, state, now_s)
+            self._set_member_state(known, claim.incarnation, state, now_s)
             self._queue_for_gossip(claim)
 
     def _refute_current_accusation(self, incarnation: int, now_s: float) -> None:
@@ -179,9 +181,9 @@ class View:
     def _refute(self, incarnation: int, now_s: float) -> None:
         if not self.leaving:
             self._counters.refutations += 1
-            self._announce(max(incarnation, self.own.incarnation) + 1, self.own.meta, now_s)
+            self._announce_alive(max(incarnation, self.own.incarnation) + 1, self.own.meta, now_s)
 
-    def _announce(self, incarnation: int, meta: bytes, now_s: float) -> None:
+    def _announce_alive(self, incarnation: int, meta: bytes, now_s: float) -> None:
         own = self.own
         self._reserve_incarnations(incarnation)
         self._accept_alive_claim(Alive(own.name, own.address, own.port, incarnation, meta), now_s)
@@ -206,16 +208,16 @@ class View:
         )
         if self._suspicions.pop(claim.name, None) is not None:
             self._counters.suspicions_refuted += 1
-        self._put(member, None if known is None else known.state)
+        self._store_and_report_member(member, None if known is None else known.state)
         self._queue_for_gossip(claim)
 
-    def _set_state(self, known: Member, incarnation: int, state: MemberState, now_s: float) -> None:
+    def _set_member_state(self, known: Member, incarnation: int, state: MemberState, now_s: float) -> None:
         self._suspicions.pop(known.name, None)
-        self._put(
+        self._store_and_report_member(
             msgspec.structs.replace(known, incarnation=incarnation, state=state, state_since_s=now_s), known.state
         )
 
-    def _put(self, member: Member, previous: MemberState | None) -> None:
+    def _store_and_report_member(self, member: Member, previous: MemberState | None) -> None:
         self._table.put(member)
         self._effects.append(MemberChanged(member, previous))
 

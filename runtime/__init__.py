@@ -28,11 +28,11 @@ container_access  types for a container's logs, statistics, health and commands,
 outgoing_tls    the CAs that the daemon trusts for user-specified servers
 oom_scores      which processes the kernel kills first when memory runs out
 system_calls    Linux system calls that some Python builds lack
-tar_headers     reads the headers of user-supplied archives, with size limits
-folders         lists directories whose entries may be deleted concurrently
+tar_header_limits  reads the headers of user-supplied archives, with size limits
+directory_listing  lists directories whose entries may be deleted concurrently
 portable_files  reads the files of a user's project, handling the differences of macOS and Windows
 trees           removes directories of any depth
-user_urls       requests to user-supplied URLs
+ssrf_protection  requests to user-supplied URLs
 request_errors  the errors of HTTP requests
 labels          the labels and names of this node's containers and volumes on the engine
 waiting         waits for several things at once

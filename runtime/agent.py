@@ -17,48 +17,55 @@ import structlog
 import trio
 
 from consensus.commands import TaskReport
-from consensus.log.features import MEASURED_STATES
-from consensus.model.devices import Holding
+from consensus.log.feature_levels import MEASURED_STATES
+from consensus.model.devices import DeviceAllocation
 from consensus.model.node import NodeFacts
 from consensus.model.service import ServiceCheck
 from consensus.model.task import Task, TaskStatus
 from consensus.queries.apps.awaited_ports import find_awaited_ports
 from consensus.queries.apps.dependencies import is_completion_awaited
 from consensus.queries.apps.expected_ports import find_expected_ports
-from consensus.queries.apps.hostnames import find_hostname
-from consensus.queries.apps.singletons import needs_listener_check
-from consensus.queries.volumes.volume_groups import find_policy, list_task_groups
-from consensus.queries.volumes.writers import find_contested_volume, places_successor_early
+from consensus.queries.apps.hostnames import find_stable_hostname
+from consensus.queries.apps.singleton_services import needs_listener_check
+from consensus.queries.volumes.single_writer_rule import find_contested_volume, places_successor_early
+from consensus.queries.volumes.volume_groups import find_replication_policy, list_task_groups
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine, WrittenRows
 from consensus.store.state import State
 from runtime import labels
 from runtime.agent_config import AgentConfig
 from runtime.container_access import HealthReport
-from runtime.data_mounts.delivery import DataDelivery
+from runtime.data_mounts.delivery import SecretAndConfigDelivery
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import EngineError
 from runtime.engine_watch import EngineWatch
 from runtime.health.prober import Prober
 from runtime.logs.retained_logs import RetainedLogs
-from runtime.network.overlay.attachment import Admit, Attach, admit_all, attach_default_network
+from runtime.network.overlay.attachment import Admit, Attach, allow_every_task_start, attach_default_network
 from runtime.node.conditions import NodeConditions
-from runtime.supervision.error_boundary import UnitErrorBoundary
+from runtime.ssrf_protection import UserUrlGuard
+from runtime.supervision.error_boundary import PersistentErrorBoundary
 from runtime.supervision.restarts import run_with_restarts
-from runtime.tasks.dependents import wait_for_dependents
-from runtime.tasks.driver import TaskDriver
+from runtime.tasks.dependency_stop_order import wait_for_dependent_apps_to_stop
+from runtime.tasks.engine_operations import EngineOperationRunner
 from runtime.tasks.fences import Fences
-from runtime.tasks.image_pulls import ImagePulls
-from runtime.tasks.inputs import AllowedActions, ContainerListed, Fenced, TaskAssigned, TransferChanged, Unassigned
-from runtime.tasks.operations import Operations
+from runtime.tasks.image_pulls import ImagePuller
+from runtime.tasks.lifecycle_inputs import (
+    AllowedActions,
+    ContainerListed,
+    FenceStateChanged,
+    FileTransferChanged,
+    TaskAssigned,
+    TaskUnassigned,
+)
 from runtime.tasks.port_names import resolve_port_names
-from runtime.tasks.service_links import make_service_links
+from runtime.tasks.service_links import make_service_env_vars
 from runtime.tasks.status_reporter import StatusReporter
-from runtime.user_urls import UserUrls
-from runtime.volumes.cleaner import VolumeCleaner, watched_tables
-from runtime.volumes.copying.update_snapshots import SnapshotTaker
+from runtime.tasks.task_driver import TaskDriver
+from runtime.volumes.copy_reconciler import VolumeCopyReconciler, watched_tables
+from runtime.volumes.copying.update_snapshots import PreUpdateSnapshotTaker
 from runtime.volumes.layers.layer_scans import LayerScanner
-from runtime.volumes.layers.transfers import DataTransfers
+from runtime.volumes.layers.transfers import ContainerToVolumeCopier
 from runtime.volumes.mounting.anonymous import AnonymousVolumes
 from runtime.volumes.mounting.provider import ProvideFolder, VolumeProvider
 from runtime.volumes.mounting.scratch_manager import ScratchController
@@ -108,15 +115,15 @@ class Agent:
         config: AgentConfig | None = None,
         now_s: Callable[[], float] = time.time,
         attach: Attach = attach_default_network,
-        admit: Admit = admit_all,
+        admit: Admit = allow_every_task_start,
         facts: NodeFacts | None = None,
         kept_logs: RetainedLogs | None = None,
         conditions: NodeConditions | None = None,
-        data: DataDelivery | None = None,
-        images: ImagePulls | None = None,
+        data: SecretAndConfigDelivery | None = None,
+        images: ImagePuller | None = None,
         noted: Callable[[str, TaskStatus], None] | None = None,
         unseal: Callable[[bytes], bytes] | None = None,
-        urls: UserUrls | None = None,
+        urls: UserUrlGuard | None = None,
         drain: Callable[[str], Awaitable[None]] | None = None,
         provide_folder: ProvideFolder | None = None,
         pool: StoragePool | None = None,
@@ -130,9 +137,9 @@ class Agent:
         self._fsm = fsm
         self._engine = engine
         self._caught_up = caught_up
-        self._own = labels.own_labels(cluster_id, node_id)
+        self._own = labels.make_node_ownership_labels(cluster_id, node_id)
         self._engine_watch = EngineWatch(engine, self._own, self._config, conditions or NodeConditions())
-        self._prober = Prober(engine, now_s=now_s, was_fenced=fences.was_closed)
+        self._prober = Prober(engine, now_s=now_s, was_fenced=fences.may_have_dropped_packets)
         self._reporter = StatusReporter(
             node_id,
             fsm,
@@ -154,19 +161,25 @@ class Agent:
             provide_folder=provide_folder,
         )
         self._anonymous = AnonymousVolumes(
-            engine, self.volumes, fsm, proposer, cluster_id=cluster_id, node_id=node_id, containers=self._containers
+            engine,
+            self.volumes,
+            fsm,
+            proposer,
+            cluster_id=cluster_id,
+            node_id=node_id,
+            containers=self._list_known_containers,
         )
         self.scratch = ScratchController(
             engine,
             cluster_id=cluster_id,
             node_id=node_id,
             is_here=self._is_task_on_this_node,
-            is_adopted=self._anonymous.is_adopted,
+            is_adopted=self._anonymous.is_pending_copy_source,
         )
-        self.volume_cleaner = VolumeCleaner(engine, self.volumes, proposer)
+        self.volume_cleaner = VolumeCopyReconciler(engine, self.volumes, proposer)
         self.layers = LayerScanner(engine, self.container)
-        self._snapshots = SnapshotTaker(self.volumes, self.volume_cleaner, self._containers)
-        self._operations = Operations(
+        self._snapshots = PreUpdateSnapshotTaker(self.volumes, self.volume_cleaner, self._list_known_containers)
+        self._operations = EngineOperationRunner(
             engine,
             self._config,
             cluster_id=cluster_id,
@@ -174,14 +187,14 @@ class Agent:
             volumes=self.volumes,
             scratch=self.scratch,
             anonymous=self._anonymous,
-            transfers=DataTransfers(engine, self.volumes, self.volume_cleaner, fsm, self._own),
+            transfers=ContainerToVolumeCopier(engine, self.volumes, self.volume_cleaner, fsm, self._own),
             snapshots=self._snapshots,
             container=self.container,
             now_s=now_s,
             attach=attach,
             admit=admit,
-            doubt=self._engine_watch.doubt,
-            make_service_links=lambda namespace: make_service_links(fsm.state, namespace),
+            doubt=self._engine_watch.request_ping,
+            make_service_links=lambda namespace: make_service_env_vars(fsm.state, namespace),
             facts=facts,
             kept_logs=kept_logs,
             data=data,
@@ -201,22 +214,22 @@ class Agent:
         self._service_checks: dict[str, ServiceCheck] = {}
         self._feature_level = 0
         self._dismissed = False
-        self._followed = UnitErrorBoundary("container")
+        self._followed = PersistentErrorBoundary("container")
 
     def _list_task_volumes(self, task_id: str) -> list[str]:
         state = self._fsm.state
         task = state.tasks.get(labels.get_parent_task_id(task_id))
-        return [] if task is None else [mount.name for mount in state.resolve_spec(task).all_volumes]
+        return [] if task is None else [mount.name for mount in state.resolve_task_spec(task).all_volume_mounts]
 
     def _find_hostname(self, task_id: str) -> str | None:
         task = self._fsm.state.tasks.get(task_id)
-        return None if task is None else find_hostname(self._fsm.state, task)
+        return None if task is None else find_stable_hostname(self._fsm.state, task)
 
-    def _find_allocated_devices(self, task_id: str) -> Holding | None:
+    def _find_allocated_devices(self, task_id: str) -> DeviceAllocation | None:
         node = self._fsm.state.nodes.get(self._node_id)
         return None if node is None else node.holdings.get(task_id)
 
-    def _containers(self) -> list[ContainerState]:
+    def _list_known_containers(self) -> list[ContainerState]:
         return [lifecycle.container for lifecycle in self._tasks or () if lifecycle.container is not None]
 
     def _is_task_on_this_node(self, task_id: str) -> bool:
@@ -240,9 +253,9 @@ class Agent:
             return False
         return None if task is None or other is None else bool(find_contested_volume(state, task, other))
 
-    async def _wait_before_stop(self, task_id: str) -> None:
+    async def _wait_for_dependents_and_requests(self, task_id: str) -> None:
         if not self._dismissed:
-            await wait_for_dependents(self._fsm, task_id)
+            await wait_for_dependent_apps_to_stop(self._fsm, task_id)
         if self._drain is not None:
             await self._drain(task_id)
 
@@ -258,7 +271,7 @@ class Agent:
         return self._prober.report(task_id)
 
     @property
-    def unreported(self) -> Mapping[str, TaskReport]:
+    def unreported_task_statuses(self) -> Mapping[str, TaskReport]:
         """The latest task statuses that the cluster has not accepted yet, by task id."""
         return self._reporter.unreported
 
@@ -286,7 +299,7 @@ class Agent:
 
     # -- running
 
-    def dismiss(self) -> None:
+    def remove_all_containers(self) -> None:
         """Stop and remove all containers, because this node is no longer a member of the cluster."""
         self._dismissed, self._changed = True, None
         if self._tasks is not None:
@@ -297,7 +310,7 @@ class Agent:
         if (tasks := self._tasks) is not None:
             for lifecycle in tasks:
                 if labels.get_parent_task_id(lifecycle.task_id) == task_id:
-                    tasks.send_if_current(lifecycle, Fenced(is_closed))
+                    tasks.send_if_lifecycle_current(lifecycle, FenceStateChanged(is_closed))
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run the agent until cancelled. Containers keep running afterwards.
@@ -309,7 +322,12 @@ class Agent:
             async with trio.open_nursery() as nursery:
                 turns = VolumeWriterLock(self._have_write_conflict)
                 tasks = self._tasks = TaskDriver(
-                    nursery, self._operations, self._prober, self._reporter, turns, self._wait_before_stop
+                    nursery,
+                    self._operations,
+                    self._prober,
+                    self._reporter,
+                    turns,
+                    self._wait_for_dependents_and_requests,
                 )
                 self._known, self._changed, self._rechecked = {}, None, None
                 if (problem := self._engine_watch.problem) is not None:
@@ -318,17 +336,21 @@ class Agent:
                 self._reconcile(tasks)
                 await nursery.start(self._engine_watch.run, tasks, partial(self._sync_container_listing, tasks))
                 nursery.start_soon(self._follow_replica, tasks)
-                nursery.start_soon(self._enable_after_catch_up, tasks)
+                nursery.start_soon(self._allow_actions_after_catch_up, tasks)
                 nursery.start_soon(
-                    run_with_restarts, "listing of containers", partial(self._relist_periodically, tasks)
+                    run_with_restarts, "listing of containers", partial(self._resync_containers_periodically, tasks)
                 )
-                nursery.start_soon(run_with_restarts, "copies of volumes", self._clean_volumes)
+                nursery.start_soon(run_with_restarts, "copies of volumes", self._run_volume_cleaner)
                 if self._data is not None:
-                    follow = partial(self._data.follow, self._node_id, self._caught_up, self.container)
+                    follow = partial(self._data.keep_files_updated, self._node_id, self._caught_up, self.container)
                     nursery.start_soon(run_with_restarts, "secrets and configs", follow)
-                nursery.start_soon(run_with_restarts, "removal of scratch directories", self._clean_scratch)
-                nursery.start_soon(run_with_restarts, "adoption of volumes", self._adopt_volumes)
-                nursery.start_soon(run_with_restarts, "snapshots before hooks and deploys", self._take_snapshots)
+                nursery.start_soon(
+                    run_with_restarts, "removal of scratch directories", self._run_scratch_directory_cleaner
+                )
+                nursery.start_soon(run_with_restarts, "adoption of volumes", self._run_anonymous_volume_adoption)
+                nursery.start_soon(
+                    run_with_restarts, "snapshots before hooks and deploys", self._run_pre_update_snapshots
+                )
                 nursery.start_soon(self.layers.run)
                 task_status.started()
         finally:
@@ -342,11 +364,11 @@ class Agent:
             self._snapshots.on_state_change()
             if self._fsm.state.secrets is not secrets:
                 secrets = self._fsm.state.secrets
-                tasks.retry_pulls()
+                tasks.retry_failed_pulls()
             before, transfers = transfers, self._fsm.state.data_transfers
             for lifecycle in () if transfers is before else tasks:
                 if labels.get_parent_task_id(lifecycle.task_id) in before:
-                    tasks.send_if_current(lifecycle, TransferChanged())
+                    tasks.send_if_lifecycle_current(lifecycle, FileTransferChanged())
             await self._fsm.watch.wait_until(lambda: self._has_news)
 
     def _on_rows_written(self, rows: WrittenRows | None) -> None:
@@ -385,7 +407,7 @@ class Agent:
         """Feed changes in the cluster's state to the lifecycles of the affected tasks."""
         state = self._fsm.state
         level, self._feature_level = self._feature_level, state.feature_level
-        checks_changed = self._record_service_checks(state) or level != state.feature_level
+        checks_changed = self._refresh_service_health_checks(state) or level != state.feature_level
         changed, self._changed = self._changed, {}
         if changed is None or checks_changed:
             changed = dict.fromkeys((*self._known, *(task.id for task in state.list_node_tasks(self._node_id))))
@@ -398,7 +420,7 @@ class Agent:
         if task is not None and task.node_id == self._node_id and not self._dismissed:
             if check_changed or task is not known or task_id in self._respecified:
                 self._respecified.discard(task_id)
-                spec, checks = resolve_port_names(state.resolve_spec(task)), self._get_service_checks(state, task)
+                spec, checks = resolve_port_names(state.resolve_task_spec(task)), self._get_service_checks(state, task)
                 app = state.apps.get(task.app)
                 desired = TaskAssigned(
                     task,
@@ -412,14 +434,14 @@ class Agent:
                     expected_ports=find_expected_ports(state, task),
                 )
                 self._known[task_id] = task
-                tasks.feed(task_id, desired)
+                tasks.send_to_lifecycle(task_id, desired)
         elif known is not None:
             del self._known[task_id]
             self._respecified.discard(task_id)
             if task_id in tasks:
-                tasks.feed(task_id, Unassigned())
+                tasks.send_to_lifecycle(task_id, TaskUnassigned())
 
-    def _record_service_checks(self, state: State) -> bool:
+    def _refresh_service_health_checks(self, state: State) -> bool:
         """Record the health checks of all services, and return whether any has changed."""
         names = {*state.services, *self._service_checks} if self._rechecked is None else self._rechecked
         self._rechecked = set()
@@ -439,7 +461,7 @@ class Agent:
         checks = {name: self._service_checks.get(name) for name in app.service_names}
         return {"" if name == app.service_name else name: check for name, check in checks.items() if check is not None}
 
-    async def _enable_after_catch_up(self, tasks: TaskDriver) -> None:
+    async def _allow_actions_after_catch_up(self, tasks: TaskDriver) -> None:
         if self._dismissed:
             self._allow_starts_and_removals(tasks)
             return
@@ -459,7 +481,7 @@ class Agent:
 
     # -- the engine's containers
 
-    async def _relist_periodically(self, tasks: TaskDriver) -> None:
+    async def _resync_containers_periodically(self, tasks: TaskDriver) -> None:
         while True:
             await trio.sleep(self._config.resync_s)
             seen = [lifecycle.container for lifecycle in tasks if lifecycle.container is not None]
@@ -478,36 +500,36 @@ class Agent:
         for task_id, container in containers.items():
             # A lifecycle that has not yet received its task would remove the container.
             if task_id not in tasks and task_id not in before and labels.get_parent_task_id(task_id) not in unread:
-                tasks.feed(task_id, ContainerListed(container))
+                tasks.send_to_lifecycle(task_id, ContainerListed(container))
         for number, lifecycle in enumerate(tasks, 1):
             if number % _FEEDS_PER_STEP == 0:
                 await trio.lowlevel.checkpoint()
             # Skip lifecycles that began an operation since the listing began: the listing may be older than its result.
             if lifecycle.idle and lifecycle.operations == before.get(lifecycle.task_id, 0):
-                tasks.send_if_current(lifecycle, ContainerListed(containers.get(lifecycle.task_id)))
-        tasks.listed()
+                tasks.send_if_lifecycle_current(lifecycle, ContainerListed(containers.get(lifecycle.task_id)))
+        tasks.mark_containers_listed()
 
-    async def _clean_volumes(self) -> None:
+    async def _run_volume_cleaner(self) -> None:
         await self._caught_up()
         while True:
             records, pause_s = watched_tables(self._fsm.state), self._config.resync_s
             try:
-                await self.volume_cleaner.clean()
+                await self.volume_cleaner.reconcile_copies()
             except EngineError as error:
                 log.info("volumes_not_cleaned", reason=str(error))
                 pause_s = self._config.engine_retry_last_s
             with trio.move_on_after(pause_s):
                 await self._fsm.wait_for_change(**records)
 
-    async def _take_snapshots(self) -> None:
+    async def _run_pre_update_snapshots(self) -> None:
         await self._caught_up()
         await self._snapshots.run()
 
-    async def _adopt_volumes(self) -> None:
+    async def _run_anonymous_volume_adoption(self) -> None:
         await self._caught_up()
         await self._anonymous.run(pause_s=self._config.resync_s)
 
-    async def _clean_scratch(self) -> None:
+    async def _run_scratch_directory_cleaner(self) -> None:
         await self._caught_up()
         await self.scratch.run(pause_s=self._config.engine_retry_last_s)
 
@@ -520,7 +542,7 @@ def _may_have_mirrors(state: State, task: Task) -> bool:
     """
     if not (state.volume_groups or state.volume_policies):
         return False
-    policies = (find_policy(state, mount.name) for mount in state.resolve_spec(task).all_volumes)
+    policies = (find_replication_policy(state, mount.name) for mount in state.resolve_task_spec(task).all_volume_mounts)
     return any(each.copies > 1 for each in policies) or any(group.mirrors for group in list_task_groups(state, task))
 
 

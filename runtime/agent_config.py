@@ -13,7 +13,7 @@ class AgentConfig(Struct, frozen=True, kw_only=True):
     Attributes:
         offline_start_after_s: if the daemon finds no leader for this long after it starts, tasks are started from the
             node's last known state.
-        parallel_starts: the number of containers created or started at once; see `choose_parallel_starts`.
+        parallel_starts: the number of containers created or started at once; see `choose_container_start_concurrency`.
         parallel_stops: the number of containers stopped or removed at once. A stop mostly waits for the container's
             grace period, so this can be high.
         parallel_pulls: the number of images pulled at once.
@@ -50,7 +50,7 @@ class AgentConfig(Struct, frozen=True, kw_only=True):
             raise ValueError("engine_retry_last_s: expected at least engine_retry_first_s")
 
 
-def choose_parallel_starts(cpu_cores: float) -> int:
+def choose_container_start_concurrency(cpu_cores: float) -> int:
     """Return how many containers to start concurrently on a machine with `cpu_cores` cores.
 
     A start takes 0.2 s of CPU and a little waiting. These times were measured on 2 cores with `scripts/bench/deploy.py

@@ -11,7 +11,7 @@ class Backoff:
         self._last_s = last_s
         self._next_s = first_s
 
-    def next_s(self) -> float:
+    def next_delay_s(self) -> float:
         """Return the next delay, and double the one after it."""
         pause_s = self._next_s
         self._next_s = min(self._last_s, 2 * pause_s)

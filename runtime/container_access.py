@@ -21,7 +21,7 @@ from consensus.model.task import Health
 LogStreamName = Literal["stdout", "stderr"]
 
 
-class LayerRequest(Struct, frozen=True, kw_only=True):
+class WritableLayerScanRequest(Struct, frozen=True, kw_only=True):
     """A request to scan a container's writable layer for data that should be in a volume.
 
     Attributes:
@@ -125,7 +125,7 @@ class ContainerStats(Struct, frozen=True, kw_only=True):
     block_write_bytes: int | None
 
 
-class HealthRecord(Struct, frozen=True):
+class HealthProbeRecord(Struct, frozen=True):
     """One health probe, with the container's health after it. `message` is empty if the probe passed."""
 
     timestamp_s: float
@@ -139,7 +139,7 @@ class HealthReport(Struct, frozen=True, kw_only=True):
     health: Health
     last_check_s: float | None = None
     consecutive_failures: int = 0
-    history: list[HealthRecord] = []
+    history: list[HealthProbeRecord] = []
 
 
 class ExecStream(Protocol):

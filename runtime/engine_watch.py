@@ -14,8 +14,8 @@ from runtime.backoff import Backoff
 from runtime.engine.base import Engine, EngineEvent
 from runtime.engine.errors import EngineError, EngineUnavailable
 from runtime.node.conditions import NodeConditions
-from runtime.tasks.driver import TaskDriver
-from runtime.tasks.inputs import ContainerEvent, ProcessExited
+from runtime.tasks.lifecycle_inputs import ContainerEvent, ProcessExited
+from runtime.tasks.task_driver import TaskDriver
 
 log = structlog.get_logger()
 
@@ -39,7 +39,7 @@ class EngineWatch:
         self._doubted = trio.Event()
         self.problem: str | None = None
 
-    def doubt(self) -> None:
+    def request_ping(self) -> None:
         """Request an immediate ping of the engine, because a request to it failed."""
         self._doubted.set()
 
@@ -69,20 +69,21 @@ class EngineWatch:
                         task_status.started()
                     await self._follow_events(tasks, events)
             except EngineUnavailable as error:
-                await self._confirm_failure(tasks, error)
+                await self._confirm_failure_with_ping(tasks, error)
             except EngineError as error:
-                self._on_failure(tasks, error)
+                self._on_engine_unreachable(tasks, error)
             if first:
                 first = False
                 task_status.started()
             if self.problem is not None:
                 _report_exited_containers(tasks, self._engine)
-            await trio.sleep(backoff.next_s())
+            await trio.sleep(backoff.next_delay_s())
 
     async def _follow_events(self, tasks: TaskDriver, events: AsyncIterator[EngineEvent]) -> None:
         """Feed the engine's events to the lifecycles until the event stream ends or the engine stops responding.
 
-        A hung engine keeps its event stream open, so it is pinged regularly, and immediately after `doubt` is called.
+        A hung engine keeps its event stream open, so it is pinged regularly, and immediately after `request_ping` is
+        called.
 
         Raises:
             EngineError: the engine is not responding.
@@ -114,7 +115,7 @@ class EngineWatch:
         if problem is not None:
             raise problem
 
-    async def _confirm_failure(self, tasks: TaskDriver, error: EngineError) -> None:
+    async def _confirm_failure_with_ping(self, tasks: TaskDriver, error: EngineError) -> None:
         """Ping the engine before marking it unavailable, in case only one connection broke."""
         if self.problem is None:
             try:
@@ -123,7 +124,7 @@ class EngineWatch:
                 error = confirmation
             else:
                 return
-        self._on_failure(tasks, error)
+        self._on_engine_unreachable(tasks, error)
 
     def _on_engine_reachable(self, tasks: TaskDriver) -> None:
         if self.problem is not None:
@@ -132,7 +133,7 @@ class EngineWatch:
             self._conditions.clear(ConditionKind.ENGINE_UNAVAILABLE)
             tasks.on_engine_reachable()
 
-    def _on_failure(self, tasks: TaskDriver, error: EngineError) -> None:
+    def _on_engine_unreachable(self, tasks: TaskDriver, error: EngineError) -> None:
         if self.problem is None:
             log.warning("engine_unavailable", reason=str(error))
             tasks.on_engine_unreachable(str(error))
@@ -144,11 +145,11 @@ def _report_exited_containers(tasks: TaskDriver, engine: Engine) -> None:
     """Detect containers that have exited while the engine is unresponsive, so that they stop getting requests."""
     for lifecycle in tasks:
         container = lifecycle.container
-        if container is not None and container.status == "running" and engine.has_ended(container):
-            tasks.send_if_current(lifecycle, ProcessExited())
+        if container is not None and container.status == "running" and engine.has_container_ended(container):
+            tasks.send_if_lifecycle_current(lifecycle, ProcessExited())
 
 
 def _forward_engine_event(tasks: TaskDriver, event: EngineEvent) -> None:
     task_id = event.labels.get(labels.TASK)
     if task_id is not None and task_id in tasks:
-        tasks.feed(task_id, ContainerEvent(event.engine_id, event.action))
+        tasks.send_to_lifecycle(task_id, ContainerEvent(event.engine_id, event.action))

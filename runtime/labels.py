@@ -33,12 +33,12 @@ IMAGE_PORTS = "hivemind.image-ports"
 """The image's exposed ports, separated by commas. Set if the container runs the image's default server."""
 
 
-def own_labels(cluster_id: str, node_id: str) -> dict[str, str]:
+def make_node_ownership_labels(cluster_id: str, node_id: str) -> dict[str, str]:
     """Return the labels that all of this node's objects have. They also serve as the filter for listings and events."""
     return {CLUSTER: cluster_id, NODE: node_id}
 
 
-def is_own(labels: Mapping[str, str], cluster_id: str, node_id: str) -> bool:
+def belongs_to_this_node(labels: Mapping[str, str], cluster_id: str, node_id: str) -> bool:
     return labels.get(CLUSTER) == cluster_id and labels.get(NODE) == node_id
 
 
@@ -70,6 +70,6 @@ def is_side_container(task_id: str) -> bool:
     return _SIDE_SEPARATOR in task_id
 
 
-def scratch_name(task_id: str, directory: str) -> str:
+def make_scratch_volume_name(task_id: str, directory: str) -> str:
     """Return the engine's name for the volume that backs a replica's scratch directory."""
     return f"hivemind-{task_id}-{directory}"

@@ -29,7 +29,7 @@ _SET_AND_RUN = '{ echo "$0" > /proc/self/oom_score_adj; } 2> /dev/null; exec "$@
 def read_score(pid: int | str = "self") -> int:
     """Return a process's OOM score adjustment, or 0 if it cannot be read."""
     try:
-        return int(_file(pid).read_text())
+        return int(_get_score_path(pid).read_text())
     except (OSError, ValueError):
         return 0
 
@@ -39,11 +39,11 @@ def protect(pid: int | str = "self") -> int:
     for score in (DAEMON, 0):
         if read_score(pid) >= 0:
             with suppress(OSError):
-                _file(pid).write_text(str(score))
+                _get_score_path(pid).write_text(str(score))
     return read_score(pid)
 
 
-def task_score() -> int:
+def choose_task_process_oom_score() -> int:
     """Return the OOM score for tasks that run as plain processes.
 
     This is 0, as for containers, unless the daemon could not lower its own score. Then it is above the daemon's score.
@@ -68,8 +68,14 @@ def unprotected(
         folders = [os.path.join(cwd, folder) for folder in os.get_exec_path(env)]
         if shutil.which(program, mode=os.F_OK, path=os.pathsep.join(folders)) is None:
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), command[0])
-    return ["/bin/sh", "-c", _SET_AND_RUN, str(max(HELPER, task_score()) if score is None else score), *command]
+    return [
+        "/bin/sh",
+        "-c",
+        _SET_AND_RUN,
+        str(max(HELPER, choose_task_process_oom_score()) if score is None else score),
+        *command,
+    ]
 
 
-def _file(pid: int | str) -> Path:
+def _get_score_path(pid: int | str) -> Path:
     return Path(f"/proc/{pid}/oom_score_adj")

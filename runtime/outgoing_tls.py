@@ -10,8 +10,8 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import NamedTuple
 
-from consensus import durable
-from consensus.model.tls_settings import TRUSTED_CA
+from consensus import atomic_files
+from consensus.model.trusted_ca_settings import TRUSTED_CA
 
 
 class PrivateCas(NamedTuple):
@@ -46,7 +46,7 @@ def make_client_context() -> ssl.SSLContext:
     return context
 
 
-def check_private_cas(pem: str) -> None:
+def validate_private_ca_pem(pem: str) -> None:
     """Raise ValueError unless `pem` contains only certificates.
 
     Invalid content would break every connection, and a private key would be exposed to viewers.
@@ -60,12 +60,12 @@ def check_private_cas(pem: str) -> None:
         raise ValueError(f"{TRUSTED_CA}: {expected}") from None
 
 
-def find_git_ca() -> str | None:
+def find_git_ca_file() -> str | None:
     """Return the path of the CA file that git trusts, which all other requests to git servers use too."""
     return os.environ.get("GIT_SSL_CAINFO")
 
 
-def provide_ca_file(usual: str | None) -> str | None:
+def provide_combined_ca_bundle(usual: str | None) -> str | None:
     """Return the path of a CA bundle that combines `usual` with the cluster's private CAs.
 
     This is for programs that accept only one CA file. `usual` is the file that the program would otherwise use, or None
@@ -80,7 +80,7 @@ def provide_ca_file(usual: str | None) -> str | None:
     file = settings.folder / f"{hashlib.sha256(content).hexdigest()[:16]}.pem"
     if not file.exists():
         settings.folder.mkdir(exist_ok=True)
-        durable.write(file, content)
+        atomic_files.write(file, content)
     return str(file)
 
 

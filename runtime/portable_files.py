@@ -18,7 +18,7 @@ else:
 _WINDOWS_PERMISSIONS = 0o755
 
 
-def translate_mode(mode: int) -> int:
+def to_portable_file_mode(mode: int) -> int:
     """Return the permissions that a local file with `mode` gets in the cluster.
 
     Windows reports every file as world-writable and no script as executable, so its files get the same permissions as

@@ -1,4 +1,4 @@
-"""Writes the table of conflicts (`consensus.queries.stacks.operations.RULES`) into the manual."""
+"""Writes the table of conflicts (`consensus.queries.stacks.operation_conflicts.RULES`) into the manual."""
 
 from __future__ import annotations
 
@@ -6,58 +6,62 @@ import re
 from collections.abc import Collection
 from pathlib import Path
 
-from consensus.model.operation import Activity, Step
-from consensus.queries.stacks.operations import RULES
+from consensus.model.operation import OperationStage, OperationStep
+from consensus.queries.stacks.operation_conflicts import RULES
 
 PAGE = Path(__file__).parents[1] / "hivemind/docs/reference/overlaps.md"
 STEPS = {
-    Step.STACK_BACKUP: "stack backup",
-    Step.VOLUME_BACKUP: "volume backup",
-    Step.DEPLOY: "stack deploy",
-    Step.SETTINGS_CHANGE: "change of a stack's settings",
-    Step.ROLLOUT: "update or restart of an app with volumes",
-    Step.MIGRATION: "migration or hook",
-    Step.RESTORE: "start of a restore",
-    Step.RESTORE_STOP: "a restore's `stopping`",
-    Step.VOLUME_RESTORE: "volume or dump restore",
-    Step.UNDO: "volume undo, point-in-time restore",
-    Step.UPGRADE: "database upgrade",
-    Step.UPGRADE_CONVERSION: "its conversion",
-    Step.MOVE: "volume move",
-    Step.VOLUME_DELETE: "`volume delete`",
-    Step.DRAIN: "drain, reboot",
-    Step.LEAVE: "`leave`, scale-down",
-    Step.DAEMON_RESTART: "a node's turn in a cluster upgrade",
-    Step.CLUSTER_MAINTENANCE: "start of a reboot or cluster upgrade",
+    OperationStep.STACK_BACKUP: "stack backup",
+    OperationStep.VOLUME_BACKUP: "volume backup",
+    OperationStep.DEPLOY: "stack deploy",
+    OperationStep.SETTINGS_CHANGE: "change of a stack's settings",
+    OperationStep.ROLLOUT: "update or restart of an app with volumes",
+    OperationStep.MIGRATION: "migration or hook",
+    OperationStep.RESTORE: "start of a restore",
+    OperationStep.RESTORE_STOP: "a restore's `stopping`",
+    OperationStep.VOLUME_RESTORE: "volume or dump restore",
+    OperationStep.UNDO: "volume undo, point-in-time restore",
+    OperationStep.UPGRADE: "database upgrade",
+    OperationStep.UPGRADE_CONVERSION: "its conversion",
+    OperationStep.MOVE: "volume move",
+    OperationStep.VOLUME_DELETE: "`volume delete`",
+    OperationStep.DRAIN: "drain, reboot",
+    OperationStep.LEAVE: "`leave`, scale-down",
+    OperationStep.DAEMON_RESTART: "a node's turn in a cluster upgrade",
+    OperationStep.CLUSTER_MAINTENANCE: "start of a reboot or cluster upgrade",
 }
-_RESTORE = (Activity.RESTORE_FETCH, Activity.RESTORE_SWAP)
-NAMES: dict[tuple[Activity, ...], str] = {
-    (Activity.BACKUP,): "backup",
-    (Activity.DEPLOY,): "deploy or update",
-    (Activity.DEPLOY_PENDING,): "deploy with pending steps",
-    (Activity.HELM_CHANGE,): "Helm change",
-    (Activity.MIGRATION,): "migration",
-    (*_RESTORE, Activity.RESTORE_START): "restore",
+_RESTORE = (OperationStage.RESTORE_FETCH, OperationStage.RESTORE_SWAP)
+NAMES: dict[tuple[OperationStage, ...], str] = {
+    (OperationStage.BACKUP,): "backup",
+    (OperationStage.DEPLOY,): "deploy or update",
+    (OperationStage.DEPLOY_PENDING,): "deploy with pending steps",
+    (OperationStage.HELM_CHANGE,): "Helm change",
+    (OperationStage.MIGRATION,): "migration",
+    (*_RESTORE, OperationStage.RESTORE_START): "restore",
     _RESTORE: "restore before `starting`",
-    (Activity.RESTORE_FETCH, Activity.RESTORE_START): "restore in `fetching` or `starting`",
-    (Activity.RESTORE_SWAP,): "restore in `stopping` or `loading`",
-    (Activity.RESTORE_INCOMPLETE,): "incomplete restore",
-    (Activity.RESTORE_UNDOABLE,): "expiry of a restore's undo data",
-    (Activity.VOLUME_RESTORE, Activity.POINT_RESTORE, Activity.DUMP_LOAD): "volume, point-in-time or dump restore",
-    (Activity.VOLUME_RESTORE,): "volume restore",
-    (Activity.POINT_RESTORE,): "point-in-time restore",
-    (Activity.DUMP_LOAD,): "dump restore",
-    (Activity.UPGRADE_CHECK, Activity.UPGRADE_CONVERSION): "database upgrade",
-    (Activity.UPGRADE_CONVERSION,): "database conversion",
-    (Activity.MOVE,): "final sync of a move",
-    (Activity.DATA_HOLD,): "[data hold](upgrading.md#databases-outside-their-volumes)",
-    (Activity.REBOOT,): "reboot",
-    (Activity.CLUSTER_UPGRADE,): "cluster upgrade",
+    (OperationStage.RESTORE_FETCH, OperationStage.RESTORE_START): "restore in `fetching` or `starting`",
+    (OperationStage.RESTORE_SWAP,): "restore in `stopping` or `loading`",
+    (OperationStage.RESTORE_INCOMPLETE,): "incomplete restore",
+    (OperationStage.RESTORE_UNDOABLE,): "expiry of a restore's undo data",
+    (
+        OperationStage.VOLUME_RESTORE,
+        OperationStage.POINT_RESTORE,
+        OperationStage.DUMP_LOAD,
+    ): "volume, point-in-time or dump restore",
+    (OperationStage.VOLUME_RESTORE,): "volume restore",
+    (OperationStage.POINT_RESTORE,): "point-in-time restore",
+    (OperationStage.DUMP_LOAD,): "dump restore",
+    (OperationStage.UPGRADE_CHECK, OperationStage.UPGRADE_CONVERSION): "database upgrade",
+    (OperationStage.UPGRADE_CONVERSION,): "database conversion",
+    (OperationStage.MOVE,): "final sync of a move",
+    (OperationStage.DATA_HOLD,): "[data hold](upgrading.md#databases-outside-their-volumes)",
+    (OperationStage.REBOOT,): "reboot",
+    (OperationStage.CLUSTER_UPGRADE,): "cluster upgrade",
 }
 """A group comes before its parts."""
 
 
-def _name(activities: Collection[Activity]) -> str:
+def _name(activities: Collection[OperationStage]) -> str:
     rest, names = set(activities), []
     for group, name in NAMES.items():
         if rest.issuperset(group):

@@ -25,9 +25,9 @@ import structlog
 import trio
 from msgspec import Struct
 
-from api.stacks.catalog.folders import COMPOSE, read_templates
 from api.stacks.catalog.model import PUBLIC_SOURCES
-from consensus.model.versions import version_id
+from api.stacks.catalog.template_files import COMPOSE, read_templates
+from consensus.model.secret_and_config_versions import make_version_row_key
 from consensus.store.tables import list_keys
 from scripts.template_invariants import DOMAIN, INVARIANTS, Violation, find_broken_promises, find_violations
 from tests.api.catalog_cluster import start_world
@@ -81,7 +81,9 @@ async def check_template(world: World, client: Client, template: str, files: Map
         return plan
     state, stack, name = world.fsm.state, plan.answer["name"], template.partition("/")[2]
     apps = {key.rpartition("/")[2]: state.apps[key].spec for key in list_keys(state, "apps", stack)}
-    versions = (version_id(key, state.config_files[key].version) for key in list_keys(state, "config_files", stack))
+    versions = (
+        make_version_row_key(key, state.config_files[key].version) for key in list_keys(state, "config_files", stack)
+    )
     configs = [state.config_versions[each].content.decode(errors="replace") for each in versions]
     if f"{name}.yaml" in files:
         violations = find_violations(apps, configs, files[f"{name}.yaml"], "unless-stopped")

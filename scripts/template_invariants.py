@@ -16,7 +16,7 @@ from msgspec import Struct
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSpec
 from consensus.model.http_route import NO_TIMEOUT
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.volume_group import VolumePolicy
 
 DOMAIN = "app.mine.test"
@@ -74,9 +74,9 @@ def find_broken_promises(
 ) -> list[Violation]:
     """Compare a new stack that was installed with backups with `plan`, the `protection` of its dry run."""
     found = {*_check_databases(apps, schedules), *_check_failover(apps, policies, plan)}
-    pooled = {each.volume for each in policies if each.needs_pool}
+    pooled = {each.volume for each in policies if each.needs_storage_pool}
     for spec in schedules:
-        name = short(spec.volume)
+        name = strip_namespace(spec.volume)
         if spec.dump is None and spec.volume not in pooled:
             found.add(Violation("snapshot", f"volume {name}: its backups may be inconsistent"))
         if not any(line.startswith(f"Volume {name} ") and f"newest {spec.keep.count} " in line for line in plan):
@@ -108,7 +108,7 @@ def _check_failover(
         safe = {each.name for each in mounts if app.database and _SQL_MOUNT.fullmatch(each.mount_path)}
         if not safe and any(line.startswith(f"{name} confirms each commit") for line in plan):
             yield Violation("failover", f"{name}: it can lose commits")
-        for volume in {short(each.name) for each in mounts if each.name not in safe} - lossy:
+        for volume in {strip_namespace(each.name) for each in mounts if each.name not in safe} - lossy:
             yield Violation("failover", f"volume {volume}: it can lose files")
 
 

@@ -7,13 +7,15 @@ from collections.abc import Iterator
 from api.http.errors import Conflict
 from consensus import commands
 from consensus.model.node import TENANT_LABEL
-from consensus.queries.volumes.volume_groups import find_group
+from consensus.queries.volumes.volume_groups import find_volume_group
 from consensus.store.state import State
 
 
 def may_store_namespace_data(state: State, namespace: str, node_id: str) -> bool:
     """Return whether the node may store the namespace's data. Unknown nodes pass, since commands report them."""
-    return node_id not in state.nodes or state.nodes[node_id].belongs_to(state.find_required_tenant_label(namespace))
+    return node_id not in state.nodes or state.nodes[node_id].is_dedicated_to_tenant(
+        state.find_required_tenant_label(namespace)
+    )
 
 
 def require_allowed_node(state: State, namespace: str, node_id: str) -> None:
@@ -26,22 +28,22 @@ def require_allowed_node(state: State, namespace: str, node_id: str) -> None:
 
 def check_volume_placement(state: State, command: commands.AnyCommand) -> None:
     """Raise Conflict if the command places a volume on another tenant's node. Data already there may stay."""
-    for namespace, node_id in _list_placements(state, command):
+    for namespace, node_id in _list_volume_placements(state, command):
         require_allowed_node(state, namespace, node_id)
 
 
-def _list_placements(state: State, command: commands.AnyCommand) -> Iterator[tuple[str, str]]:
+def _list_volume_placements(state: State, command: commands.AnyCommand) -> Iterator[tuple[str, str]]:
     match command:
         case commands.Batch():
             for each in command.commands:
-                yield from _list_placements(state, each)
+                yield from _list_volume_placements(state, each)
         case commands.CreateVolume(volume=volume) if volume.node_id is not None and volume.cloned_from is None:
             yield volume.namespace, volume.node_id
         case commands.BindVolume():
             yield from _list_move_destination(state, command.name, command.node_id)
         case commands.BeginHandover():
             yield from _list_move_destination(state, command.volume, command.to)
-        case commands.PromoteCopy() if (group := find_group(state, command.volume)) is not None:
+        case commands.PromoteCopy() if (group := find_volume_group(state, command.volume)) is not None:
             chosen = [command.node_id] if command.node_id else group.mirror_ids
             if not any(may_store_namespace_data(state, group.namespace, each) for each in chosen):
                 yield from ((group.namespace, each) for each in chosen)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from api.http.errors import InvalidRequest
-from consensus.model.namespace import format_for_command, short
+from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.secret import Secret
 from consensus.queries.stacks.database_passwords import find_auto_rotating_server, find_database_server
 from consensus.store.state import State
@@ -21,7 +21,7 @@ def check_database_password(state: State, secret: Secret, value: bytes) -> list[
     """
     if (server := find_database_server(state, secret)) is None:
         return []
-    name = short(server.name)
+    name = strip_namespace(server.name)
     if not _PASSWORD.fullmatch(value):
         raise InvalidRequest(
             f"value: the URL of database {name} contains this password, so expected 1 to 256 letters, digits and"

@@ -13,7 +13,7 @@ import trio
 from api.deps import Deps
 from api.http.errors import SCANNER_RETRY_S, ApiError, Conflict, Unavailable
 from consensus.commands import AnyCommand, Batch
-from consensus.log.features import UNIDENTIFIED_ARCHIVES
+from consensus.log.feature_levels import UNIDENTIFIED_ARCHIVES
 from consensus.model.image_scan import ImageScan, describe_coverage_gaps, scan_key
 from consensus.model.namespace import Reach
 from consensus.model.security_policy import SecurityPolicy
@@ -21,8 +21,8 @@ from consensus.queries.apps import image_policy
 from consensus.queries.apps.image_policy import IntroducedImages
 from consensus.store.state import State
 from runtime.container_access import GatewayError
-from runtime.scanning.gateway import ScanGateway
 from runtime.scanning.messages import ImageNotScanned, ScannerMissing
+from runtime.scanning.scan_dispatch import ScanGateway
 
 SCAN_WAIT_S = 20.0
 """How long to wait for scans. Clients wait 30 s for a response, and retry requests that get status 503."""
@@ -54,7 +54,7 @@ async def check_image_policies(
     objections = [
         image_policy.describe_violation(image, objection)
         for part in parts
-        for image, objection in image_policy.evaluate_images(
+        for image, objection in image_policy.list_image_policy_violations(
             state, part.images, part.namespace, deps.now_s(), scans=scans
         )
         if not objection.blocks
@@ -67,7 +67,7 @@ def _describe_partial_scans(
 ) -> Iterator[str]:
     """Yield warnings for images that the policies allow although some public libraries may be unscanned."""
     for part in parts:
-        policies = image_policy.list_policies(state, part.namespace)
+        policies = image_policy.list_namespace_security_policies(state, part.namespace)
         # Stricter policies report partial scans themselves, unless the cluster cannot record the gap yet.
         is_silent = all(each.unscanned == "allow" for each in policies) or state.feature_level < UNIDENTIFIED_ARCHIVES
         for image in part.images:
@@ -84,9 +84,11 @@ async def _scan_unscanned_images(
     problems: dict[str, GatewayError] = {}
     wanted: dict[tuple[str, str], SecurityPolicy | None] = {}
     for part in parts:
-        enforced = [policy for policy in image_policy.list_policies(state, part.namespace) if policy.enforce]
+        enforced = [
+            policy for policy in image_policy.list_namespace_security_policies(state, part.namespace) if policy.enforce
+        ]
         strict = next((policy for policy in enforced if policy.unscanned == "block"), None)
-        missing = [image for image in part.images if enforced and _needs_scan(state, image, strict)]
+        missing = [image for image in part.images if enforced and _needs_vulnerability_scan(state, image, strict)]
         wanted |= {(image, part.namespace): strict for image in missing}
 
     async def scan(image: str, namespace: str) -> None:
@@ -109,7 +111,7 @@ async def _scan_unscanned_images(
     return scans
 
 
-def _needs_scan(state: State, image: str, strict: SecurityPolicy | None) -> bool:
+def _needs_vulnerability_scan(state: State, image: str, strict: SecurityPolicy | None) -> bool:
     """Return whether the image has no scan, or a partial scan that the policy `strict` would reject.
 
     A rescan may complete it, since the Java database may have been downloaded in the meantime.

@@ -32,7 +32,7 @@ def secret_hash(secret: str) -> str:
     return hashlib.sha256(secret.encode()).hexdigest()
 
 
-def read(text: str, *, state: State, now_s: float) -> ApiKey:
+def verify_api_key(text: str, *, state: State, now_s: float) -> ApiKey:
     """Verify `text`, the complete key from a client, and return the stored key.
 
     Raises:

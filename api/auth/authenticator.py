@@ -10,18 +10,18 @@ from collections.abc import Callable
 
 from msgspec import Struct
 
-from api.auth import api_keys, run_tokens, tokens
+from api.auth import api_keys, login_tokens, pipeline_run_tokens
+from api.auth.audit_journal import AuditJournal
 from api.auth.identity import Identity
-from api.auth.journal import AuditJournal
-from api.auth.lockout import Lockout
-from api.auth.run_identity import build_run_identity
-from api.catch_up import CatchUp
+from api.auth.lockout import LoginThrottle
+from api.auth.pipeline_run_identity import build_run_identity
 from api.deps import Deps
 from api.http.errors import ApiError, AuthenticationFailed, LockedOut, Unavailable
+from api.state_catch_up import StateCatchUp
 from consensus.authorization import grants
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.model.user import User, iter_key_and_ancestors
-from consensus.queries.security.provider_users import explain_expired_login
+from consensus.queries.security.sso_users import explain_expired_login
 from consensus.queries.security.two_factor import find_second_factor, must_enrol
 from consensus.store.state import State
 
@@ -42,12 +42,12 @@ class Authenticator:
     an argon2 hash per request. A change to the user's password or role invalidates the cache entry immediately.
     """
 
-    def __init__(self, deps: Deps, journal: AuditJournal, catch_up: CatchUp) -> None:
+    def __init__(self, deps: Deps, journal: AuditJournal, catch_up: StateCatchUp) -> None:
         self._deps = deps
         self._journal = journal
-        self._lockout = Lockout()
+        self._lockout = LoginThrottle()
         self._catch_up = catch_up
-        self._tokens: OrderedDict[str, tuple[bytes, tokens.TokenClaims]] = OrderedDict()
+        self._tokens: OrderedDict[str, tuple[bytes, login_tokens.TokenClaims]] = OrderedDict()
         self._memory_key = secrets.token_bytes(32)
         self._verified: OrderedDict[bytes, _CachedPasswordCheck] = OrderedDict()
         self._decoy_hash: str | None = None
@@ -58,7 +58,7 @@ class Authenticator:
             raise AuthenticationFailed("credentials are required: a token, an API key, or a user name and password")
         token, login = parse_bearer(authorization), parse_basic(authorization)
         if token is not None:
-            return await self.identify_bearer(token)
+            return await self.identify_token_with_catch_up(token)
         if login is not None:
             return await self._identify_password(*login, address)
         raise AuthenticationFailed("expected Authorization: Bearer or Basic")
@@ -74,12 +74,12 @@ class Authenticator:
         error = AuthenticationFailed(
             f"{username} uses two-factor authentication, so a password is not enough: log in, or use an API key"
         )
-        self._journal.note(
+        self._journal.add_record(
             user_id=user.id, address=address, action="password", target="", outcome=error.code, message=error.message
         )
         raise error
 
-    async def identify_bearer(self, token: str) -> Identity:
+    async def identify_token_with_catch_up(self, token: str) -> Identity:
         """Return the identity for a JWT or an API key. Before rejecting a token that this node does not know, catch up
         with the leader.
         """
@@ -109,7 +109,7 @@ class Authenticator:
 
         `token` is the request's JWT or API key, or None if it used a password.
         """
-        reach = identity.reach(need)
+        reach = identity.get_allowed_namespaces(need)
 
         def still_allowed() -> bool:
             state = self._deps.replica.state
@@ -123,29 +123,29 @@ class Authenticator:
             # Routes with `Access.SELF` check permissions in their handlers, so a change to any permission may matter.
             if need.access is Access.SELF:
                 return present.grants == identity.grants
-            return present.reach(need) == reach
+            return present.get_allowed_namespaces(need) == reach
 
         return still_allowed
 
     def _identify_token(self, token: str) -> Identity:
         state, now_s = self._deps.replica.state, self._deps.now_s()
-        if token.startswith(run_tokens.PREFIX):
-            return build_run_identity(state, run_tokens.verify(token, self._deps.run_key), now_s)
+        if token.startswith(pipeline_run_tokens.PREFIX):
+            return build_run_identity(state, pipeline_run_tokens.verify(token, self._deps.run_key), now_s)
         if token.startswith(api_keys.PREFIX):
             identity = _build_api_key_identity(token, state, now_s)
             self._journal.record_key_use(identity.key_id or "")
             return identity
         claims = self._get_verified_claims(token)
-        return _build_user_identity(state, tokens.check(claims, state=state, now_s=now_s), claims)
+        return _build_user_identity(state, login_tokens.check_claims_valid(claims, state=state, now_s=now_s), claims)
 
-    def _get_verified_claims(self, token: str) -> tokens.TokenClaims:
+    def _get_verified_claims(self, token: str) -> login_tokens.TokenClaims:
         """Return the claims of `token`. The signature check is cached for as long as the signing key stays valid."""
         keys = self._deps.token_keys()
         known = self._tokens.get(token)
         if known is not None and known[0] in keys:
             return known[1]
-        claims = tokens.verify(token, keys)
-        self._tokens[token] = (tokens.find_signing_key(token, keys), claims)
+        claims = login_tokens.verify(token, keys)
+        self._tokens[token] = (login_tokens.find_signing_key(token, keys), claims)
         if len(self._tokens) > MAX_CACHE_ENTRIES:
             self._tokens.popitem(last=False)
         return claims
@@ -161,9 +161,9 @@ class Authenticator:
         state = self._deps.replica.state
         user = state.find_user(username)
         memory = hashlib.blake2b(f"{username}\0{password}".encode(), key=self._memory_key, digest_size=32).digest()
-        if user is not None and self._is_cached(memory, user):
+        if user is not None and self._is_password_cached(memory, user):
             return user
-        wait_s = self._lockout.wait_s(username, address, self._deps.now_s())
+        wait_s = self._lockout.get_remaining_wait_s(username, address, self._deps.now_s())
         if wait_s:
             raise LockedOut(wait_s)
         right = await self._verify_password(user, password)
@@ -173,10 +173,12 @@ class Authenticator:
         if user is None or not right:
             error = self._choose_rejection_error(AuthenticationFailed("the user name or the password is wrong"))
             if isinstance(error, AuthenticationFailed):
-                self._lockout.failed(username, address, self._deps.now_s())
-                self._journal.note(user_id=username, address=address, action="password", target="", outcome=error.code)
+                self._lockout.record_login_failure(username, address, self._deps.now_s())
+                self._journal.add_record(
+                    user_id=username, address=address, action="password", target="", outcome=error.code
+                )
             raise error
-        self._lockout.succeeded(username, address)
+        self._lockout.record_login_success(username, address)
         self._cache_password(memory, user)
         return user
 
@@ -190,7 +192,7 @@ class Authenticator:
             return Unavailable("this node has not caught up with its cluster yet, so it cannot check these credentials")
         return error
 
-    def _is_cached(self, memory: bytes, user: User) -> bool:
+    def _is_password_cached(self, memory: bytes, user: User) -> bool:
         known = self._verified.get(memory)
         return (
             known is not None
@@ -235,7 +237,7 @@ def parse_basic(authorization: str | None) -> tuple[str, str] | None:
     return username, password
 
 
-def _build_user_identity(state: State, user: User, claims: tokens.TokenClaims | None = None) -> Identity:
+def _build_user_identity(state: State, user: User, claims: login_tokens.TokenClaims | None = None) -> Identity:
     lacks_factor = must_enrol(state, user)
     return Identity(
         user_id=user.id,
@@ -252,7 +254,7 @@ def _build_user_identity(state: State, user: User, claims: tokens.TokenClaims | 
 
 
 def _build_api_key_identity(token: str, state: State, now_s: float) -> Identity:
-    key = api_keys.read(token, state=state, now_s=now_s)
+    key = api_keys.verify_api_key(token, state=state, now_s=now_s)
     owner = state.users.get(key.created_by)
     if owner is None:
         raise AuthenticationFailed("the API key's user was deleted")

@@ -9,13 +9,13 @@ from api.http.errors import PermissionDenied
 from consensus.authorization.access import CHANGE_NODES, NAMESPACED, Access, RequiredPermission
 from consensus.authorization.grants import Grant
 from consensus.authorization.namespace_scope import EVERYWHERE, NOWHERE, NamespaceScope
-from consensus.log.features import BOUND_CREDENTIALS
-from consensus.model.origin import Origin
+from consensus.log.feature_levels import BOUND_CREDENTIALS
+from consensus.model.request_origin import Origin
 from consensus.model.user import ApiKey
 from consensus.store.state import State
 
 
-class RunScope(Struct, frozen=True, kw_only=True):
+class PipelineRunScope(Struct, frozen=True, kw_only=True):
     """The scope of a pipeline run attempt that deploys a stack on behalf of the stack's owner.
 
     Attributes:
@@ -31,10 +31,10 @@ class RunScope(Struct, frozen=True, kw_only=True):
     node_power: bool = False
     may_be_granted: bool = False
 
-    def limit(self, need: RequiredPermission) -> NamespaceScope:
+    def get_allowed_namespaces(self, need: RequiredPermission) -> NamespaceScope:
         """Return the namespaces in which a pipeline run has the permission `need`, if its owner has it.
 
-        `api.admission.pipeline_runs` applies further limits.
+        `api.admission.pipeline_run_limits` applies further limits.
         """
         if need.access <= Access.SELF or need.resource == "network-policies":
             return EVERYWHERE
@@ -43,7 +43,7 @@ class RunScope(Struct, frozen=True, kw_only=True):
         return NamespaceScope(frozenset({self.namespace}))
 
 
-class InputLimit(Struct, frozen=True):
+class StoredInputRestriction(Struct, frozen=True):
     """A restriction on a request that reuses input stored by a user without node access. The request then has no node
     access either.
 
@@ -56,7 +56,7 @@ class InputLimit(Struct, frozen=True):
     author: str
     approval: str
 
-    def limit(self, need: RequiredPermission) -> NamespaceScope:
+    def get_allowed_namespaces(self, need: RequiredPermission) -> NamespaceScope:
         if need == CHANGE_NODES:
             return NOWHERE
         return self.reach if need.resource in NAMESPACED else EVERYWHERE
@@ -96,11 +96,11 @@ class Identity(Struct, frozen=True, kw_only=True):
     login: str = ""
     session_id: str = ""
     must_enrol: bool = False
-    run: RunScope | None = None
-    input_limits: tuple[InputLimit, ...] = ()
+    run: PipelineRunScope | None = None
+    input_limits: tuple[StoredInputRestriction, ...] = ()
 
     @property
-    def without_run(self) -> Identity:
+    def without_pipeline_run(self) -> Identity:
         """This identity without its pipeline run scope.
 
         Used where the user's own permissions matter, such as to decide whether builds are sandboxed.
@@ -132,7 +132,7 @@ class Identity(Struct, frozen=True, kw_only=True):
 
     def is_revoked(self, state: State) -> bool:
         """Return whether these credentials have been revoked since authentication. Expiry does not count."""
-        if self.run is not None and not state.is_attempt_running(self.run.id, self.run.attempt):
+        if self.run is not None and not state.is_pipeline_attempt_running(self.run.id, self.run.attempt):
             return True
         return self.token_id in state.revoked_tokens or state.are_credentials_revoked(
             self.user_id, key_id=self.key_id or "", credentials_version=self.credentials_version
@@ -156,30 +156,30 @@ class Identity(Struct, frozen=True, kw_only=True):
     def access(self) -> Access:
         return min(grant.access for grant in self.grants)
 
-    def reach(self, need: RequiredPermission) -> NamespaceScope:
+    def get_allowed_namespaces(self, need: RequiredPermission) -> NamespaceScope:
         """Return the namespaces in which the user has the permission `need`."""
-        reach = EVERYWHERE if self.run is None else self.run.limit(need)
+        reach = EVERYWHERE if self.run is None else self.run.get_allowed_namespaces(need)
         for grant in self.grants:
-            reach &= grant.reach(need)
+            reach &= grant.find_allowed_namespaces(need)
         for each in self.input_limits:
-            reach &= each.limit(need)
+            reach &= each.get_allowed_namespaces(need)
         return reach
 
     def authorise(self, need: RequiredPermission) -> NamespaceScope:
         """Return the namespaces in which the user has the permission `need`. If there are none, raise PermissionDenied,
         naming the permission.
         """
-        reach = self.reach(need)
+        reach = self.get_allowed_namespaces(need)
         if reach.nowhere:
             raise self._make_denied_error(need)
         return reach
 
-    def authorise_in(self, need: RequiredPermission, namespace: str | None) -> None:
+    def authorise_in_namespace(self, need: RequiredPermission, namespace: str | None) -> None:
         """Raise PermissionDenied, naming the missing permission, if the user lacks `need` in `namespace`.
 
         Pass None as `namespace` for resources that belong to no namespace.
         """
-        if not self.reach(need).holds(namespace):
+        if not self.get_allowed_namespaces(need).holds(namespace):
             raise self._make_denied_error(need, "everywhere" if namespace is None else f"in namespace/{namespace}")
 
     def require_second_factor(self, operation: str = "") -> None:
@@ -194,7 +194,7 @@ class Identity(Struct, frozen=True, kw_only=True):
             )
 
     def _make_denied_error(self, need: RequiredPermission, where: str = "") -> PermissionDenied:
-        if self.run is not None and not self.run.limit(need).holds(self.run.namespace):
+        if self.run is not None and not self.run.get_allowed_namespaces(need).holds(self.run.namespace):
             return PermissionDenied(f"this needs permission {need.permission}, which a deploy from git never has")
         roles = (
             f"{self.role} (of the API key)"

@@ -30,19 +30,19 @@ _ADDRESS = _BackoffRule(20, 300.0)
 _USER = _BackoffRule(50, 30.0)
 
 
-class _Failures(Struct):
+class _LoginFailureCount(Struct):
     count: int
     last_s: float
     until_s: float
 
 
-class Lockout:
+class LoginThrottle:
     """Counts login failures, keeping only the `MAX_KEYS` users and addresses that failed most recently."""
 
     def __init__(self) -> None:
-        self._failures: OrderedDict[str, _Failures] = OrderedDict()
+        self._failures: OrderedDict[str, _LoginFailureCount] = OrderedDict()
 
-    def wait_s(self, username: str, address: str, now_s: float) -> float:
+    def get_remaining_wait_s(self, username: str, address: str, now_s: float) -> float:
         """Return the seconds until the next attempt is allowed, or 0 if it is allowed now."""
         waits = (
             known.until_s - now_s
@@ -52,11 +52,11 @@ class Lockout:
         )
         return max(0.0, *waits, 0.0)
 
-    def failed(self, username: str, address: str, now_s: float) -> None:
+    def record_login_failure(self, username: str, address: str, now_s: float) -> None:
         for key, rule in _list_counter_keys(username, address):
             known = self._failures.get(key)
             if known is None or known.last_s < now_s - FAILURE_TTL_S:
-                known = self._failures[key] = _Failures(0, now_s, now_s)
+                known = self._failures[key] = _LoginFailureCount(0, now_s, now_s)
             known.count += 1
             known.last_s = now_s
             if known.count >= rule.free:
@@ -65,19 +65,19 @@ class Lockout:
         while len(self._failures) > MAX_KEYS:
             self._failures.popitem(last=False)
 
-    def succeeded(self, username: str, address: str) -> None:
+    def record_login_success(self, username: str, address: str) -> None:
         """Record a successful login, resetting only the count for this user at this address.
 
         Otherwise an attacker could log in to their own account to get more attempts at other accounts.
         """
-        self._failures.pop(_make_address_key(username, address), None)
+        self._failures.pop(_make_user_address_key(username, address), None)
 
 
-def _make_address_key(username: str, address: str) -> str:
+def _make_user_address_key(username: str, address: str) -> str:
     return f"{username}@{address}"
 
 
 def _list_counter_keys(username: str, address: str) -> Iterator[tuple[str, _BackoffRule]]:
-    yield _make_address_key(username, address), _AT_ADDRESS
+    yield _make_user_address_key(username, address), _AT_ADDRESS
     yield f"@{address}", _ADDRESS
     yield f"{username}@", _USER

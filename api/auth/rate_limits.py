@@ -29,7 +29,7 @@ of a normal budget.
 Use = Literal["reads", "writes", "WebSockets"]
 
 
-def _make_window(limit: int | None, window_s: float) -> SlidingWindowLimiter | None:
+def _make_window_limiter(limit: int | None, window_s: float) -> SlidingWindowLimiter | None:
     return None if limit is None else SlidingWindowLimiter(limit, window_s)
 
 
@@ -38,12 +38,14 @@ class RateLimits:
 
     def __init__(self, settings: Settings) -> None:
         per_minute = settings.requests_per_ip_per_minute
-        self._per_ip = _make_window(per_minute, MINUTE_S)
-        self._per_client_ip = _make_window(per_minute and per_minute * CLIENT_BUDGETS_PER_ADDRESS, MINUTE_S)
+        self._per_ip = _make_window_limiter(per_minute, MINUTE_S)
+        self._per_client_ip = _make_window_limiter(per_minute and per_minute * CLIENT_BUDGETS_PER_ADDRESS, MINUTE_S)
         per_hour = settings.requests_per_user_per_hour
-        self._per_user = _make_window(per_hour, HOUR_S)
-        self._per_key = _make_window(per_hour, HOUR_S)
-        self._per_key_owner = _make_window(None if per_hour is None else per_hour * KEY_BUDGETS_PER_USER, HOUR_S)
+        self._per_user = _make_window_limiter(per_hour, HOUR_S)
+        self._per_key = _make_window_limiter(per_hour, HOUR_S)
+        self._per_key_owner = _make_window_limiter(
+            None if per_hour is None else per_hour * KEY_BUDGETS_PER_USER, HOUR_S
+        )
 
     def charge_address(self, address: str, use: Use, now_s: float, *, cost: int = 1) -> RateLimitBudget | None:
         return None if self._per_ip is None else self._per_ip.spend(f"{use} {address}", now_s, cost=cost)

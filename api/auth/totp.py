@@ -36,7 +36,7 @@ def find_matching_time_step(secret: bytes, code: str, now_s: float) -> int | Non
     The steps before and after the current one are accepted too, to allow for slow typing and clock skew. If several
     steps match, the latest is returned, so that the code cannot be replayed for that step.
     """
-    generator, present, typed = _make_generator(secret), int(now_s // STEP_S), _normalise(code)
+    generator, present, typed = _make_generator(secret), int(now_s // STEP_S), _normalise_code(code)
     steps = (present + 1, present, present - 1)
     return max((step for step in steps if hmac.compare_digest(generator.generate(step * STEP_S), typed)), default=None)
 
@@ -49,9 +49,9 @@ def derive_recovery_codes(seed: bytes) -> list[str]:
 
 
 def hash_recovery_code(code: str) -> str:
-    return hashlib.sha256(_normalise(code)).hexdigest()
+    return hashlib.sha256(_normalise_code(code)).hexdigest()
 
 
-def _normalise(code: str) -> bytes:
+def _normalise_code(code: str) -> bytes:
     """Lowercase a code and strip its separators. Apps show codes in groups, and people type them in either case."""
     return "".join(code.replace("-", "").split()).lower().encode()

@@ -34,7 +34,7 @@ def find_weakness(password: str, username: str) -> str | None:
         return f"expected a password that is not among the most common ones; {_ADVICE}"
     if _is_repetitive(text):
         return f"expected more than repeated or consecutive characters; {_ADVICE}"
-    if _is_made_of_names(text, _normalise_case(username)):
+    if _is_weak_without_names(text, _normalise_case(username)):
         return f"expected more than the name of the user or of Hivemind with a short or common addition; {_ADVICE}"
     return None
 
@@ -74,7 +74,7 @@ def _is_character_sequence(text: str) -> bool:
     return len(set(text)) <= 1 or any(text in row or text[::-1] in row for row in rows)
 
 
-def _is_made_of_names(text: str, username: str) -> bool:
+def _is_weak_without_names(text: str, username: str) -> bool:
     """Return whether `text` is weak once the user's and the service's names are removed.
 
     Names of one or two letters are ignored, since they occur in any text.

@@ -9,8 +9,8 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.containers.log_cursor import Notice
-from consensus.model.run import Run
+from api.containers.log_cursor import InsertedLogNotice
+from consensus.model.job_run import Run
 from consensus.model.task import Task, TaskState
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -46,7 +46,7 @@ class LogSource(Struct, frozen=True):
     tasks: Callable[[State], list[Task]]
     over: Callable[[State], bool]
 
-    def list_readable(self, state: State) -> list[Task]:
+    def list_tasks_with_logs(self, state: State) -> list[Task]:
         """Return the tasks that have a log, because a node has started them."""
         return [
             task for task in self.tasks(state) if task.node_id is not None and task.status.state >= TaskState.STARTING
@@ -87,7 +87,7 @@ async def merge_logs(
     containers now have their names. `notices` are lines to send first.
     """
     send, receive = trio.open_memory_channel[list[LogLine]](0)
-    reader = _Reader(fsm, containers, source, query, now_s, former)
+    reader = _MergedLogReader(fsm, containers, source, query, now_s, former)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reader.run, send, list(notices))
         async with receive:
@@ -95,7 +95,7 @@ async def merge_logs(
         nursery.cancel_scope.cancel()
 
 
-class _Reader:
+class _MergedLogReader:
     def __init__(
         self,
         fsm: StateMachine,
@@ -119,37 +119,39 @@ class _Reader:
             if notices:
                 await send.send(notices)
             for task in self._former.values():
-                nursery.start_soon(self._read, task, replace(self._query, follow=False), send)
+                nursery.start_soon(self._read_task_log, task, replace(self._query, follow=False), send)
             while True:
                 index = self._fsm.watch.index
                 readable = [
-                    task for task in self._source.list_readable(self._fsm.state) if self._has_requested_container(task)
+                    task
+                    for task in self._source.list_tasks_with_logs(self._fsm.state)
+                    if self._has_requested_container(task)
                 ]
                 over = self._source.over(self._fsm.state)
                 for task in readable:
                     if task.id not in known:
                         # `tail` limits only the history: a container that starts later is read from its first line.
                         query = self._query if not known or not self._query.follow else replace(self._query, tail=None)
-                        nursery.start_soon(self._read, task, query, send)
+                        nursery.start_soon(self._read_task_log, task, query, send)
                 known |= {task.id for task in readable}
                 if not self._query.follow or over:
                     break
-                await self._fsm.watch.wait_past(index)
+                await self._fsm.watch.wait_past_index(index)
 
     def _has_requested_container(self, task: Task) -> bool:
-        name, spec = self._query.container, self._fsm.state.resolve_spec(task)
+        name, spec = self._query.container, self._fsm.state.resolve_task_spec(task)
         return not name or any(side.name == name for side in spec.side_containers)
 
-    async def _read(self, task: Task, query: LogQuery, send: trio.MemorySendChannel[list[LogLine]]) -> None:
+    async def _read_task_log(self, task: Task, query: LogQuery, send: trio.MemorySendChannel[list[LogLine]]) -> None:
         """Read the log of `task`. With `follow`, resume each time the container starts or restarts."""
         async with self._limiter:
             with suppress(trio.BrokenResourceError):  # The client has disconnected.
-                last_s = await self._read_once(task, query, send)
-                while query.follow and (task_now := await self._wait_for_change(task)) is not None:
+                last_s = await self._read_until_log_ends(task, query, send)
+                while query.follow and (task_now := await self._wait_for_task_change(task)) is not None:
                     task = task_now
-                    last_s = await self._read_once(task, query, send, after_s=last_s)
+                    last_s = await self._read_until_log_ends(task, query, send, after_s=last_s)
 
-    async def _wait_for_change(self, seen: Task) -> Task | None:
+    async def _wait_for_task_change(self, seen: Task) -> Task | None:
         """Wait until the task's record differs from `seen`, and return it, or None if no more lines can follow."""
         while True:
             index, state = self._fsm.watch.index, self._fsm.state
@@ -158,9 +160,9 @@ class _Reader:
                 return None
             if task is not seen:
                 return task
-            await self._fsm.watch.wait_past(index)
+            await self._fsm.watch.wait_past_index(index)
 
-    async def _read_once(
+    async def _read_until_log_ends(
         self, task: Task, query: LogQuery, send: trio.MemorySendChannel[list[LogLine]], *, after_s: float | None = None
     ) -> float | None:
         """Read until the container's log ends. Return the time of the last line, or `after_s` if there was none."""
@@ -190,7 +192,7 @@ class _Reader:
         except GatewayError as error:
             if last_s is not None and isinstance(error, ContainerGone):
                 return last_s  # its log was read before the container was removed
-            notice = Notice(
+            notice = InsertedLogNotice(
                 "stderr", self._now_s, f"cannot read the log of this container: {error}".encode(), source=source
             )
             await send.send([notice])

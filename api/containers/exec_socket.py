@@ -15,9 +15,9 @@ import trio
 from msgspec import Struct
 
 from api.events.websocket import GOING_AWAY, UNAUTHENTICATED, CloseReason, Socket
-from api.http.closing import ShutdownSignal
 from api.http.errors import InvalidRequest
 from api.http.responses import encode
+from api.http.shutdown_signal import ShutdownSignal
 from runtime.container_access import ExecStream, GatewayError
 
 STDIN, STDOUT, STDERR = 0, 1, 2
@@ -58,7 +58,7 @@ def parse_command(text: str | None) -> tuple[str, ...]:
     return tuple(words)
 
 
-async def run(
+async def relay_exec_session(
     socket: Socket, command: ExecStream, closing: ShutdownSignal, *, check_s: float, still_allowed: Callable[[], bool]
 ) -> None:
     """Relay between `socket` and `command` until it exits, the server stops or the credentials become invalid.
@@ -113,7 +113,7 @@ async def _forward_input(socket: Socket, command: ExecStream) -> CloseReason:
     while True:
         message = await socket.receive()
         try:
-            await _handle_message(message, command)
+            await _handle_client_message(message, command)
         except (msgspec.MsgspecError, ValueError) as error:
             return CloseReason(CLOSE_UNSUPPORTED_DATA, str(error)[:100])
         except (GatewayError, OSError):
@@ -121,7 +121,7 @@ async def _forward_input(socket: Socket, command: ExecStream) -> CloseReason:
             await trio.sleep_forever()
 
 
-async def _handle_message(message: str | bytes, command: ExecStream) -> None:
+async def _handle_client_message(message: str | bytes, command: ExecStream) -> None:
     if isinstance(message, bytes):
         if message[:1] != bytes([STDIN]):
             raise ValueError("expected channel 0 (stdin)")

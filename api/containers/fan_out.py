@@ -12,7 +12,7 @@ from api.http.errors import InvalidRequest
 from consensus.model.node import NodeStatus
 from consensus.store.state import State
 from runtime.container_access import GatewayError
-from runtime.peers.nodes import Nodes, Service
+from runtime.peers.rpc import NodeRpc, Service
 
 Q = TypeVar("Q")
 T = TypeVar("T")
@@ -25,8 +25,8 @@ class NodeProblem(Struct, frozen=True):
     message: str
 
 
-async def call_nodes(
-    state: State, nodes: Nodes, node_id: str | None, service: Service[Q, T], request: Q
+async def call_service_on_nodes(
+    state: State, nodes: NodeRpc, node_id: str | None, service: Service[Q, T], request: Q
 ) -> tuple[dict[str, T], list[NodeProblem]]:
     """Call a peer service on `node_id`, or on all nodes if it is None. Return the responses by node, and the
     failures.

@@ -17,11 +17,11 @@ _DEFAULT_POSITION_KEY = "*"
 """The key of the default position, which applies to containers from which the client has received no line."""
 
 
-class Notice(LogLine, frozen=True):
+class InsertedLogNotice(LogLine, frozen=True):
     """A message that the API inserts into the stream. It belongs to no container's log, so it has no position."""
 
 
-class Position(Struct, frozen=True, array_like=True):
+class ContainerLogPosition(Struct, frozen=True, array_like=True):
     """The last line that a client has received from one container.
 
     Attributes:
@@ -48,27 +48,27 @@ class LogCursor:
 
     def __init__(self, header: str, start_s: float) -> None:
         try:
-            self._known = msgspec.json.decode(header, type=dict[str, Position])
+            self._known = msgspec.json.decode(header, type=dict[str, ContainerLogPosition])
         except (msgspec.MsgspecError, UnicodeError) as error:
             raise InvalidRequest(f"header X-Hivemind-Log-Cursor: {error}") from None
         self.resumes_at_s = min((each.time_s for each in self._known.values()), default=None)
         self._positions = dict(self._known)
-        self._changed = {} if self._known else {_DEFAULT_POSITION_KEY: Position(start_s)}
+        self._changed = {} if self._known else {_DEFAULT_POSITION_KEY: ContainerLogPosition(start_s)}
         self._skipped: dict[str, int] = {}
         self._caught_up: set[str] = set()
 
-    def advance(self, lines: Iterable[LogLine]) -> list[LogLine]:
+    def take_new_lines(self, lines: Iterable[LogLine]) -> list[LogLine]:
         """Return the lines that are new to the client, and advance its positions past them."""
-        new = [line for line in lines if isinstance(line, Notice) or not self._is_already_delivered(line)]
+        new = [line for line in lines if isinstance(line, InsertedLogNotice) or not self._is_already_delivered(line)]
         for line in new:
             last = self._positions.get(line.source)
-            if not isinstance(line, Notice) and (last is None or line.timestamp_s >= last.time_s):
+            if not isinstance(line, InsertedLogNotice) and (last is None or line.timestamp_s >= last.time_s):
                 count = last.lines + 1 if last is not None and last.time_s == line.timestamp_s else 1
-                position = Position(line.timestamp_s, count, zlib.crc32(line.text))
+                position = ContainerLogPosition(line.timestamp_s, count, zlib.crc32(line.text))
                 self._positions[line.source] = self._changed[line.source] = position
         return new
 
-    def take_changed_positions(self) -> dict[str, Position]:
+    def take_changed_positions(self) -> dict[str, ContainerLogPosition]:
         """Return the positions that have changed since the last call."""
         changed, self._changed = self._changed, {}
         return changed

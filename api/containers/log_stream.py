@@ -12,11 +12,11 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.containers.log_cursor import LogCursor, Notice, Position
+from api.containers.log_cursor import ContainerLogPosition, InsertedLogNotice, LogCursor
 from api.deps import ClusterView
-from api.http.closing import ShutdownSignal
-from api.http.liveness import compute_next_check_s, is_cut_off_from_leader
+from api.http.leader_contact import compute_leader_check_delay_s, is_cut_off_from_leader
 from api.http.responses import encode
+from api.http.shutdown_signal import ShutdownSignal
 from consensus import clock
 from consensus.encoding.timestamp import format_utc
 from runtime.container_access import LogLine
@@ -30,7 +30,7 @@ _NO_LEADER = b"[hivemind: this node has no leader, so this log may be incomplete
 class _CursorFrame(Struct, frozen=True, omit_defaults=True):
     """The payload of a cursor frame, which acknowledges the preceding frames. `end` marks the log as complete."""
 
-    cursor: dict[str, Position]
+    cursor: dict[str, ContainerLogPosition]
     end: bool = False
 
 
@@ -52,7 +52,7 @@ def prefix_timestamps(lines: Iterable[LogLine]) -> list[LogLine]:
     return [replace(line, text=b"%b %b" % (format_utc(line.timestamp_s).encode(), line.text)) for line in lines]
 
 
-def with_timestamps(form: LogFormat) -> LogFormat:
+def make_timestamped_format(form: LogFormat) -> LogFormat:
     """Return a variant of `form` that shows timestamps. Server-Sent Events already include them."""
     if form is EVENTS:
         return form
@@ -71,7 +71,7 @@ def encode_sse(lines: Iterable[LogLine]) -> bytes:
     )
 
 
-def encode_frames(lines: Iterable[LogLine]) -> bytes:
+def encode_multiplexed_frames(lines: Iterable[LogLine]) -> bytes:
     """Encode lines as multiplexed frames, one frame per run of lines from the same stream."""
     return b"".join(
         itertools.starmap(
@@ -97,10 +97,10 @@ class LogFormat(Struct, frozen=True):
 
 TEXT = LogFormat("text/plain; charset=utf-8", _encode_plain)
 EVENTS = LogFormat("text/event-stream; charset=utf-8", encode_sse, b": heartbeat\n\n")
-FRAMES = LogFormat(MULTIPLEXED, encode_frames, _encode_frame("stdout", b""))
+FRAMES = LogFormat(MULTIPLEXED, encode_multiplexed_frames, _encode_frame("stdout", b""))
 
 
-class LogBody:
+class LogStreamBody:
     """A response body that streams a log.
 
     It ends when `lines` ends, the server shuts down, or the client's credentials become invalid. `still_allowed` is
@@ -133,7 +133,7 @@ class LogBody:
         self._checked_s = trio.current_time()
         self._iterator: AsyncIterator[list[LogLine]] | None = None
 
-    async def __aenter__(self) -> LogBody:
+    async def __aenter__(self) -> LogStreamBody:
         self._iterator = await self._lines.__aenter__()
         return self
 
@@ -142,7 +142,7 @@ class LogBody:
     ) -> None:
         await self._lines.__aexit__(kind, error, trace)
 
-    def __aiter__(self) -> LogBody:
+    def __aiter__(self) -> LogStreamBody:
         return self
 
     async def __anext__(self) -> bytes:
@@ -159,7 +159,7 @@ class LogBody:
                     break
                 return self._encode_no_leader_notice()
             lines: list[LogLine] = []
-            wait_s = min(heartbeat_at_s - trio.current_time(), compute_next_check_s(self._cluster))
+            wait_s = min(heartbeat_at_s - trio.current_time(), compute_leader_check_delay_s(self._cluster))
             try:
                 with self._closing.wait_scope(wait_s):
                     lines = await anext(self._iterator)
@@ -175,7 +175,7 @@ class LogBody:
                 if not self._still_allowed():
                     break
             if self._cursor is not None:
-                lines = self._cursor.advance(lines)
+                lines = self._cursor.take_new_lines(lines)
             if lines:
                 return self._form.render(lines) + self._encode_cursor_frame()
             if trio.current_time() >= heartbeat_at_s:
@@ -187,7 +187,7 @@ class LogBody:
     def _encode_no_leader_notice(self) -> bytes:
         if self._form is EVENTS:
             return b": %b\n\n" % _NO_LEADER
-        return self._form.render([Notice("stderr", clock.now_s(), _NO_LEADER)])
+        return self._form.render([InsertedLogNotice("stderr", clock.now_s(), _NO_LEADER)])
 
     def _encode_cursor_frame(self) -> bytes:
         if self._cursor is None:

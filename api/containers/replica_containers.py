@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from api.http.errors import InvalidRequest
 from api.http.parameter import Parameter
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.workload import WorkloadSpec
 
 CONTAINER = Parameter("container", description="the name of an init container or a sidecar; by default the main one")
 
 
-def choose_container(spec: WorkloadSpec, name: str | None) -> str:
+def resolve_container_name(spec: WorkloadSpec, name: str | None) -> str:
     """Resolve `name` to an init container or sidecar, or to "" for the main container. Raises InvalidRequest.
 
     The main container has the name of its app or job.
     """
-    main = short(spec.name)
+    main = strip_namespace(spec.name)
     if name is None or name == main:
         return ""
     others = [side.name for side in spec.side_containers]

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from runtime.usage_history.usage import Usage, UsageSeries
 
 MetricValues = list[float | None]
@@ -60,32 +60,35 @@ def sum_usage(answers: Mapping[str, Sequence[UsageSeries]]) -> list[UsageSum]:
             if before is None:
                 found[key] = node_id, row
             else:
-                found[key] = before[0] if _has_direct_measurements(before[1]) else node_id, _add_series(before[1], row)
+                found[key] = (
+                    before[0] if _has_non_proxy_measurements(before[1]) else node_id,
+                    _add_series(before[1], row),
+                )
     known = (found[key] for key in sorted(found))
     return [
         _to_usage_sum(node_id, row)
         for node_id, row in known
-        if row.name in (row.app, node_id) or _has_direct_measurements(row)
+        if row.name in (row.app, node_id) or _has_non_proxy_measurements(row)
     ]
 
 
-def _has_direct_measurements(row: UsageSeries) -> bool:
+def _has_non_proxy_measurements(row: UsageSeries) -> bool:
     """Return whether the series has direct measurements of the node or container, not only proxied requests."""
     return any(value is not None for value in row.usage.memory)
 
 
 def _add_series(first: UsageSeries, second: UsageSeries) -> UsageSeries:
     one, other = first.usage, second.usage
-    added = {name: _add_values(getattr(one, name), getattr(other, name)) for name in one.__struct_fields__}
+    added = {name: _sum_metric_values(getattr(one, name), getattr(other, name)) for name in one.__struct_fields__}
     return replace(first, usage=Usage(**added))
 
 
 def _to_usage_sum(node_id: str, row: UsageSeries) -> UsageSum:
     of_app, usage = row.name == row.app, row.usage
     return UsageSum(
-        name=short(row.name) if of_app else row.name,
+        name=strip_namespace(row.name) if of_app else row.name,
         namespace=row.namespace,
-        app="" if of_app else short(row.app),
+        app="" if of_app else strip_namespace(row.app),
         node_id="" if of_app else node_id,
         cpu=usage.cpu,
         memory=usage.memory,
@@ -101,7 +104,7 @@ def _to_usage_sum(node_id: str, row: UsageSeries) -> UsageSum:
     )
 
 
-def _add_values(first: MetricValues, second: MetricValues) -> MetricValues:
+def _sum_metric_values(first: MetricValues, second: MetricValues) -> MetricValues:
     if not first or not second:
         return first or second  # a node with an earlier version lacks this metric
     return [

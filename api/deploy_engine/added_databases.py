@@ -13,17 +13,17 @@ from msgspec.structs import replace
 
 from api.deploy_engine.database_specs import (
     ENGINE_LABEL,
-    add_password_step,
+    add_set_password_step,
     get_default_url_variable,
+    make_data_volume_name,
+    make_database_app_spec,
     make_password_mount,
-    make_spec,
-    name_data_volume,
 )
 from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
-from api.deploy_engine.render.passwords import uses_password
+from api.deploy_engine.render.database_passwords import uses_password
 from api.deploy_engine.settings_patch import DatabaseChange, StackSettingsChange
 from api.http.errors import Conflict
-from consensus.apply.stack_rollouts import find_target_spec
+from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.model.added_database import IMAGE_LABEL, find_added_database_volume
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.database import guess_postgres_major
@@ -33,16 +33,16 @@ from consensus.model.setting import read_settings_section
 from consensus.model.stack_settings import StackSettings
 from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.queries.stacks.stack_deploys import find_row_by_name, is_down
-from consensus.queries.volumes.volume_groups import count_pool_hosts, make_database_policy
-from consensus.store.names import find_or_make_key
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.queries.stacks.stack_deploys import find_row_by_name, is_app_down
+from consensus.queries.volumes.volume_groups import count_pool_capable_nodes, make_database_policy
+from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 
 _PASSWORD_BYTES = 24
 
 
-def fill_database_defaults(
+def with_database_defaults(
     state: State, stack: str, body: StackSettingsChange, settings: StackSettings, running: DesiredObjects
 ) -> StackSettingsChange:
     """Return `body` with the spec and all fields filled in for each database that it adds or changes.
@@ -55,19 +55,25 @@ def fill_database_defaults(
             continue
         own = settings.get_service(name)
         if own.database is None or own.spec is None:
-            _check_new_database(state, stack, name, given, is_taken=own.is_added or running.has_service(name))
+            _check_new_database(
+                state, stack, name, given, is_taken=own.is_added_through_settings or running.has_service(name)
+            )
             default = getattr(read_settings_section(state.settings, DatabaseSettings), f"{given.engine}_image")
-            has_data = find_row_by_name(state, "volumes", stack, name_data_volume(name)) is not None
+            has_data = find_row_by_name(state, "volumes", stack, make_data_volume_name(name)) is not None
             retained = has_data and settings.retained_images.get(name)
             image = given.image or _find_image_for_data(state, stack, name) or retained or default
-            spec, variable, clients = make_spec(name, given.engine, image), get_default_url_variable(given.engine), None
+            spec, variable, clients = (
+                make_database_app_spec(name, given.engine, image),
+                get_default_url_variable(given.engine),
+                None,
+            )
         elif own.database.engine != given.engine:
             raise Conflict(f"services.{name}.database.engine: {name} is {own.database.engine}; choose another name")
         else:
             spec = replace(own.spec, image=_find_image_for_data(state, stack, name) or own.spec.image)
-            spec = _change_image(state, stack, spec, given.image or spec.image)
+            spec = _with_compatible_image(state, stack, spec, given.image or spec.image)
             variable, clients = own.database.variable, own.database.services
-        spec = add_password_step(spec, given.engine) if given.applies_password else spec
+        spec = add_set_password_step(spec, given.engine) if given.applies_password else spec
         clients = clients if given.services is UNSET else given.services
         database = replace(given, variable=given.variable or variable, services=clients)
         services[name] = replace(change, spec=spec, database=database)
@@ -77,16 +83,16 @@ def fill_database_defaults(
 def _check_new_database(state: State, stack: str, name: str, given: DatabaseChange, *, is_taken: bool) -> None:
     if is_taken:
         raise Conflict(f"services.{name}: stack {stack!r} already has a service {name!r}; choose another name")
-    volume = find_row_by_name(state, "volumes", stack, name_data_volume(name))
+    volume = find_row_by_name(state, "volumes", stack, make_data_volume_name(name))
     if volume is not None and volume.labels.get(ENGINE_LABEL) != given.engine:
         raise Conflict(
-            f"services.{name}: volume {name_data_volume(name)} exists, and is not from an added"
+            f"services.{name}: volume {make_data_volume_name(name)} exists, and is not from an added"
             f" {given.engine} database;"
             " choose another name"
         )
 
 
-def _change_image(state: State, stack: str, spec: AppSpec, image: str) -> AppSpec:
+def _with_compatible_image(state: State, stack: str, spec: AppSpec, image: str) -> AppSpec:
     """Return `spec` with a new image. Raises `Conflict` if that changes the data's major version.
 
     A server that has never run is exempt, because it may have the wrong image for its data, which the user must be able
@@ -97,7 +103,7 @@ def _change_image(state: State, stack: str, spec: AppSpec, image: str) -> AppSpe
     if known is not None and known.data is not None:
         major: int | None = known.data.major
     else:
-        major = None if app is None or is_down(state, app) else guess_postgres_major(spec.image)
+        major = None if app is None or is_app_down(state, app) else guess_postgres_major(spec.image)
     if spec.database is not None and image != spec.image and len({major, guess_postgres_major(image)} - {None}) > 1:
         raise Conflict(
             f"services.{spec.name}.database.image: another major version cannot read the data; convert it with"
@@ -106,7 +112,7 @@ def _change_image(state: State, stack: str, spec: AppSpec, image: str) -> AppSpe
     return replace(spec, image=image)
 
 
-def keep_database_images(state: State, stack: str, settings: StackSettings) -> StackSettings:
+def with_images_matching_data(state: State, stack: str, settings: StackSettings) -> StackSettings:
     """Return `settings` with the image that each database's data needs, for example after `database upgrade`.
 
     Call this on the stored settings, before applying a change that may choose another image.
@@ -125,7 +131,7 @@ def _find_image_for_data(state: State, stack: str, name: str) -> str:
         app.spec
     ) is not None:
         return find_target_spec(state, app).image
-    volume = find_row_by_name(state, "volumes", stack, name_data_volume(name))
+    volume = find_row_by_name(state, "volumes", stack, make_data_volume_name(name))
     return "" if volume is None else volume.labels.get(IMAGE_LABEL, "")
 
 
@@ -149,13 +155,13 @@ def add_database_resources(state: State, stack: str, wanted: DesiredObjects) -> 
         clients = (spec for spec in wanted.workloads if spec.name != name and uses_password(spec, name))
         networks = _choose_networks(stack, () if running is None else running.networks, clients)
         apps[name] = replace(apps[name], networks=networks)
-        volume, password = name_data_volume(name), make_password_mount(name).name
+        volume, password = make_data_volume_name(name), make_password_mount(name).name
         has_volume = find_row_by_name(state, "volumes", stack, volume) is not None
         if volume in volumes and not has_volume:
             labels = {**volumes[volume].labels, ENGINE_LABEL: settings.databases[name].engine}
             volumes[volume] = replace(volumes[volume], labels=labels)
             # For a managed PostgreSQL, the cluster sets up replication automatically.
-            if apps[name].database is None and (request := _make_replication_request(state, stack, volume)):
+            if apps[name].database is None and (request := _make_volume_replication_policy(state, stack, volume)):
                 policies.setdefault(volume, request)
         if find_row_by_name(state, "secrets", stack, password) is None:
             if has_volume:
@@ -181,11 +187,11 @@ def _choose_networks(stack: str, present: Iterable[str], clients: Iterable[Workl
     return sorted(joined)
 
 
-def _make_replication_request(state: State, stack: str, volume: str) -> PolicyRequest | None:
-    if not (hosts := count_pool_hosts(state, stack)):
+def _make_volume_replication_policy(state: State, stack: str, volume: str) -> PolicyRequest | None:
+    if not (hosts := count_pool_capable_nodes(state, stack)):
         return None
     copies = make_database_policy(
-        state, find_or_make_key(make_namespace_lookup(state, "volumes"), stack, volume), hosts
+        state, find_or_make_row_key(make_namespace_lookup(state, "volumes"), stack, volume), hosts
     ).copies
     # Without an explicit number of copies, a replica is added when the cluster grows.
     return PolicyRequest(pooled=True, copies=copies if copies > 1 else None)

@@ -10,15 +10,15 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import HOOK, ComposeContent, DesiredObjects, Owner
-from api.deploy_engine.moves import RoutesAndPorts, list_moving
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.route_and_port_moves import RoutesAndPorts, map_moving_routes_and_ports
 from api.deploy_engine.volume_policies import list_policy_changes, to_policy_request
 from api.dispatch.batch import Operation
-from api.specs.image_pins import strip_image_digests
-from consensus.apply.naming import to_user_facing_spec
-from consensus.apply.stack_rollouts import find_running_deployment, find_target_spec
+from api.specs.image_digest_pinning import strip_image_digests
+from consensus.apply.name_resolution import to_user_facing_spec
+from consensus.apply.stack_change_blockers import find_running_deployment, find_target_spec
 from consensus.authorization.access import Access, RequiredPermission
-from consensus.log.features import ENDING_APPS, STACK_STATES
+from consensus.log.feature_levels import ENDING_APPS, STACK_STATES
 from consensus.model.anonymous_volume import upgrade_legacy_volumes
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
@@ -26,21 +26,21 @@ from consensus.model.config_file import ConfigFile
 from consensus.model.job import JobSpec
 from consensus.model.mount_passwords import hide_passwords
 from consensus.model.mounts import DataMount
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
+from consensus.model.secret_and_config_versions import encode_as_text, make_version_row_key
 from consensus.model.spec_merge import sort_keyed_lists
-from consensus.model.versions import encode_as_text, version_id
 from consensus.model.volume import Volume
 from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.apps import data_uses
-from consensus.queries.apps.dependencies import count_replicas_before_stop, is_stopped, list_ended_replicas
-from consensus.queries.apps.new_versions import has_pending_version
-from consensus.queries.namespaces import make_namespace_lookup
+from consensus.queries.apps import secret_and_config_usage
+from consensus.queries.apps.dependencies import count_replicas_before_stop, is_app_stopped, list_ended_replicas
+from consensus.queries.apps.secret_and_config_rollouts import has_pending_version
+from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.stacks.database_passwords import find_auto_rotating_server
-from consensus.queries.stacks.migrations import needs_explicit_rerun
+from consensus.queries.stacks.migrations import must_not_rerun_after_abort
 from consensus.queries.volumes.data_holds import explain_data_hold, is_held
-from consensus.queries.volumes.volume_groups import find_policy
-from consensus.store.names import find_key, find_or_make_key
+from consensus.queries.volumes.volume_groups import find_replication_policy
+from consensus.store.name_resolution import find_or_make_row_key, find_row_key
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
 
@@ -132,7 +132,7 @@ def plan_changes(
         ).items()
         if owner is None or owner.claims(app.spec.labels, is_wanted=name in wanted.apps)
     }
-    yield from _plan_kind_changes(state, namespace, wanted, owner)
+    yield from _plan_app_job_conversions(state, namespace, wanted, owner)
     if prune:
         # First, because another app may take over a published port.
         for name in present.keys() - wanted.apps.keys() - wanted.jobs.keys():
@@ -143,20 +143,20 @@ def plan_changes(
     yield from contents
     yield from _plan_certificates(state, namespace, wanted)
     renewed = {(each.kind, each.name) for each in contents if each.verb == "update"}
-    yield from _plan_policies(state, namespace, wanted, owner, prune=prune)
-    moving = list_moving({name: app.spec for name, app in present.items()}, wanted.apps)
-    for name in _sort_by_dependency(wanted.apps):
+    yield from _plan_network_policies(state, namespace, wanted, owner, prune=prune)
+    moving = map_moving_routes_and_ports({name: app.spec for name, app in present.items()}, wanted.apps)
+    for name in _sort_apps_by_dependency(wanted.apps):
         spec = wanted.apps[name]
         app = present.get(name)
         if app is None:
-            if _find_key(state, "apps", namespace, name) in state.apps:
+            if _find_or_make_row_key(state, "apps", namespace, name) in state.apps:
                 raise _make_ownership_error("app", name, namespace, owner)
             yield PlannedChange("app", name, "create", _make_operation("POST", "/deploy", namespace), spec)
             continue
         if is_held(state, app.name):
             yield PlannedChange("app", name, "none", warning=explain_data_hold(app.name))
             continue
-        planned = _plan_app(state, app, wanted, is_renewed=_mounts_updated_content(spec, renewed))
+        planned = _plan_existing_app_change(state, app, wanted, is_renewed=_mounts_updated_content(spec, renewed))
         if planned.verb == "none" and name in wanted.restarts:
             restart = _make_operation("POST", "/restart", namespace, {"name": name})
             planned = replace(planned, verb="restart", operation=restart)
@@ -170,7 +170,7 @@ def plan_changes(
     yield from _plan_jobs(state, namespace, wanted, owner, prune=prune)
 
 
-def _plan_kind_changes(
+def _plan_app_job_conversions(
     state: State, namespace: str, wanted: DesiredObjects, owner: Owner | None
 ) -> Iterator[PlannedChange]:
     """Plan the deletion of `owner`'s apps that become jobs, and vice versa. An app and a job cannot share a name."""
@@ -188,10 +188,10 @@ def _plan_endpoint_release(state: State, app: App, moving: RoutesAndPorts) -> Op
     spec = moving.remove_from(to_request_spec(state, app.spec))
     if spec.update_strategy is not None and spec.update_strategy.hooks is not None:
         spec = replace(spec, update_strategy=replace(spec.update_strategy, hooks=None))
-    return _make_operation("PUT", f"/apps/{short(app.name)}", app.spec.namespace, _make_body(spec))
+    return _make_operation("PUT", f"/apps/{strip_namespace(app.name)}", app.spec.namespace, _make_body(spec))
 
 
-def convert_pins_for_request(state: State, spec: W) -> W:
+def convert_pinned_versions_for_request(state: State, spec: W) -> W:
     """Convert a stored spec's pinned secret and config versions into the form used in a request.
 
     A mount keeps an explicit version number only if that version still exists and is not the newest. The mount of an
@@ -199,7 +199,7 @@ def convert_pins_for_request(state: State, spec: W) -> W:
     """
 
     def name(table: str, mount: DataMount) -> DataMount:
-        row = getattr(state, table).get(_find_key(state, table, spec.namespace, mount.name))
+        row = getattr(state, table).get(_find_or_make_row_key(state, table, spec.namespace, mount.name))
         if mount.has_fixed_version:
             return replace(mount, pinned=0)
         if row is None or mount.used_version not in row.versions or mount.used_version == row.version:
@@ -209,7 +209,7 @@ def convert_pins_for_request(state: State, spec: W) -> W:
         skipped = row.version if state.feature_level >= STACK_STATES else 0
         return replace(mount, pinned=0, version=mount.used_version, skipped=skipped)
 
-    return data_uses.map_data_mounts(spec, name)
+    return secret_and_config_usage.transform_secret_and_config_mounts(spec, name)
 
 
 def to_request_spec(state: State, stored: W) -> W:
@@ -223,8 +223,11 @@ def to_request_spec(state: State, stored: W) -> W:
     def release(table: str, mount: DataMount) -> DataMount:
         return _unpin_mount(mount) if app is not None and has_pending_version(state, app, table, mount) else mount
 
-    return convert_pins_for_request(
-        state, to_user_facing_spec(state, data_uses.map_data_mounts(stored, release), pins=True)
+    return convert_pinned_versions_for_request(
+        state,
+        to_user_facing_spec(
+            state, secret_and_config_usage.transform_secret_and_config_mounts(stored, release), pins=True
+        ),
     )
 
 
@@ -232,13 +235,13 @@ def _unpin_mount(mount: DataMount) -> DataMount:
     return replace(mount, pinned=0, version=None, skipped=0)
 
 
-def _plan_app(state: State, app: App, wanted: DesiredObjects, *, is_renewed: bool) -> PlannedChange:
+def _plan_existing_app_change(state: State, app: App, wanted: DesiredObjects, *, is_renewed: bool) -> PlannedChange:
     """Plan the change to an existing app. `is_renewed` says that one of its secrets or configs gets a new version."""
-    name, namespace = short(app.name), app.spec.namespace
+    name, namespace = strip_namespace(app.name), app.spec.namespace
     spec, deployment, coming = wanted.apps[name], find_running_deployment(state, app), find_target_spec(state, app)
     # The number of replicas of a global app follows from the nodes.
     is_unsized = name in wanted.unsized or (spec.is_global and coming.is_global)
-    resumes = wanted.starts and is_stopped(state, app) and (is_unsized or spec.replicas > 0)
+    resumes = wanted.starts and is_app_stopped(state, app) and (is_unsized or spec.replicas > 0)
     replicas = (count_replicas_before_stop(state, app) or 1) if resumes else coming.replicas
     starts = state.feature_level >= ENDING_APPS and (resumes or (wanted.starts and list_ended_replicas(state, app)))
     start = _make_operation("POST", f"/apps/{name}/start", namespace)
@@ -260,7 +263,7 @@ def _plan_app(state: State, app: App, wanted: DesiredObjects, *, is_renewed: boo
         return PlannedChange("app", name, "none", deployment_id=None if deployment is None else deployment.id)
     if not resumes and deployment is not None and is_wanted(app.spec):
         rollback = _make_operation("POST", f"/deployments/{deployment.id}/rollback", namespace)
-        retries = (start,) if wanted.starts and spec.replicas and needs_explicit_rerun(state, app) else ()
+        retries = (start,) if wanted.starts and spec.replicas and must_not_rerun_after_abort(state, app) else ()
         after = to_user_facing_spec(state, app.spec)
         return PlannedChange("app", name, "update", rollback, before=coming, after=after, follow_ups=retries)
     if is_unsized and not spec.is_global:
@@ -273,8 +276,8 @@ def _plan_app(state: State, app: App, wanted: DesiredObjects, *, is_renewed: boo
 
 def _list_outdated_mounts(state: State, spec: AppSpec) -> Iterator[DataMount]:
     """Yield the secret and config mounts of a stored spec that should use the newest version but use an older one."""
-    for table in data_uses.FIELDS:
-        for mount in data_uses.list_data_mounts(spec, table):
+    for table in secret_and_config_usage.FIELDS:
+        for mount in secret_and_config_usage.list_secret_or_config_mounts(spec, table):
             row = getattr(state, table).get(mount.name)
             if row is not None and mount.on_change != "none" and not mount.version and 0 < mount.pinned < row.version:
                 yield mount
@@ -294,7 +297,7 @@ def plan_deletions(
     )
     for kind, table, path, names in kinds:
         for name in names:
-            if _find_key(state, table, namespace, name) in getattr(state, table):
+            if _find_or_make_row_key(state, table, namespace, name) in getattr(state, table):
                 operation = _make_operation("DELETE", f"/{path}/{name}", namespace)
                 if kind == "volume":
                     # Force it, because the apps' containers are still stopping.
@@ -305,7 +308,7 @@ def plan_deletions(
             yield PlannedChange(_POLICY, name, "delete", Operation("DELETE", f"{_POLICIES}/{name}"))
 
 
-def _list_owned(state: State, table: str, namespace: str, owner: Owner) -> list[Any]:
+def _list_rows_of_owner(state: State, table: str, namespace: str, owner: Owner) -> list[Any]:
     found = (row for label in owner.labels for row in list_rows_by_label(state, table, namespace, label, owner.name))
     return list({row.name: row for row in found}.values())
 
@@ -315,12 +318,12 @@ def _map_existing_workloads(
 ) -> dict[str, Any]:
     """Return the apps or jobs in `namespace` that have one of `names` or `owner`'s label, by unqualified name."""
     home = make_namespace_lookup(state, table)
-    keys = (key for name in names if (key := find_key(home, namespace, name)) is not None)
-    owned = [] if owner is None else _list_owned(state, table, namespace, owner)
-    return {short(row.name): row for row in (*owned, *(getattr(state, table)[key] for key in keys))}
+    keys = (key for name in names if (key := find_row_key(home, namespace, name)) is not None)
+    owned = [] if owner is None else _list_rows_of_owner(state, table, namespace, owner)
+    return {strip_namespace(row.name): row for row in (*owned, *(getattr(state, table)[key] for key in keys))}
 
 
-def _plan_policies(
+def _plan_network_policies(
     state: State, namespace: str, wanted: DesiredObjects, owner: Owner | None, *, prune: bool
 ) -> Iterator[PlannedChange]:
     """Plan the changes to network policies. They are applied before the apps that they protect."""
@@ -335,7 +338,7 @@ def _plan_policies(
             yield PlannedChange(_POLICY, name, "update", update, before=existing, after=policy)
     if not prune or owner is None:
         return
-    for policy in _list_owned(state, "network_policies", namespace, owner):
+    for policy in _list_rows_of_owner(state, "network_policies", namespace, owner):
         if (name := policy.name) not in wanted.policies and HOOK not in policy.labels:
             yield PlannedChange(_POLICY, name, "delete", Operation("DELETE", f"{_POLICIES}/{name}"))
 
@@ -374,17 +377,17 @@ def _plan_jobs(
 
 def _plan_volumes(state: State, namespace: str, wanted: DesiredObjects) -> Iterator[PlannedChange]:
     for name in sorted(wanted.external):
-        if _find_key(state, "volumes", namespace, name) not in state.volumes:
+        if _find_or_make_row_key(state, "volumes", namespace, name) not in state.volumes:
             raise Misplaced(
                 f"volumes.{name}: external, but there is none in namespace {namespace!r}; create it with"
                 f" `hivemind volume create {name} --namespace {namespace}`"
             )
     updates = {
-        short(volume.name): _plan_volume_policy_update(state, namespace, volume, request)
+        strip_namespace(volume.name): _plan_volume_policy_update(state, namespace, volume, request)
         for volume, request in list_policy_changes(state, namespace, wanted)
     }
     for name, volume in wanted.volumes.items():
-        if _find_key(state, "volumes", namespace, name) in state.volumes:
+        if _find_or_make_row_key(state, "volumes", namespace, name) in state.volumes:
             yield updates.pop(name, PlannedChange("volume", name, "none"))
         else:
             body = {key: value for key, value in _make_body(volume).items() if key != "created_at_s"}
@@ -396,7 +399,7 @@ def _plan_volumes(state: State, namespace: str, wanted: DesiredObjects) -> Itera
 
 
 def _plan_volume_policy_update(state: State, namespace: str, volume: Volume, request: PolicyRequest) -> PlannedChange:
-    name, present = short(volume.name), find_policy(state, volume.name)
+    name, present = strip_namespace(volume.name), find_replication_policy(state, volume.name)
     update = _make_operation("PATCH", f"/volumes/{name}", namespace, _make_body(request))
     before, after = to_policy_request(present), to_policy_request(request.apply_to(present))
     if present.auto_copies and request.copies == present.copies:
@@ -405,10 +408,10 @@ def _plan_volume_policy_update(state: State, namespace: str, volume: Volume, req
     return PlannedChange("volume", name, "update", update, before=before, after=after)
 
 
-def describe_volume_differences(state: State, namespace: str, wanted: DesiredObjects) -> Iterator[Note]:
+def describe_volume_differences(state: State, namespace: str, wanted: DesiredObjects) -> Iterator[DeployNote]:
     """Yield a note for each existing volume that keeps settings that differ from those in `wanted`."""
     for name, volume in wanted.volumes.items():
-        present = state.volumes.get(_find_key(state, "volumes", namespace, name))
+        present = state.volumes.get(_find_or_make_row_key(state, "volumes", namespace, name))
         if present is None:
             continue
         settings = [
@@ -422,7 +425,7 @@ def describe_volume_differences(state: State, namespace: str, wanted: DesiredObj
         ]
         kept = [f"{field} {old}" for field, old, new in settings if None not in (old, new) and old != new]
         if kept:
-            yield Note(f"volume {name}", f"keeps its {', '.join(kept)}: it already exists")
+            yield DeployNote(f"volume {name}", f"keeps its {', '.join(kept)}: it already exists")
 
 
 def _mounts_updated_content(spec: AppSpec, renewed: Collection[tuple[str, str]]) -> bool:
@@ -430,7 +433,7 @@ def _mounts_updated_content(spec: AppSpec, renewed: Collection[tuple[str, str]])
     return bool(renewed) and any(
         mount.version is None and mount.on_change != "none" and (kind, mount.name) in renewed
         for kind, table in (("secret", "secrets"), ("config-file", "config_files"))
-        for mount in data_uses.list_data_mounts(spec, table)
+        for mount in secret_and_config_usage.list_secret_or_config_mounts(spec, table)
     )
 
 
@@ -448,9 +451,11 @@ def _plan_secrets_and_configs(
             if table == "config_files" and not content.content:
                 # Projects mount empty files as placeholders.
                 value["allow_empty"] = True
-            row = getattr(state, table).get(_find_key(state, table, namespace, name))
+            row = getattr(state, table).get(_find_or_make_row_key(state, table, namespace, name))
             is_same = (
-                name in same_secrets if table == "secrets" else row is not None and _has_content(state, row, content)
+                name in same_secrets
+                if table == "secrets"
+                else row is not None and _config_has_content(state, row, content)
             )
             if row is not None and is_same:
                 yield PlannedChange(kind, name, "none")
@@ -465,7 +470,7 @@ def _plan_secrets_and_configs(
 
 def _plan_certificates(state: State, namespace: str, wanted: DesiredObjects) -> Iterator[PlannedChange]:
     for name, pem in wanted.certificates.items():
-        row = state.certificates.get(_find_key(state, "certificates", namespace, name))
+        row = state.certificates.get(_find_or_make_row_key(state, "certificates", namespace, name))
         body = {"certificate": pem.chain, "key": pem.key}
         if row is None or row.source != "uploaded":
             body |= {"name": name, "namespace": namespace}
@@ -485,13 +490,13 @@ def _split_pem_blocks(chain: str) -> frozenset[str]:
     return frozenset("".join(chain.split()).split("-----ENDCERTIFICATE-----")) - {""}
 
 
-def _has_content(state: State, row: ConfigFile, content: ComposeContent) -> bool:
-    stored = state.config_versions[version_id(row.name, row.version)]
+def _config_has_content(state: State, row: ConfigFile, content: ComposeContent) -> bool:
+    stored = state.config_versions[make_version_row_key(row.name, row.version)]
     return encode_as_text(stored.content) == (content.content, content.encoding)
 
 
-def _find_key(state: State, table: str, namespace: str, name: str) -> str:
-    return find_or_make_key(make_namespace_lookup(state, table), namespace, name)
+def _find_or_make_row_key(state: State, table: str, namespace: str, name: str) -> str:
+    return find_or_make_row_key(make_namespace_lookup(state, table), namespace, name)
 
 
 def _make_operation(method: str, path: str, namespace: str, body: Mapping[str, Any] | None = None) -> Operation:
@@ -503,7 +508,7 @@ def _make_body(row: Struct) -> dict[str, Any]:
     return body
 
 
-def _sort_by_dependency(apps: Mapping[str, AppSpec]) -> Iterator[str]:
+def _sort_apps_by_dependency(apps: Mapping[str, AppSpec]) -> Iterator[str]:
     """Yield the names, each after the apps that it depends on."""
     started: set[str] = set()
     done: set[str] = set()
@@ -533,7 +538,7 @@ def _is_same_spec(present: WorkloadSpec, wanted: WorkloadSpec) -> bool:
 
     Image digests are compared only where `wanted` has them, because the cluster fills in the others.
     """
-    digests = zip(_list_digests(present), _list_digests(wanted), strict=False)
+    digests = zip(_list_image_digests(present), _list_image_digests(wanted), strict=False)
     return _sort_mounts_and_ports(strip_image_digests(present)) == _sort_mounts_and_ports(
         strip_image_digests(wanted)
     ) and all(new in ("", old) for old, new in digests)
@@ -544,5 +549,5 @@ def _sort_mounts_and_ports(spec: WorkloadSpec) -> WorkloadSpec:
     return sort_keyed_lists(spec).map_side_containers(sort_keyed_lists)
 
 
-def _list_digests(spec: WorkloadSpec) -> list[str]:
+def _list_image_digests(spec: WorkloadSpec) -> list[str]:
     return [spec.image_digest, *(side.image_digest for side in spec.side_containers)]

@@ -9,17 +9,17 @@ from msgspec.structs import replace
 from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.desired_state import HOOK
 from api.deploy_engine.stages import DeployPlan, FirstStage, plan_adoption_stage
-from api.repeatable import RANDOM
-from api.views.stack import find_files_secret
-from consensus.apply.naming import to_user_facing_spec
+from api.seeded_random import RANDOM
+from api.views.stack import find_stack_files_secret
+from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.apply.stack_objects import list_succeeded_one_shots, map_stopped_replica_counts
 from consensus.commands import SetStackCheckpoint
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.queries.stacks.stack_deploys import (
-    find_checkpoint,
+    find_newest_settings_version,
+    find_rollback_checkpoint,
     find_row_by_name,
-    find_settings_version,
     is_broken,
     list_deploys,
 )
@@ -55,12 +55,14 @@ def make_checkpoint(
         return None
     names = list_changed_names(planned)
     known, is_changing = state.last_deploys.get(stack), any(names.values())
-    extends = extends or (is_of_run and _is_from_failed_runs(state, stack))
+    extends = extends or (is_of_run and _is_checkpoint_of_failed_runs(state, stack))
     if known is not None and (extends or (known.is_open and not is_changing)):
-        found = replace(known, before=_merge_replaced_objects(known.before, capture_objects(state, stack, names)))
+        found = replace(
+            known, before=_merge_replaced_objects(known.before, capture_objects_for_rollback(state, stack, names))
+        )
     elif is_changing or first is not None or has_more:
         earlier = None if known is None else known.before
-        before = capture_objects(state, stack, names)
+        before = capture_objects_for_rollback(state, stack, names)
         found = StackCheckpoint(
             stack=stack, id=make_checkpoint_id(), is_of_run=is_of_run, before=before, earlier=earlier
         )
@@ -69,14 +71,14 @@ def make_checkpoint(
     return replace(found, is_open=first is not None, coming_ports={} if first is None else first.coming_ports)
 
 
-def _is_from_failed_runs(state: State, stack: str) -> bool:
+def _is_checkpoint_of_failed_runs(state: State, stack: str) -> bool:
     """Return whether the stack's checkpoint was made by pipeline runs, none of whose deploys has served traffic.
 
     A successful run deletes the checkpoint, but a run that is superseded by a newer one ends before its deploy does.
     """
     known = state.last_deploys.get(stack)
     served = (row for row in list_deploys(state, stack) if row.status in _SERVED)
-    return known is not None and known.is_of_run and all(find_checkpoint(state, row) is None for row in served)
+    return known is not None and known.is_of_run and all(find_rollback_checkpoint(state, row) is None for row in served)
 
 
 def make_adoption_checkpoint(plan: DeployPlan) -> StackCheckpoint:
@@ -84,7 +86,7 @@ def make_adoption_checkpoint(plan: DeployPlan) -> StackCheckpoint:
 
     A rollback to it deletes the stack's services.
     """
-    before = capture_objects(plan.state, plan.stack, list_changed_names(plan.changes))
+    before = capture_objects_for_rollback(plan.state, plan.stack, list_changed_names(plan.changes))
     coming = plan_adoption_stage(plan).coming_ports
     return StackCheckpoint(stack=plan.stack, id=make_checkpoint_id(), is_open=True, before=before, coming_ports=coming)
 
@@ -93,7 +95,7 @@ def make_checkpoint_id() -> str:
     return RANDOM.randbytes(8).hex()
 
 
-def plan_checkpoint(state: State, stack: str, checkpoint: StackCheckpoint | None) -> list[SetStackCheckpoint]:
+def plan_checkpoint_write(state: State, stack: str, checkpoint: StackCheckpoint | None) -> list[SetStackCheckpoint]:
     """Return the command, if any, that stores a deploy's checkpoint.
 
     Even a deploy that changes nothing clears a recorded failure.
@@ -112,25 +114,25 @@ def list_changed_names(planned: Sequence[PlannedChange]) -> Names:
     return {kind: [each.name for each in own if each.kind == kind] for kind in _KINDS}
 
 
-def capture_objects(state: State, stack: str, names: Names) -> ReplacedObjects:
+def capture_objects_for_rollback(state: State, stack: str, names: Names) -> ReplacedObjects:
     """Capture the current state of the named objects."""
     apps = {name: find_row_by_name(state, "apps", stack, name) for name in names["app"]}
     jobs = {name: find_row_by_name(state, "jobs", stack, name) for name in names["job"]}
-    files = find_files_secret(state, stack)
+    files = find_stack_files_secret(state, stack)
     return ReplacedObjects(
         apps={name: app and to_user_facing_spec(state, app.spec, pins=True) for name, app in apps.items()},
         jobs={name: job and to_user_facing_spec(state, job.unpaused_spec) for name, job in jobs.items()},
         policies={name: state.network_policies.get(name) for name in names["network-policy"]},
         down=[name for name, app in apps.items() if app is not None and is_broken(state, app)],
         files_version=0 if files is None else files.version,
-        settings_version=find_settings_version(state, stack),
-        completed=sorted({*list_succeeded_one_shots(state, stack), *_list_current_one_shots(state, stack)}),
+        settings_version=find_newest_settings_version(state, stack),
+        completed=sorted({*list_succeeded_one_shots(state, stack), *_list_unchanged_one_shot_services(state, stack)}),
         stopped=map_stopped_replica_counts(state, stack),
         rendering=find_rendering(state, stack),
     )
 
 
-def _list_current_one_shots(state: State, stack: str) -> Iterator[str]:
+def _list_unchanged_one_shot_services(state: State, stack: str) -> Iterator[str]:
     """Yield the one-shot services, such as migrations, whose specs still match the last successful deploy.
 
     A restore runs these services again, and they may not finish. A rollback must still replace newer specs with these.

@@ -6,20 +6,20 @@ import re
 from collections.abc import Iterator
 
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
 
 _CIPHERTEXT = re.compile(r"ENC\[AES256_GCM,data:[A-Za-z0-9+/=]*,iv:[A-Za-z0-9+/=]+,tag:[A-Za-z0-9+/=]+,type:\w+\]")
 _REFUSAL = "is ciphertext of SOPS: only whole env files, files of secrets and values of charts are decrypted"
 _MAX_REPORTED = 5
 
 
-def find_ciphertext(wanted: DesiredObjects) -> list[Note]:
+def find_sops_ciphertext(wanted: DesiredObjects) -> list[DeployNote]:
     """Return an error note for each variable or secret, up to a limit, whose whole value is SOPS ciphertext.
 
     Files that only contain some ciphertext are accepted, because an app may run SOPS itself.
     """
     places = [place for place, text in _list_env_and_secret_values(wanted) if _CIPHERTEXT.fullmatch(text)]
-    return [Note(place, _REFUSAL, refused=True) for place in places[:_MAX_REPORTED]]
+    return [DeployNote(place, _REFUSAL, refused=True) for place in places[:_MAX_REPORTED]]
 
 
 def _list_env_and_secret_values(wanted: DesiredObjects) -> Iterator[tuple[str, str]]:

@@ -12,11 +12,16 @@ from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange, to_request_spec
 from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
-from api.deploy_engine.equivalence import GENERATED, ReadSecret
+from api.deploy_engine.spec_equivalence import GENERATED, ReadSecret
 from consensus.model.mounts import DataMount
-from consensus.model.namespace import short
-from consensus.model.versions import Versioned, version_id
-from consensus.queries.apps.data_uses import FIELDS, list_data_mounts, list_users, map_data_mounts
+from consensus.model.namespace import strip_namespace
+from consensus.model.secret_and_config_versions import SecretOrConfigMetadata, make_version_row_key
+from consensus.queries.apps.secret_and_config_usage import (
+    FIELDS,
+    list_secret_or_config_mounts,
+    list_users,
+    transform_secret_and_config_mounts,
+)
 from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
@@ -32,16 +37,18 @@ def find_pinned_versions(state: State, stack: str, wanted: DesiredObjects, read:
     sees stays the same.
     """
     held = {}
-    for table, name, content in _list_contents(wanted):
+    for table, name, content in _list_secret_and_config_contents(wanted):
         row = find_row_by_name(state, table, stack, name)
         if row is None or any(
-            each.name == name for job in wanted.jobs.values() for each in list_data_mounts(job, table)
+            each.name == name for job in wanted.jobs.values() for each in list_secret_or_config_mounts(job, table)
         ):
             continue
         if not (version := _find_pinned_version(state, table, row, wanted)):
             continue
         value = (
-            read(name, version) if table == "secrets" else state.config_versions[version_id(row.name, version)].content
+            read(name, version)
+            if table == "secrets"
+            else state.config_versions[make_version_row_key(row.name, version)].content
         )
         if value is not None and _matches_content(value, content):
             held[table, name] = version
@@ -65,7 +72,11 @@ def keep_pinned_versions(state: State, stack: str, wanted: DesiredObjects, held:
         field: {name: each for name, each in getattr(wanted, field).items() if (table, name) not in held}
         for table, field in FIELDS.items()
     }
-    return replace(wanted, apps={name: map_data_mounts(spec, hold) for name, spec in wanted.apps.items()}, **contents)
+    return replace(
+        wanted,
+        apps={name: transform_secret_and_config_mounts(spec, hold) for name, spec in wanted.apps.items()},
+        **contents,
+    )
 
 
 def record_content_versions(
@@ -79,26 +90,26 @@ def record_content_versions(
     if (rendering := wanted.rendering) is None:
         return wanted
     written, versions = {(each.kind, each.name) for each in planned if each.operation}, dict(held)
-    for table, name, _ in _list_contents(wanted):
+    for table, name, _ in _list_secret_and_config_contents(wanted):
         row = find_row_by_name(state, table, stack, name)
         versions[table, name] = (0 if row is None else row.version) + ((_KINDS[table], name) in written)
     source = rendering.source
     for table, field in FIELDS.items():
         # An add-on database's password does not come from the files.
-        own = {mount.name for spec in source.apps.values() for mount in list_data_mounts(spec, table)}
+        own = {mount.name for spec in source.apps.values() for mount in list_secret_or_config_mounts(spec, table)}
         found = {name: versions[table, name] for name in sorted(own) if (table, name) in versions}
         source = replace(source, **{field: getattr(source, field) | found})
     return replace(wanted, rendering=replace(rendering, source=source))
 
 
-def _list_contents(wanted: DesiredObjects) -> Iterator[tuple[str, str, ComposeContent]]:
+def _list_secret_and_config_contents(wanted: DesiredObjects) -> Iterator[tuple[str, str, ComposeContent]]:
     for table, field in FIELDS.items():
         yield from (
             (table, name, each) for name, each in getattr(wanted, field).items() if not name.startswith(GENERATED)
         )
 
 
-def _find_pinned_version(state: State, table: str, row: Versioned, wanted: DesiredObjects) -> int:
+def _find_pinned_version(state: State, table: str, row: SecretOrConfigMetadata, wanted: DesiredObjects) -> int:
     """Return the single older version that the services are pinned to, or 0.
 
     Also return 0 if an app or job outside this deploy would keep using the newest version.
@@ -108,12 +119,14 @@ def _find_pinned_version(state: State, table: str, row: Versioned, wanted: Desir
         if (app := state.apps.get(key)) is None:
             return 0
         mounts = (
-            each for each in list_data_mounts(to_request_spec(state, app.spec), table) if each.name == short(row.name)
+            each
+            for each in list_secret_or_config_mounts(to_request_spec(state, app.spec), table)
+            if each.name == strip_namespace(row.name)
         )
         for mount in (each for each in mounts if not each.has_fixed_version):
             if mount.skipped:
                 versions.add(mount.used_version)
-            elif short(key) not in wanted.apps:
+            elif strip_namespace(key) not in wanted.apps:
                 return 0
     return versions.pop() if len(versions) == 1 else 0
 

@@ -13,10 +13,10 @@ from collections.abc import Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.added_database import SET_PASSWORD, name_password_secret
-from consensus.model.added_database import name_data_volume as name_data_volume
+from consensus.model.added_database import SET_PASSWORD, make_password_secret_name
+from consensus.model.added_database import make_data_volume_name as make_data_volume_name
 from consensus.model.app_spec import AppSpec, Port
-from consensus.model.database_logins import LOGINS, Engine, format_password_reference, name_password_reference
+from consensus.model.database_connections import LOGINS, Engine, format_password_reference, make_password_reference_name
 from consensus.model.health_check import HealthCheck, TcpProbe
 from consensus.model.image import repository
 from consensus.model.mounts import DataMount, VolumeMount
@@ -82,14 +82,14 @@ _KINDS: Mapping[Engine, _ImageConventions] = {
 
 def make_password_mount(database: str) -> DataMount:
     """Return the secret mount that is needed to resolve references to the database's password."""
-    return DataMount(name=name_password_secret(database), env=name_password_reference(database))
+    return DataMount(name=make_password_secret_name(database), env=make_password_reference_name(database))
 
 
 def get_default_url_variable(engine: Engine) -> str:
     return _KINDS[engine].variable
 
 
-def make_spec(database: str, engine: Engine, image: str) -> AppSpec:
+def make_database_app_spec(database: str, engine: Engine, image: str) -> AppSpec:
     """Build the app spec of an add-on database.
 
     A startup check suffices, because each of these servers opens its port only after initializing its data. There is no
@@ -103,7 +103,7 @@ def make_spec(database: str, engine: Engine, image: str) -> AppSpec:
         env={**kind.env, **dict.fromkeys(kind.password_variables, password)},
         secrets=[make_password_mount(database)],
         ports=[Port(LOGINS[engine].port)],
-        volumes=[VolumeMount(name_data_volume(database), kind.directory)],
+        volumes=[VolumeMount(make_data_volume_name(database), kind.directory)],
         startup_check=HealthCheck(tcp=TcpProbe(), interval="2s", retries=1000),
         image_volumes="discard",
         stop_grace_period="1m",
@@ -111,10 +111,10 @@ def make_spec(database: str, engine: Engine, image: str) -> AppSpec:
     )
     # Other images may have another entrypoint.
     is_known = engine != "mariadb" or repository(image).rpartition("/")[2] in ("mariadb", "mysql")
-    return add_password_step(spec, engine) if is_known else spec
+    return add_set_password_step(spec, engine) if is_known else spec
 
 
-def add_password_step(spec: AppSpec, engine: Engine) -> AppSpec:
+def add_set_password_step(spec: AppSpec, engine: Engine) -> AppSpec:
     """Return `spec` with a step that sets the server's password from its secret at each start.
 
     Redis needs no such step, because it gets the password as an argument.

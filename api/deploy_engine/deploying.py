@@ -19,39 +19,45 @@ from api.deploy_engine.changes import (
 )
 from api.deploy_engine.content_versions import find_pinned_versions, keep_pinned_versions, record_content_versions
 from api.deploy_engine.desired_state import DesiredObjects, Owner
-from api.deploy_engine.digests import plan_with_digests
-from api.deploy_engine.endpoints import adapt_port_modes, downgrade_networking
-from api.deploy_engine.equivalence import keep_equivalent_specs
-from api.deploy_engine.execution import Deployed, DeployedObject, describe_object, dry_run_plan, execute
-from api.deploy_engine.fields import PlanFieldDiffer
-from api.deploy_engine.layer_data import warn_of_layer_data
-from api.deploy_engine.losses import warn_of_losses
+from api.deploy_engine.execution import DeployedObject, DeployResult, describe_object_change, dry_run_plan, execute_plan
+from api.deploy_engine.field_diff import PlanFieldDiffer
+from api.deploy_engine.image_digests import plan_with_digests
+from api.deploy_engine.loss_warnings import warn_of_losses
 from api.deploy_engine.missing_secrets import refuse_unresolved_secrets
-from api.deploy_engine.notes import Note
-from api.deploy_engine.older_mounts import downgrade_mounts
+from api.deploy_engine.mount_downgrade import downgrade_mounts
+from api.deploy_engine.networking_downgrade import downgrade_host_port_mode, downgrade_networking
+from api.deploy_engine.notes import DeployNote
 from api.deploy_engine.outdated_jobs import warn_of_outdated_jobs
-from api.deploy_engine.rendering import Provenance, record_digests, render_files
-from api.deploy_engine.reverts import warn_of_lost_routes, warn_of_manual_changes
+from api.deploy_engine.ownership_warnings import warn_of_ownership_changes
+from api.deploy_engine.rendering import Provenance, record_digests, render_files_with_settings
+from api.deploy_engine.revert_warnings import warn_of_lost_routes, warn_of_manual_changes
 from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.settings_store import plan_settings
+from api.deploy_engine.secret_substitution import Variables
+from api.deploy_engine.settings_store import plan_settings_update
+from api.deploy_engine.spec_equivalence import keep_equivalent_specs
 from api.deploy_engine.stages import DeployPlan
-from api.deploy_engine.submission import UNRECORDED, SubmitOptions, check_service_replacements, must_queue, submit
-from api.deploy_engine.substitutions import Variables
-from api.deploy_engine.takeovers import warn_of_takeovers
+from api.deploy_engine.submission import (
+    UNRECORDED,
+    SubmitOptions,
+    check_service_replacements,
+    must_queue_deploy,
+    submit_deploy,
+)
 from api.deploy_engine.volume_policies import describe_policy_effects
+from api.deploy_engine.writable_layer_data import warn_of_layer_data
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.http.errors import Conflict, Overtaken, translate_refusal
-from api.resources.names import get_read_permission
-from api.specs import data_body
-from api.specs.anonymous_data import warn_of_anonymous_volumes
+from api.resources.name_resolution import get_read_permission
+from api.specs import secret_and_config_decoding
+from api.specs.anonymous_volume_warnings import warn_of_anonymous_volumes
 from api.specs.engine_warnings import warn_of_domain_port_conflicts, warn_of_ignored_settings
-from api.specs.port_warnings import warn_of_host_mode
-from api.specs.secret_values import secret_has_value
-from api.views.guard_warnings import warn_of_unenforced_placement
+from api.specs.port_warnings import warn_of_host_mode_ports
+from api.specs.secret_comparison import secret_has_value
+from api.views.network_restriction_warnings import warn_of_unenforceable_restrictions
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
-from consensus.log.features import (
+from consensus.log.feature_levels import (
     ANONYMOUS_VOLUMES,
     DATABASES,
     ENDING_APPS,
@@ -63,9 +69,9 @@ from consensus.model.anonymous_volume import downgrade_anonymous_volumes
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.secret import SecretUnavailable
 from consensus.outcomes import refuse_feature_level
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_settings_version
-from consensus.store.names import find_or_make_key
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_newest_settings_version
+from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 
 _CHANGE_POLICIES = RequiredPermission(Access.OPERATE, "network-policies:update")
@@ -88,7 +94,7 @@ async def deploy(
     follows_hooks: bool = False,
     submission: SubmitOptions = UNRECORDED,
     more: Mapping[str, Operation] = {},
-) -> Deployed:
+) -> DeployResult:
     """Render a stack's files with its settings, and apply the resulting creates, updates and deletes atomically.
 
     See `changes` for `owner` and `prune`.
@@ -107,13 +113,15 @@ async def deploy(
     # Hooks and manually applied manifests are only part of a stack.
     is_whole = owner is not None and (prune or (owner.label == STACK_LABEL and submission.is_recorded))
     labels = {owner.label: owner.name} if owner is not None and is_whole else None
-    wanted = await render_files(call, namespace, wanted, secret_variables, provenance, labels=labels, prune=prune)
-    whole, image_warnings = await prepare(
+    wanted = await render_files_with_settings(
+        call, namespace, wanted, secret_variables, provenance, labels=labels, prune=prune
+    )
+    whole, image_warnings = await prepare_plan(
         call, namespace, wanted, seen, owner=owner, prune=prune, dry_run=dry_run, submission=submission
     )
-    more = {**_plan_stored_settings(call, namespace, wanted), **more}
+    more = {**_plan_stack_settings_update(call, namespace, wanted), **more}
     options = {"dry_run": dry_run, "follows_hooks": follows_hooks}
-    done = await commit(call, whole, image_warnings, more, owner=owner, submission=submission, **options)
+    done = await commit_plan(call, whole, image_warnings, more, owner=owner, submission=submission, **options)
     if not _is_stack_deploy(call, owner) or (previous := provenance.previous) is None:
         return done
     reverts = await trio.to_thread.run_sync(warn_of_manual_changes, whole.state, previous, whole.changes)
@@ -121,7 +129,7 @@ async def deploy(
     return replace(done, warnings=[*losses, *reverts, *done.warnings])
 
 
-async def commit(
+async def commit_plan(
     call: Call,
     whole: DeployPlan,
     image_warnings: Sequence[str],
@@ -131,56 +139,58 @@ async def commit(
     submission: SubmitOptions,
     dry_run: bool,
     follows_hooks: bool = False,
-) -> Deployed:
-    """Commit the deploy plan that `prepare` built, or only validate it in a dry run. `deploy` documents the arguments.
-    Raises `ApiError`.
+) -> DeployResult:
+    """Commit the deploy plan that `prepare_plan` built, or only validate it in a dry run. `deploy` documents the
+    arguments. Raises `ApiError`.
     """
     state, namespace, wanted, planned = whole.state, whole.stack, whole.wanted, whole.changes
     if dry_run:
         # First, because a caller may only want to know whether the user has the permissions.
-        await dry_run_plan(call, planned, more, applied=not (follows_hooks or must_queue(whole, submission)))
+        await dry_run_plan(call, planned, more, applied=not (follows_hooks or must_queue_deploy(whole, submission)))
     of_writers = await trio.to_thread.run_sync(check_writers, state, namespace, planned, wanted.project)
     of_layers = await warn_of_layer_data(call, whole) if _is_stack_deploy(call, owner) else []
     if dry_run:
         fields = await _make_field_differ(call, state, namespace, wanted, planned)
         objects = await trio.to_thread.run_sync(lambda: [_describe_planned_change(each, fields) for each in planned])
-        done = Deployed(
+        done = DeployResult(
             objects, await check_service_replacements(call, whole, submission) if _is_stack_deploy(call, owner) else []
         )
         done.warnings.extend(each.warning for each in planned if each.warning)
     elif _is_stack_deploy(call, owner) and state.feature_level >= WHOLE_DEPLOYS:
-        done = await submit(call, whole, submission, more)
+        done = await submit_deploy(call, whole, submission, more)
     else:
-        done = await execute(call, planned, more)
+        done = await execute_plan(call, planned, more)
     specs = [each.spec for each in planned if each.spec is not None]
     # Networks declared in a file already get a note, and the other services are in their stack's default network.
     ignored = [
         *warn_of_ignored_settings(call, (replace(spec, networks=[]) for spec in specs)),
-        *warn_of_unenforced_placement(call.state, specs),
+        *warn_of_unenforceable_restrictions(call.state, specs),
         *warn_of_domain_port_conflicts(call, specs),
-        *warn_of_host_mode(call.state, specs),
+        *warn_of_host_mode_ports(call.state, specs),
         *await warn_of_anonymous_volumes(call, state, wanted.apps.values()),
     ]
     of_images = [*image_warnings, *call.image_warnings]
-    outdated = warn_of_outdated_jobs(state, namespace, planned, call.identity.reach(get_read_permission("jobs")).holds)
-    notes = [*warn_of_takeovers(namespace, planned), *wanted.notes, *outdated]
+    outdated = warn_of_outdated_jobs(
+        state, namespace, planned, call.identity.get_allowed_namespaces(get_read_permission("jobs")).holds
+    )
+    notes = [*warn_of_ownership_changes(namespace, planned), *wanted.notes, *outdated]
     lost = warn_of_lost_routes(state, namespace, planned) if _is_stack_deploy(call, owner) else ()
     reverts = await trio.to_thread.run_sync(list, lost)
     warnings = [*reverts, *map(str, notes), *of_writers, *done.warnings, *of_images, *ignored]
     return replace(done, warnings=[*of_layers, *warnings])
 
 
-def _plan_stored_settings(call: Call, namespace: str, wanted: DesiredObjects) -> dict[str, Operation]:
+def _plan_stack_settings_update(call: Call, namespace: str, wanted: DesiredObjects) -> dict[str, Operation]:
     """Return the operations that update the stack's stored settings.
 
     The settings are stored in a secret. The update is skipped if the user may not write secrets. That is safe, because
     a deploy of files changes only the settings' internal bookkeeping.
     """
     needs = (RequiredPermission(Access.OPERATE, f"secrets:{verb}") for verb in ("create", "update"))
-    may_write = all(call.identity.reach(need).holds(namespace) for need in needs)
+    may_write = all(call.identity.get_allowed_namespaces(need).holds(namespace) for need in needs)
     if wanted.settings is None or namespace in call.state.previews or not may_write:
         return {}
-    return plan_settings(call, namespace, wanted.settings)
+    return plan_settings_update(call, namespace, wanted.settings)
 
 
 def _is_stack_deploy(call: Call, owner: Owner | None) -> bool:
@@ -192,12 +202,12 @@ def check_deploy_allowed(call: Call, namespace: str, submission: SubmitOptions =
     if call.state.feature_level < NAMES_PER_NAMESPACE:
         raise translate_refusal(refuse_feature_level(call.state.feature_level, NAMES_PER_NAMESPACE))
     # The plan reveals which apps exist, and whether their variables have the given values.
-    call.identity.authorise_in(VIEW_ENV, namespace)
+    call.identity.authorise_in_namespace(VIEW_ENV, namespace)
     submission.check(call.state)
     return call.state
 
 
-async def prepare(
+async def prepare_plan(
     call: Call,
     namespace: str,
     wanted: DesiredObjects,
@@ -216,8 +226,8 @@ async def prepare(
     if _is_stack_deploy(call, owner):
         wanted = wanted.label_secrets_and_configs({STACK_LABEL: namespace})
     await trio.to_thread.run_sync(refuse_unresolved_secrets, call.state, namespace, wanted)
-    if wanted.policies and not call.identity.reach(_CHANGE_POLICIES).holds(None):
-        note = Note("NetworkPolicy", f"ignored: you lack the permission {_CHANGE_POLICIES.permission} everywhere")
+    if wanted.policies and not call.identity.get_allowed_namespaces(_CHANGE_POLICIES).holds(None):
+        note = DeployNote("NetworkPolicy", f"ignored: you lack the permission {_CHANGE_POLICIES.permission} everywhere")
         wanted = replace(wanted, policies={}, notes=(*wanted.notes, note))
 
     on_volumes = (
@@ -233,15 +243,17 @@ async def prepare(
         wanted = replace(wanted, starts=False, restarts=frozenset(), repeated=frozenset())
     if call.state.feature_level < ANONYMOUS_VOLUMES:
         wanted = replace(wanted, apps={name: downgrade_anonymous_volumes(spec) for name, spec in wanted.apps.items()})
-    wanted = adapt_port_modes(call.state, downgrade_networking(call.state, wanted))
+    wanted = downgrade_host_port_mode(call.state, downgrade_networking(call.state, wanted))
     if call.state.feature_level < PROJECT_MOUNTS:
         wanted = downgrade_mounts(wanted)
     same_secrets = await _find_unchanged_secrets(call, namespace, wanted)
-    dismisses = call.state.feature_level >= ENDING_APPS and call.identity.reach(DISMISS).holds(namespace)
+    dismisses = call.state.feature_level >= ENDING_APPS and call.identity.get_allowed_namespaces(DISMISS).holds(
+        namespace
+    )
     state = call.state
     newest = find_newest_deploy(state, namespace)
     is_outdated = submission.follows not in (None, 0 if newest is None else newest.number)
-    if is_outdated or find_settings_version(state, namespace) != find_settings_version(seen, namespace):
+    if is_outdated or find_newest_settings_version(state, namespace) != find_newest_settings_version(seen, namespace):
         raise Overtaken(f"another deploy of stack {namespace!r} has changed it meanwhile")
 
     def plan(wanted: DesiredObjects) -> list[PlannedChange]:
@@ -285,9 +297,11 @@ async def _find_unchanged_secrets(call: Call, namespace: str, wanted: DesiredObj
     """Return the names of the secrets that already have the desired value."""
     same = set()
     for name, content in wanted.secrets.items():
-        row = call.state.secrets.get(find_or_make_key(make_namespace_lookup(call.state, "secrets"), namespace, name))
+        row = call.state.secrets.get(
+            find_or_make_row_key(make_namespace_lookup(call.state, "secrets"), namespace, name)
+        )
         if row is not None and content.content is not None:
-            value = await data_body.read(f"secrets.{name}", content.content, content.encoding)
+            value = await secret_and_config_decoding.read(f"secrets.{name}", content.content, content.encoding)
             if secret_has_value(call, row, value):
                 same.add(name)
     return same
@@ -299,27 +313,27 @@ async def _make_field_differ(
     """Build the field differ for a dry run, with the file contents to show and the secret values to redact."""
     renewed = {(_TABLES[each.kind], each.name) for each in planned if each.kind in _TABLES and each.verb == "update"}
     files = {
-        name: await data_body.read(f"configs.{name}", content.content or "", content.encoding)
+        name: await secret_and_config_decoding.read(f"configs.{name}", content.content or "", content.encoding)
         for name, content in wanted.configs.items()
         if ("config_files", name) in renewed
     }
     values: set[bytes] = set()
     for name, content in wanted.secrets.items():
-        values.add(await data_body.read(f"secrets.{name}", content.content or "", content.encoding))
-        row = state.secrets.get(find_or_make_key(make_namespace_lookup(state, "secrets"), namespace, name))
+        values.add(await secret_and_config_decoding.read(f"secrets.{name}", content.content or "", content.encoding))
+        row = state.secrets.get(find_or_make_row_key(make_namespace_lookup(state, "secrets"), namespace, name))
         if row is None:
             continue
         for version in row.versions:
             # A value that this node cannot decrypt cannot be recognized in other fields either.
             with suppress(SecretUnavailable):
                 values.add(call.deps.secret_values.open(state, row.name, version))
-    may_read = call.identity.reach(_READ_FILES).holds(namespace)
+    may_read = call.identity.get_allowed_namespaces(_READ_FILES).holds(namespace)
     texts = {value.decode(errors="replace").strip() for value in values}
     return PlanFieldDiffer(state, renewed, files if may_read else None, texts)
 
 
 def _describe_planned_change(planned: PlannedChange, fields: PlanFieldDiffer) -> DeployedObject:
-    return replace(describe_object(planned), fields=fields.describe(planned))
+    return replace(describe_object_change(planned), fields=fields.list_changed_fields(planned))
 
 
 async def delete(
@@ -331,7 +345,7 @@ async def delete(
     more: Mapping[str, Operation] = {},
 ) -> list[DeployedObject]:
     """Atomically delete the existing objects in `unwanted`. Volumes are deleted only if `volumes` is set."""
-    if not call.identity.reach(_CHANGE_POLICIES).holds(None):
+    if not call.identity.get_allowed_namespaces(_CHANGE_POLICIES).holds(None):
         unwanted = [replace(wanted, policies={}) for wanted in unwanted]
     planned = [each for wanted in unwanted for each in plan_deletions(call.state, namespace, wanted, volumes=volumes)]
     planned = list(dict.fromkeys(planned))
@@ -339,13 +353,13 @@ async def delete(
     refuse_volumes_in_use(
         state,
         [
-            find_or_make_key(make_namespace_lookup(state, "volumes"), namespace, each.name)
+            find_or_make_row_key(make_namespace_lookup(state, "volumes"), namespace, each.name)
             for each in planned
             if each.kind == "volume"
         ],
-        {find_or_make_key(workloads, namespace, each.name) for each in planned if each.kind in ("app", "job")},
+        {find_or_make_row_key(workloads, namespace, each.name) for each in planned if each.kind in ("app", "job")},
     )
-    return (await execute(call, planned, more)).objects
+    return (await execute_plan(call, planned, more)).objects
 
 
 def refuse_volumes_in_use(state: State, volumes: Iterable[str], deleted: Collection[str]) -> None:
@@ -355,6 +369,8 @@ def refuse_volumes_in_use(state: State, volumes: Iterable[str], deleted: Collect
     containers are still stopping.
     """
     for volume in volumes:
-        owners = {task.app for task in state.list_volume_users(volume) if not task.is_ended_attempt} - set(deleted)
+        owners = {
+            task.app for task in state.list_tasks_mounting_volume(volume) if not task.is_finished_job_attempt
+        } - set(deleted)
         if users := sorted(key for key in owners if key in state.apps or key in state.jobs):
             raise Conflict(f"volume {volume!r} is also used by {', '.join(users[:5])}, which would lose its data")

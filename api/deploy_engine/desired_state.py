@@ -9,13 +9,13 @@ import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
 from api.http.body import list_allowed_values_at
 from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, STACK_LABEL, AppSpec, Port
 from consensus.model.certificate import PemBundle
 from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
-from consensus.model.pattern_errors import reword_regex_error
+from consensus.model.regex_error_messages import reword_regex_error
 from consensus.model.stack_rendering import Rendering
 from consensus.model.stack_settings import StackSettings
 from consensus.model.volume import Volume
@@ -128,8 +128,8 @@ class DesiredObjects(Struct, frozen=True, kw_only=True):
     certificates: Mapping[str, PemBundle] = {}
     spared: frozenset[tuple[str, str]] = frozenset()
     project: MountPaths | None = None
-    notes: tuple[Note, ...]
-    suggestions: tuple[Note, ...] = ()
+    notes: tuple[DeployNote, ...]
+    suggestions: tuple[DeployNote, ...] = ()
     settings: StackSettings | None = None
     rendering: Rendering | None = None
     kept: frozenset[str] = frozenset()
@@ -175,11 +175,11 @@ class DesiredObjects(Struct, frozen=True, kw_only=True):
         return [*self.apps.values(), *self.jobs.values()]
 
     @property
-    def refusals(self) -> list[Note]:
+    def refusals(self) -> list[DeployNote]:
         return [note for note in self.notes if note.refused]
 
 
-def convert_or_note(value: Any, kind: type[T], place: str, notes: list[Note]) -> T | None:
+def convert_or_note(value: Any, kind: type[T], place: str, notes: list[DeployNote]) -> T | None:
     """Convert `value` to the type `kind`. On failure, add an error to `notes` and return None."""
     try:
         return msgspec.convert(value, kind, strict=False)
@@ -188,5 +188,5 @@ def convert_or_note(value: Any, kind: type[T], place: str, notes: list[Note]) ->
         message, path = reword_regex_error(message), path.removesuffix("`")
         if choices := list_allowed_values_at(kind, path.removeprefix(".")):
             message = f"{message}: expected one of {', '.join(map(str, choices))}"
-        notes.append(Note(f"{place}{path}", message[:1].lower() + message[1:], refused=True))
+        notes.append(DeployNote(f"{place}{path}", message[:1].lower() + message[1:], refused=True))
         return None

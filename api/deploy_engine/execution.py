@@ -29,7 +29,7 @@ class DeployedObject(Struct, frozen=True, kw_only=True):
     fields: list[FieldChange] = []
 
 
-class Deployed(Struct, frozen=True):
+class DeployResult(Struct, frozen=True):
     """The result of a deploy.
 
     Attributes:
@@ -65,9 +65,9 @@ async def dry_run_plan(
         )
 
 
-async def execute(
+async def execute_plan(
     call: Call, planned: Sequence[PlannedChange], more: Mapping[str, Operation], records: Sequence[AnyCommand] = ()
-) -> Deployed:
+) -> DeployResult:
     """Commit the changes and the commands in `records` atomically. Raises `ApiError`.
 
     `records` update the deploy history. The result includes the warnings about volumes.
@@ -89,10 +89,10 @@ async def execute(
     warnings += [each.warning for each in planned if each.warning]
     for title, result in zip(more, done[len(done) - len(more) :], strict=True):
         warnings += [f"{title}: {warning}" for warning in getattr(result.data, "warnings", ())]
-    return Deployed([describe_object(each, answer) for each, answer in answers], warnings)
+    return DeployResult([describe_object_change(each, answer) for each, answer in answers], warnings)
 
 
-def describe_object(planned: PlannedChange, done: object = None) -> DeployedObject:
+def describe_object_change(planned: PlannedChange, done: object = None) -> DeployedObject:
     """Describe one object's change for the client. `done` is the response of its operation."""
     return DeployedObject(
         kind=planned.kind,

@@ -8,13 +8,13 @@ from collections.abc import Collection, Iterator
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.notes import Note
-from consensus.apply.naming import to_user_facing_spec
-from consensus.apply.stack_rollouts import find_target_spec
+from api.deploy_engine.notes import DeployNote
+from consensus.apply.name_resolution import to_user_facing_spec
+from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.model.app_spec import AppSpec, Port
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.store import lookups
-from consensus.store.names import find_or_make_key
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.store import secondary_indexes
+from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 
 FREE_PORTS = range(30000, 32768)
@@ -46,19 +46,19 @@ def assign_free_ports(state: State, namespace: str, wanted: DesiredObjects) -> D
             places.setdefault(port, []).append(i)
         chosen: list[Port] = []
         for port in wanted.unnumbered_ports[name]:
-            if not (own := places.get(port.unpublished)):
+            if not (own := places.get(port.unpublished_copy)):
                 continue
             kept = earlier.get(_get_port_identity(port))
             number = kept.pop(0) if kept else _find_free_port(state, f"{namespace}/{name}", port, taken)
             if number is None:
                 problem = f"no port from {FREE_PORTS[0]} to {FREE_PORTS[-1]} is free for {port.container_port}"
-                refusal = Note(f"{name}.ports", f"{problem}: name the ports of the nodes", refused=True)
+                refusal = DeployNote(f"{name}.ports", f"{problem}: name the ports of the nodes", refused=True)
                 return replace(wanted, notes=(*wanted.notes, refusal))
             taken.add((number, port.protocol))
             chosen.append(replace(port, host_port=number))
             ports[own.pop(0)] = chosen[-1]
         apps[name] = replace(apps[name], ports=ports)
-        notes += [Note(f"{name}.ports", _describe_assigned_ports(chosen))] if chosen else []
+        notes += [DeployNote(f"{name}.ports", _describe_assigned_ports(chosen))] if chosen else []
     return replace(wanted, apps=apps, notes=tuple(notes))
 
 
@@ -70,7 +70,9 @@ def _list_node_ports(spec: AppSpec) -> Iterator[_Number]:
 def _is_stored(state: State, number: _Number) -> bool:
     """Return whether an app or a service already uses the port."""
     indexes = (state.app_by_host_port, state.apps_by_host_address, state.service_by_host_port)
-    return any(number in index for index in indexes) or bool(state.get_indexed_keys(lookups.APPS_BY_BOUND_PORT, number))
+    return any(number in index for index in indexes) or bool(
+        state.get_indexed_keys(secondary_indexes.APPS_BY_BOUND_PORT, number)
+    )
 
 
 def _list_other_used_ports(state: State) -> set[_Number]:
@@ -91,7 +93,7 @@ def _map_assigned_ports(
     state: State, namespace: str, name: str, given: Collection[_Number]
 ) -> dict[_Purpose, list[int]]:
     """Return the app's current ports in `FREE_PORTS`, except those that the file explicitly assigns (`given`)."""
-    app = state.apps.get(find_or_make_key(make_namespace_lookup(state, "apps"), namespace, name))
+    app = state.apps.get(find_or_make_row_key(make_namespace_lookup(state, "apps"), namespace, name))
     earlier: dict[_Purpose, list[int]] = {}
     for port in () if app is None else to_user_facing_spec(state, find_target_spec(state, app)).ports:
         if port.host_port is not None and port.host_port in FREE_PORTS and (port.host_port, port.protocol) not in given:

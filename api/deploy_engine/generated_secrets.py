@@ -14,11 +14,11 @@ from msgspec.structs import replace
 from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.database_specs import make_password_mount
 from api.deploy_engine.render.settings import map_generated_secrets
-from api.deploy_engine.settings_store import load_settings
-from api.deploy_engine.substitutions import make_variable_mount, map_secret_references
-from api.dispatch.batch import RecordWrite
+from api.deploy_engine.secret_substitution import make_secret_variable_mount, map_secret_references
+from api.deploy_engine.settings_store import load_settings_for_next_deploy
+from api.dispatch.batch import DeployMetadataWrite
 from api.dispatch.call import Call
-from api.resources.names import get_read_permission
+from api.resources.name_resolution import get_read_permission
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.model.secret_references import REFERENCE
 from consensus.model.stack_settings import StackSettings
@@ -31,11 +31,11 @@ def permit_generated_secrets(call: Call, planned: Sequence[PlannedChange]) -> li
 
     Also allows the request to mount these secrets from now on. Raises `ApiError`.
     """
-    load = cache(partial(load_settings, call))
+    load = cache(partial(load_settings_for_next_deploy, call))
     for stack in {each.spec.namespace for each in planned if each.spec is not None}:
-        if call.identity.reach(VIEW_ENV).holds(stack) and not call.identity.reach(get_read_permission("secrets")).holds(
-            stack
-        ):
+        if call.identity.get_allowed_namespaces(VIEW_ENV).holds(stack) and not call.identity.get_allowed_namespaces(
+            get_read_permission("secrets")
+        ).holds(stack):
             passwords = (make_password_mount(name).name for name in load(stack).databases)
             call.usable_secrets |= {(stack, name) for name in (*_map_permitted_values(load(stack)), *passwords)}
 
@@ -44,12 +44,14 @@ def permit_generated_secrets(call: Call, planned: Sequence[PlannedChange]) -> li
         if change.kind != "secret" or change.verb not in ("create", "update") or operation is None:
             return change
         (stack,) = parse_qs(urlsplit(operation.path).query)["namespace"]
-        if call.identity.reach(RequiredPermission(Access.OPERATE, f"secrets:{change.verb}")).holds(stack):
+        if call.identity.get_allowed_namespaces(RequiredPermission(Access.OPERATE, f"secrets:{change.verb}")).holds(
+            stack
+        ):
             return change
         value = _map_permitted_values(load(stack)).get(change.name)
         if value is None or (operation.body["value"], operation.body["encoding"]) != (value, "text"):
             return change
-        write = RecordWrite(operation.method, operation.path, operation.body, permission=VIEW_ENV.permission)
+        write = DeployMetadataWrite(operation.method, operation.path, operation.body, permission=VIEW_ENV.permission)
         return replace(change, operation=write)
 
     return list(map(permit, planned))
@@ -59,7 +61,11 @@ def _map_permitted_values(settings: StackSettings) -> dict[str, str]:
     """Return the values that the stack's services may receive, by secret name."""
     # Files get neither overridden values nor the key for encrypted files.
     given = {
-        make_variable_mount(name).name for text in settings.file_variables.values() for name in REFERENCE.findall(text)
+        make_secret_variable_mount(name).name
+        for text in settings.interpolation_variables.values()
+        for name in REFERENCE.findall(text)
     }
-    withheld = {make_variable_mount(name).name for name in map_secret_references(settings.secret_variables)} - given
+    withheld = {
+        make_secret_variable_mount(name).name for name in map_secret_references(settings.secret_variables)
+    } - given
     return {name: value for name, value in map_generated_secrets(settings).items() if name not in withheld}

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from consensus.model.expansion import spend
+from consensus.model.expansion_limits import spend
 
 
-class Note(Struct, frozen=True):
+class DeployNote(Struct, frozen=True):
     """A note about a key in a compose file or manifest that Hivemind does not honour.
 
     Attributes:

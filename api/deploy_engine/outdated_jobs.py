@@ -6,15 +6,15 @@ import shlex
 from collections.abc import Callable, Iterable, Iterator
 
 from api.deploy_engine.changes import PlannedChange
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
 from consensus.model.app_spec import RELEASE_LABEL, STACK_LABEL
 from consensus.model.cluster_image import tagged
 from consensus.model.image import known_digest, repository
 from consensus.model.job import JobSpec
-from consensus.model.namespace import format_for_command, short
+from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.side_container import SideContainer
 from consensus.model.workload import WorkloadSpec
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 _Container = WorkloadSpec | SideContainer
@@ -22,7 +22,7 @@ _Container = WorkloadSpec | SideContainer
 
 def warn_of_outdated_jobs(
     state: State, namespace: str, planned: Iterable[PlannedChange], may_read: Callable[[str], bool]
-) -> Iterator[Note]:
+) -> Iterator[DeployNote]:
     """Yield a note for each job outside any stack or Helm release that `planned` leaves on an old image.
 
     Within `namespace`, every version of a replaced image except the new ones counts as old, so that a job is reported
@@ -35,18 +35,18 @@ def warn_of_outdated_jobs(
     own = {each.name for each in planned if each.kind == "job"}
     current = [new for _, new in pairs]
     for name, (old, new) in replaced.items():
-        for key in state.find(lookups.JOBS_BY_REPOSITORY, name):
+        for key in state.find(secondary_indexes.JOBS_BY_REPOSITORY, name):
             job = state.jobs[key].spec
             is_near = job.namespace == namespace
-            if job.labels.keys() & {STACK_LABEL, RELEASE_LABEL} or (is_near and short(key) in own):
+            if job.labels.keys() & {STACK_LABEL, RELEASE_LABEL} or (is_near and strip_namespace(key) in own):
                 continue
-            if not may_read(job.namespace) or (not is_near and state.find_held_image(old.image, namespace)):
+            if not may_read(job.namespace) or (not is_near and state.find_registry_image(old.image, namespace)):
                 continue  # An image in the cluster's registry belongs to one namespace.
             for _, used in job.containers:
                 is_old = repository(used.image) == name and (is_near or _has_same_image(used, old))
                 if is_old and not any(_has_same_image(used, each) for each in current):
-                    yield Note(
-                        f"job {short(key) if is_near else f'{job.namespace}/{short(key)}'}",
+                    yield DeployNote(
+                        f"job {strip_namespace(key) if is_near else f'{job.namespace}/{strip_namespace(key)}'}",
                         _advise_job_update(job, used, new),
                     )
                     break

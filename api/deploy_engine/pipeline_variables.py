@@ -10,37 +10,40 @@ from msgspec.structs import replace
 from api.deploy_engine.settings_store import (
     DESCRIPTION,
     SettingsStore,
-    add_variables_to_config,
-    apply_git_variables,
-    find_git_config,
+    add_variables_to_pipeline_config,
+    apply_pipeline_variable_changes,
+    find_stack_pipeline_config,
     get_git_variables,
     has_non_pipeline_settings,
-    limit_to_settings_author,
-    open_store,
+    limit_permissions_to_settings_author,
+    open_settings_store,
     plan_settings_write,
 )
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.resources.names import get_read_permission
+from api.resources.name_resolution import get_read_permission
 from consensus.authorization.access import VIEW_ENV
 from consensus.commands import AnyCommand, CreateSecret, UpdateSecret
-from consensus.log.features import ONE_VARIABLE_STORE, STACK_SETTINGS
+from consensus.log.feature_levels import ONE_VARIABLE_STORE, STACK_SETTINGS
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.ownership import lowest_permission_level
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.secret import Secret
-from consensus.model.stack_settings import SETTINGS_SECRET, GitVariables, StackSettings
-from consensus.queries.security.authors import find_author_permissions
+from consensus.model.stack_settings import SETTINGS_SECRET, PipelineVariableFields, StackSettings
+from consensus.queries.security.version_authors import find_author_permission_level
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 
 
-def add_existing_variables(call: Call, stack: str, config: PipelineStack) -> PipelineStack:
+def add_stack_variables_to_pipeline(call: Call, stack: str, config: PipelineStack) -> PipelineStack:
     """Return a new pipeline's `config` with its stack's existing variables added. Raises `ApiError`."""
     if call.state.feature_level < STACK_SETTINGS or not call.reach.holds(stack) or stack in call.state.previews:
         return config
-    stored = open_store(call, stack).read_newest()
-    shown = add_variables_to_config(
-        call.state, stack, config, apply_git_variables(stored, GitVariables(), get_git_variables(config))
+    stored = open_settings_store(call, stack).read_newest()
+    shown = add_variables_to_pipeline_config(
+        call.state,
+        stack,
+        config,
+        apply_pipeline_variable_changes(stored, PipelineVariableFields(), get_git_variables(config)),
     )
     # The cluster rejects references to missing secrets.
     shown = replace(
@@ -48,12 +51,14 @@ def add_existing_variables(call: Call, stack: str, config: PipelineStack) -> Pip
         secret_variables=shown.secret_variables | config.secret_variables,
         variables_secret=config.variables_secret or shown.variables_secret,
     )
-    if shown == config or not (call.identity.reach(VIEW_ENV).holds(stack) or has_unified_variable_store(call)):
+    if shown == config or not (
+        call.identity.get_allowed_namespaces(VIEW_ENV).holds(stack) or has_unified_variable_store(call)
+    ):
         return config
     if shown.secrets != config.secrets:
         # Require the permission, because whoever chooses the repository could read the secrets through it.
-        call.identity.authorise_in(get_read_permission("secrets"), stack)
-    limit_to_settings_author(call, stack, stored)
+        call.identity.authorise_in_namespace(get_read_permission("secrets"), stack)
+    limit_permissions_to_settings_author(call, stack, stored)
     return shown
 
 
@@ -77,22 +82,22 @@ async def propose_with_variables(call: Call, stack: str, command: AnyCommand, co
 
 
 def _plan_settings_command(call: Call, stack: str, config: PipelineStack | None) -> CreateSecret | UpdateSecret | None:
-    call.depend_on_name("secrets", stack, SETTINGS_SECRET)
-    store, before = open_store(call, stack), find_git_config(call.state, stack)
+    call.require_named_row_unchanged("secrets", stack, SETTINGS_SECRET)
+    store, before = open_settings_store(call, stack), find_stack_pipeline_config(call.state, stack)
     settings = store.read_newest()
     if config is None:
-        data = store.encode(settings) if store.relies_on_pipeline else None
+        data = store.encode(settings) if store.lacks_pipeline_variables else None
     else:
         # A new pipeline shows all variables, except for those whose secrets were deleted.
         old = settings.git_variables if before is None else get_git_variables(before)
-        data = store.encode_change(apply_git_variables(settings, old, get_git_variables(config)))
-    return None if data is None else _make_command(call, stack, store, settings, data)
+        data = store.encode_if_changed(apply_pipeline_variable_changes(settings, old, get_git_variables(config)))
+    return None if data is None else _make_settings_command(call, stack, store, settings, data)
 
 
-def _make_command(
+def _make_settings_command(
     call: Call, stack: str, store: SettingsStore, before: StackSettings, data: bytes
 ) -> CreateSecret | UpdateSecret:
-    row, by, rights = store.row, call.identity.username, call.author.rights
+    row, by, rights = store.row, call.identity.username, call.author.permission_level
     version = 1 if row is None else row.version + 1
     value = call.deps.secret_values.seal(data, stack, SETTINGS_SECRET, version)
     # Keep the lower of the authors' permissions, because this request does not approve what others have written.
@@ -100,7 +105,7 @@ def _make_command(
         rights = lowest_permission_level(rights, pipeline.author_rights)
     if row is not None:
         rights = (
-            lowest_permission_level(rights, find_author_permissions(call.state, row))
+            lowest_permission_level(rights, find_author_permission_level(call.state, row))
             if has_non_pipeline_settings(before)
             else rights
         )
@@ -125,13 +130,15 @@ def plan_secret_variable_removal(call: Call, stack: str) -> dict[str, Operation]
     """
     if not has_unified_variable_store(call) or stack in call.state.previews:
         return {}
-    store = open_store(call, stack)
+    store = open_settings_store(call, stack)
     settings = store.read_newest()
     view = settings.git_variables
-    data = store.encode_change(apply_git_variables(settings, view, GitVariables(variables=view.variables)))
+    data = store.encode_if_changed(
+        apply_pipeline_variable_changes(settings, view, PipelineVariableFields(variables=view.variables))
+    )
     if store.row is None or data is None:
         return {}
-    rights = find_author_permissions(call.state, store.row)
+    rights = find_author_permission_level(call.state, store.row)
     return {
         "settings": replace(plan_settings_write(store, stack, data), author_rights=rights, permission="apps:delete")
     }

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import AUTO, OFF, WILDCARD, HttpRoute
 from consensus.model.preview import make_dns_label
@@ -32,16 +32,16 @@ def adapt_to_preview(state: State, namespace: str, wanted: DesiredObjects) -> De
         return wanted
     settings = find_preview_settings(state, preview.stack)
     if settings is None or preview.status != "active":
-        return replace(wanted, notes=(*wanted.notes, Note(namespace, "this preview has ended", refused=True)))
+        return replace(wanted, notes=(*wanted.notes, DeployNote(namespace, "this preview has ended", refused=True)))
 
-    domains = _map_domains(wanted.apps, settings.app, namespace, settings.domain)
+    domains = _map_domains_to_preview(wanted.apps, settings.app, namespace, settings.domain)
     apps = {name: _adapt_app(spec, domains) for name, spec in wanted.apps.items()}
-    notes = [Note(given, f"this preview has {own} instead") for given, own in domains.items()]
+    notes = [DeployNote(given, f"this preview has {own} instead") for given, own in domains.items()]
     home = f"{namespace}.{settings.domain}"
     if home not in domains.values() and (entry := _choose_main_app_and_port(wanted, settings.app)) is not None:
         name, port = entry
         apps[name] = replace(apps[name], routes=[*apps[name].routes, HttpRoute(domain=home, port=port)])
-        notes.append(Note(name, f"this preview has {home} for port {port}"))
+        notes.append(DeployNote(name, f"this preview has {home} for port {port}"))
     return replace(
         wanted,
         apps=apps,
@@ -54,7 +54,7 @@ def adapt_to_preview(state: State, namespace: str, wanted: DesiredObjects) -> De
     )
 
 
-def _map_domains(apps: Mapping[str, AppSpec], main: str | None, name: str, base: str) -> dict[str, str]:
+def _map_domains_to_preview(apps: Mapping[str, AppSpec], main: str | None, name: str, base: str) -> dict[str, str]:
     """Map each domain in the files, except wildcards, to its counterpart in the preview `name`."""
     routes = [(app, each) for app, spec in apps.items() for each in spec.routes if not each.domain.startswith(WILDCARD)]
     served = (route.domain for app, route in routes if route.redirect is None and main in (None, app))
@@ -121,12 +121,12 @@ def make_empty_local_volume(volume: Volume) -> Volume:
     )
 
 
-def _list_omission_notes(wanted: DesiredObjects) -> Iterator[Note]:
+def _list_omission_notes(wanted: DesiredObjects) -> Iterator[DeployNote]:
     for name, spec in wanted.apps.items():
         if spec.published_ports or name in wanted.unnumbered_ports:
-            yield Note(name, "previews publish no ports")
+            yield DeployNote(name, "previews publish no ports")
         for domain in sorted(domain for domain in spec.domains if domain.startswith(WILDCARD)):
-            yield Note(domain, "previews have no wildcards")
+            yield DeployNote(domain, "previews have no wildcards")
     shared = {name for name, volume in wanted.volumes.items() if volume.type not in ("local", "ephemeral")}
     for name in sorted(shared | wanted.external):
-        yield Note(f"volumes.{name}", "this preview has an empty volume instead")
+        yield DeployNote(f"volumes.{name}", "this preview has an empty volume instead")

@@ -13,40 +13,44 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.added_databases import add_database_resources, keep_database_images, list_databases_without_app
-from api.deploy_engine.ciphertext import find_ciphertext
-from api.deploy_engine.clones import adapt_to_clone
+from api.deploy_engine.added_databases import (
+    add_database_resources,
+    list_databases_without_app,
+    with_images_matching_data,
+)
+from api.deploy_engine.ciphertext import find_sops_ciphertext
+from api.deploy_engine.clone_isolation import adapt_to_clone
 from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.free_ports import assign_free_ports
-from api.deploy_engine.missing_secrets import find_unresolved
-from api.deploy_engine.notes import Note
+from api.deploy_engine.missing_secrets import find_unresolved_secret_references
+from api.deploy_engine.notes import DeployNote
 from api.deploy_engine.previews import adapt_to_preview
-from api.deploy_engine.render.stack import Rendered, Source, render
+from api.deploy_engine.render.stack import RenderResult, Source, render
 from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.settings_store import limit_to_settings_author, load_settings
-from api.deploy_engine.substitutions import (
+from api.deploy_engine.secret_substitution import (
     Variables,
     convert_configs_to_secrets,
-    list_used_references,
+    list_used_secret_references,
     map_secret_references,
-    replace_with_references,
+    replace_values_with_references,
     warn_of_exposed_secrets,
 )
+from api.deploy_engine.settings_store import limit_permissions_to_settings_author, load_settings_for_next_deploy
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, PermissionDenied
-from api.resources.names import get_read_permission
-from api.specs import image_pins
-from api.specs.stored_inputs import limit_to_author_permissions
+from api.resources.name_resolution import get_read_permission
+from api.specs import image_digest_pinning
+from api.specs.stored_input_guard import limit_to_author_permissions
 from consensus.authorization.access import Access, RequiredPermission
-from consensus.log.features import SECRET_REFERENCES, STACK_SETTINGS, STORED_SOURCES
+from consensus.log.feature_levels import SECRET_REFERENCES, STACK_SETTINGS, STORED_SOURCES
 from consensus.model.app_spec import AppSpec
 from consensus.model.image_pin import digests_by_image
 from consensus.model.job import JobSpec
 from consensus.model.secret_references import PREFIX, VARIABLES_SECRET
 from consensus.model.stack_rendering import Rendering, StoredSource, Unapplied
 from consensus.model.stack_settings import StackSettings
-from consensus.queries.apps.data_uses import list_data_mounts
-from consensus.queries.apps.unresolved_references import describe_unresolved
+from consensus.queries.apps.secret_and_config_usage import list_secret_or_config_mounts
+from consensus.queries.apps.unresolved_secret_references import describe_unresolved
 from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
@@ -80,10 +84,10 @@ def may_search_for_secrets(call: Call, namespace: str) -> bool:
 
     This needs permissions, because a match would confirm a guessed value.
     """
-    return all(call.identity.reach(need).holds(namespace) for need in _SEARCH)
+    return all(call.identity.get_allowed_namespaces(need).holds(namespace) for need in _SEARCH)
 
 
-async def render_files(
+async def render_files_with_settings(
     call: Call,
     namespace: str,
     wanted: DesiredObjects,
@@ -99,12 +103,12 @@ async def render_files(
     the result includes a `rendering` to store.
     """
     state, has_settings = call.state, call.state.feature_level >= STACK_SETTINGS
-    stored = (wanted.settings or load_settings(call, namespace)) if has_settings else StackSettings()
-    limit_to_settings_author(call, namespace, stored)
-    settings = keep_database_images(state, namespace, stored)
+    stored = (wanted.settings or load_settings_for_next_deploy(call, namespace)) if has_settings else StackSettings()
+    limit_permissions_to_settings_author(call, namespace, stored)
+    settings = with_images_matching_data(state, namespace, stored)
     if wanted.unnumbered_ports and not _is_preview(state, namespace):
         wanted = await trio.to_thread.run_sync(assign_free_ports, state, namespace, wanted)
-    if refusals := [*wanted.refusals, *await trio.to_thread.run_sync(find_ciphertext, wanted)]:
+    if refusals := [*wanted.refusals, *await trio.to_thread.run_sync(find_sops_ciphertext, wanted)]:
         raise InvalidRequest("; ".join(map(str, refusals)))
     wanted, values, found = await _replace_secret_values(
         call, namespace, wanted, secret_variables, provenance, settings
@@ -118,8 +122,8 @@ async def render_files(
         jobs={**carried.jobs, **wanted.jobs},
         unsized=wanted.unsized | carried.unsized,
     )
-    bound = frozenset(list_used_references(carried))
-    given = provenance.source or StoredSource(variables=settings.file_variables)
+    bound = frozenset(list_used_secret_references(carried))
+    given = provenance.source or StoredSource(variables=settings.interpolation_variables)
     run = None if call.identity.run is None else state.pipeline_runs.get(call.identity.run.id)
     frozen = bound.intersection(previous.source.frozen).difference(found)
     source = Source(objects=base, variables=given.variables, labels=labels, bound=bound, frozen=frozen)
@@ -127,7 +131,7 @@ async def render_files(
     rendered = await trio.to_thread.run_sync(
         partial(render, namespace, source, settings, values | found, absent_databases=absent)
     )
-    objects = await finalize_rendered_objects(
+    objects = await apply_isolation_and_databases(
         call, namespace, _omit_services(rendered, carried.specs.keys() - settings.added_services)
     )
     recorded = choose_settings_to_store(state, settings, objects) if has_settings else None
@@ -163,7 +167,7 @@ async def _replace_secret_values(
     """
     if not (values := map_secret_references(variables)):
         return wanted, {}, {}
-    if references := await trio.to_thread.run_sync(lambda: list(find_unresolved(wanted))):
+    if references := await trio.to_thread.run_sync(lambda: list(find_unresolved_secret_references(wanted))):
         limit_to_author_permissions(call, find_secret(call.state, namespace, VARIABLES_SECRET), namespace)
     if call.state.feature_level < SECRET_REFERENCES:
         why = "until all nodes are upgraded"
@@ -177,7 +181,9 @@ async def _replace_secret_values(
     plain = {name: value for name, value in values.items() if value not in referenced}
     if not may_search_for_secrets(call, namespace):
         revealed = provenance.source.revealed if provenance.source else {}
-        lacked = next(need.permission for need in _SEARCH if not call.identity.reach(need).holds(namespace))
+        lacked = next(
+            need.permission for need in _SEARCH if not call.identity.get_allowed_namespaces(need).holds(namespace)
+        )
         # Every deploy may use stack variables. Other secret values, such as a template's, require the permission.
         used = {*(PREFIX + each.variable for each in references), *(PREFIX + name for name in revealed)}
         if others := sorted(used.intersection(values).difference(map_secret_references(settings.secret_variables))):
@@ -190,7 +196,7 @@ async def _replace_secret_values(
         return await trio.to_thread.run_sync(convert_configs_to_secrets, wanted, ()), values, {}
 
     def hide() -> tuple[DesiredObjects, dict[str, str]]:
-        hidden, found = replace_with_references(wanted, plain)
+        hidden, found = replace_values_with_references(wanted, plain)
         notes = (note for spec in hidden.workloads for note in warn_of_exposed_secrets(spec, values))
         return convert_configs_to_secrets(replace(hidden, notes=(*hidden.notes, *notes)), values.values()), found
 
@@ -199,7 +205,7 @@ async def _replace_secret_values(
 
 
 def _add_plain_text_note(wanted: DesiredObjects, why: str) -> DesiredObjects:
-    return replace(wanted, notes=(*wanted.notes, Note("secret variables", f"are stored as plain text {why}")))
+    return replace(wanted, notes=(*wanted.notes, DeployNote("secret variables", f"are stored as plain text {why}")))
 
 
 def _select_untouched_services(
@@ -217,17 +223,17 @@ def _select_untouched_services(
     return DesiredObjects(apps=apps, jobs=jobs, volumes={}, secrets={}, configs={}, unsized=unsized, notes=())
 
 
-def _omit_services(rendered: Rendered, names: Collection[str]) -> DesiredObjects:
+def _omit_services(rendered: RenderResult, names: Collection[str]) -> DesiredObjects:
     """Return the rendered objects without the named services, or the generated secrets that only they use."""
     if not names:
         return rendered.objects
     objects = rendered.objects.select(rendered.objects.specs.keys() - names)
-    used = {mount.name for spec in objects.workloads for mount in list_data_mounts(spec, "secrets")}
+    used = {mount.name for spec in objects.workloads for mount in list_secret_or_config_mounts(spec, "secrets")}
     secrets = {name: each for name, each in objects.secrets.items() if name in used or name not in rendered.derived}
     return replace(objects, secrets=secrets, unsized=objects.unsized.difference(names))
 
 
-async def finalize_rendered_objects(call: Call, namespace: str, wanted: DesiredObjects) -> DesiredObjects:
+async def apply_isolation_and_databases(call: Call, namespace: str, wanted: DesiredObjects) -> DesiredObjects:
     """Apply preview and clone isolation to the rendered objects, and complete add-on databases. Raises `ApiError`."""
     state = call.state
 
@@ -235,7 +241,7 @@ async def finalize_rendered_objects(call: Call, namespace: str, wanted: DesiredO
         isolated = adapt_to_clone(state, namespace, adapt_to_preview(state, namespace, wanted))
         if isolated.refusals:
             raise InvalidRequest("; ".join(map(str, isolated.refusals)))
-        jobs = {name: image_pins.unpin_always_pull_job(state, spec) for name, spec in isolated.jobs.items()}
+        jobs = {name: image_digest_pinning.unpin_always_pull_job(state, spec) for name, spec in isolated.jobs.items()}
         return add_database_resources(
             state, namespace, isolated if isolated.pins_jobs else replace(isolated, jobs=jobs)
         )
@@ -260,7 +266,7 @@ def choose_settings_to_store(state: State, settings: StackSettings, objects: Des
 
 
 def make_rendering_record(
-    source: StoredSource, rendered: Rendered, objects: DesiredObjects, previous: Rendering
+    source: StoredSource, rendered: RenderResult, objects: DesiredObjects, previous: Rendering
 ) -> Rendering:
     """Build the `Rendering` to store for a deploy of `objects`. Other services keep their entries from `previous`."""
     others = rendered.objects.specs.keys() - objects.specs.keys()
@@ -287,7 +293,7 @@ def record_digests(wanted: DesiredObjects) -> DesiredObjects:
 
     def pin(specs: Mapping[str, W]) -> dict[str, W]:
         return {
-            name: image_pins.ResolvedDigests(digests_by_image(deployed[name]), []).pin_spec(spec)
+            name: image_digest_pinning.ResolvedDigests(digests_by_image(deployed[name]), []).pin_spec(spec)
             if name in deployed
             else spec
             for name, spec in specs.items()

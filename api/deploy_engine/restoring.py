@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from api.deploy_engine.changes import (
     PlannedChange,
-    convert_pins_for_request,
+    convert_pinned_versions_for_request,
     plan_changes,
     plan_deletions,
     to_request_spec,
@@ -19,22 +19,26 @@ from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
 from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.stages import DeployPlan
 from consensus.apply.manual_changes import list_changed_fields
-from consensus.apply.naming import to_user_facing_spec
+from consensus.apply.name_resolution import to_user_facing_spec
+from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.apply.stack_objects import list_stack_members
-from consensus.apply.stack_rollouts import find_target_spec
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.mounts import DataMount
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import Unapplied
 from consensus.model.stack_state import CurrentDeploy
-from consensus.queries.apps import data_uses
-from consensus.queries.apps.dependencies import is_stopped, was_one_shot
+from consensus.queries.apps import secret_and_config_usage
+from consensus.queries.apps.dependencies import is_app_stopped, was_one_shot
 from consensus.queries.stacks.stack_deploys import find_row_by_name, is_migration, list_deploys
 from consensus.queries.stacks.stack_rendering import find_rendering
-from consensus.queries.stacks.stack_state import find_current_deploy, has_completed, has_succeeded
+from consensus.queries.stacks.stack_state import (
+    find_current_deploy,
+    has_one_shot_succeeded,
+    have_all_replicas_completed,
+)
 from consensus.store.state import State
 
 T = TypeVar("T")
@@ -49,8 +53,8 @@ def plan_object_restore(
         Conflict: a volume would get a second writer.
     """
     tables = objects.apps, objects.jobs, objects.policies
-    wanted = _make_desired(*({name: row for name, row in rows.items() if row is not None} for rows in tables))
-    unwanted = _make_desired(*({name: None for name in rows if rows[name] is None} for rows in tables))
+    wanted = _make_desired_objects(*({name: row for name, row in rows.items() if row is not None} for rows in tables))
+    unwanted = _make_desired_objects(*({name: None for name in rows if rows[name] is None} for rows in tables))
     autoscaled = {name for name, spec in wanted.apps.items() if spec.autoscale is not None}
     wanted = replace(
         wanted,
@@ -97,14 +101,15 @@ def plan_rollback(
     completed = frozenset(
         name
         for name in replaced.completed
-        if apps.get(name) or ((app := find_row_by_name(state, "apps", stack, name)) and has_succeeded(state, app))
+        if apps.get(name)
+        or ((app := find_row_by_name(state, "apps", stack, name)) and has_one_shot_succeeded(state, app))
     )
     for name, old in replaced.apps.items():
         app = find_row_by_name(state, "apps", stack, name)
         if app is None:
             if old is not None and (old.anonymous_volumes or old.image_volumes):
                 warnings.append(f"{name} is recreated, so any anonymous volumes start empty; the old ones are kept")
-        elif (is_done := has_completed(state, app)) or name in completed:
+        elif (is_done := have_all_replicas_completed(state, app)) or name in completed:
             if is_done and old != to_user_facing_spec(state, app.spec, pins=True):
                 warnings.append(f"{name} has completed: what it has done, such as a migration, is not rolled back")
             if old is not None and name not in completed:
@@ -119,22 +124,26 @@ def plan_rollback(
         elif not is_requested and name in replaced.down:
             warnings.append(f"{name} keeps its new version, because the previous one was down")
             del apps[name]
-            replaced = _record_kept_version(state, stack, replaced, name)
-        elif old is not None and old.pinned_image != app.spec.pinned_image and app.spec.written_volumes:
-            volumes = ", ".join(sorted(each if each[0] == "/" else short(each) for each in app.spec.written_volumes))
+            replaced = _mark_kept_spec_as_pending_undo(state, stack, replaced, name)
+        elif old is not None and old.pinned_image != app.spec.pinned_image and app.spec.sharing_by_writable_volume:
+            volumes = ", ".join(
+                sorted(
+                    each if each[0] == "/" else strip_namespace(each) for each in app.spec.sharing_by_writable_volume
+                )
+            )
             warnings.append(f"{name} is rolled back to its earlier image, but the data in {volumes} is not")
     for name, earlier in replaced.jobs.items():
         job = find_row_by_name(state, "jobs", stack, name)
         if not all(spec.schedule for spec in (earlier, job and job.spec) if spec is not None):
             warnings.append(f"job {name} is not run again: what it has done, such as a migration, is not rolled back")
             del jobs[name]
-    apps = {name: spec and convert_pins_for_request(state, spec) for name, spec in apps.items()}
+    apps = {name: spec and convert_pinned_versions_for_request(state, spec) for name, spec in apps.items()}
     objects = replace(replaced, apps=apps, jobs=jobs)
     plan = plan_object_restore(state, stack, objects, pins=True, unsized=unsized, completed=completed, secrets=secrets)
     return plan, [*warnings, *plan.warnings]
 
 
-def _record_kept_version(state: State, stack: str, target: ReplacedObjects, name: str) -> ReplacedObjects:
+def _mark_kept_spec_as_pending_undo(state: State, stack: str, target: ReplacedObjects, name: str) -> ReplacedObjects:
     """Return the rollback target for the case that an app keeps its newer spec. The target records that update as not
     yet undone, because the kept spec would otherwise look like a manual change.
     """
@@ -151,7 +160,7 @@ def _record_kept_version(state: State, stack: str, target: ReplacedObjects, name
 def _is_new_migration(state: State, app: App) -> bool:
     """Return whether the app is a migration that the stack's last successful deploy did not have."""
     current = find_current_deploy(state, app.spec.namespace)
-    return current is not None and short(app.name) not in current.objects.apps and is_migration(state, app)
+    return current is not None and strip_namespace(app.name) not in current.objects.apps and is_migration(state, app)
 
 
 def keep_started_services(state: State, stack: str, replaced: ReplacedObjects) -> ReplacedObjects:
@@ -164,13 +173,13 @@ def keep_started_services(state: State, stack: str, replaced: ReplacedObjects) -
         if (spec := apps.get(name)) is not None and not spec.replicas:
             app = find_row_by_name(state, "apps", stack, name)
             if not all(
-                is_stopped(state, each) for each in ([app] if app else list_stack_members(state, "apps", stack))
+                is_app_stopped(state, each) for each in ([app] if app else list_stack_members(state, "apps", stack))
             ):
                 apps[name] = replace(spec, replicas=replicas)
     return replace(replaced, apps=apps)
 
 
-def keep_rotated_versions(
+def keep_rotated_secrets_and_configs(
     state: State, stack: str, replaced: ReplacedObjects, undone: StackDeploy | CurrentDeploy
 ) -> ReplacedObjects:
     """Adjust a rollback target so that it does not undo rotations of secrets and configs.
@@ -196,7 +205,10 @@ def keep_rotated_versions(
         is_kept = (table, mount.name, mount.used_version) in unchanged
         return replace(mount, version=None, skipped=0, pinned=row.version) if is_kept else mount
 
-    apps = {name: spec and data_uses.map_data_mounts(spec, renew) for name, spec in replaced.apps.items()}
+    apps = {
+        name: spec and secret_and_config_usage.transform_secret_and_config_mounts(spec, renew)
+        for name, spec in replaced.apps.items()
+    }
     return replace(replaced, apps=apps)
 
 
@@ -215,7 +227,10 @@ def _apply_rotations_to_all(replaced: ReplacedObjects, deployed: Collection[tupl
             return mount
         return replace(mount, version=None, skipped=0, pinned=version)
 
-    apps = {name: spec and data_uses.map_data_mounts(spec, renew) for name, spec in replaced.apps.items()}
+    apps = {
+        name: spec and secret_and_config_usage.transform_secret_and_config_mounts(spec, renew)
+        for name, spec in replaced.apps.items()
+    }
     return replace(replaced, apps=apps)
 
 
@@ -226,8 +241,12 @@ def _collect_mounted_versions(deploys: Iterable[StackDeploy | CurrentDeploy]) ->
 
 def _list_auto_updating_mounts(specs: Iterable[AppSpec]) -> Iterator[tuple[str, DataMount]]:
     """Yield the secret and config mounts that pick up new versions without a deploy, each with its table."""
-    for spec, table in itertools.product(specs, data_uses.FIELDS):
-        yield from ((table, each) for each in data_uses.list_data_mounts(spec, table) if each.on_change != "none")
+    for spec, table in itertools.product(specs, secret_and_config_usage.FIELDS):
+        yield from (
+            (table, each)
+            for each in secret_and_config_usage.list_secret_or_config_mounts(spec, table)
+            if each.on_change != "none"
+        )
 
 
 def omit_objects(objects: ReplacedObjects, names: Collection[str]) -> ReplacedObjects:
@@ -240,7 +259,9 @@ def omit_objects(objects: ReplacedObjects, names: Collection[str]) -> ReplacedOb
     return replace(objects, apps=omit(objects.apps), jobs=omit(objects.jobs), completed=completed)
 
 
-def _make_desired(apps: Mapping[str, Any], jobs: Mapping[str, Any], policies: Mapping[str, Any]) -> DesiredObjects:
+def _make_desired_objects(
+    apps: Mapping[str, Any], jobs: Mapping[str, Any], policies: Mapping[str, Any]
+) -> DesiredObjects:
     return DesiredObjects(
         apps=apps, jobs=jobs, policies=policies, volumes={}, secrets={}, configs={}, unsized=frozenset(), notes=()
     )

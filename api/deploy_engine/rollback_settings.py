@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from api.deploy_engine.route_guards import format_route
-from consensus.model.spec_patch import FieldValue, combine_patches, format_dotted_path
+from consensus.model.spec_patch import PatchEntry, combine_patches, format_dotted_path
 from consensus.model.stack_rendering import StoredSource, Unapplied
 from consensus.model.stack_settings import ServiceSettings, StackSettings, Variable
 
@@ -43,7 +43,7 @@ def merge_rollback_settings(
         own = today.services[name]
         restored = _keep_volumes_and_routes(earlier.services[name], today, name)
         services[name] = replace(restored, spec=own.spec, database=own.database)
-    return replace(earlier, services=services, retained_images=today.retained_images).compact(), kept
+    return replace(earlier, services=services, retained_images=today.retained_images).without_empty_entries(), kept
 
 
 def _keep_volumes_and_routes(earlier: ServiceSettings, settings: StackSettings, name: str) -> ServiceSettings:
@@ -53,7 +53,7 @@ def _keep_volumes_and_routes(earlier: ServiceSettings, settings: StackSettings, 
     moved = [each for each in list_volume_mounts(earlier) if each.value["name"] in names]
     patch = (each for each in earlier.patch if each.path[0] != "routes" and each not in moved)
     routes = today.routes
-    if earlier.is_added and not today.is_added:
+    if earlier.is_added_through_settings and not today.is_added_through_settings:
         # The service returns with its domains, unless another one has them now.
         taken = {route.key for each in settings.services.values() for route in each.routes}
         routes = (*routes, *(each for each in earlier.routes if each.key not in taken))
@@ -61,7 +61,7 @@ def _keep_volumes_and_routes(earlier: ServiceSettings, settings: StackSettings, 
     return replace(earlier, routes=routes, patch=combine_patches(patch, [*volumes, *removed_routes]))
 
 
-def list_volume_mounts(settings: ServiceSettings) -> list[FieldValue]:
+def list_volume_mounts(settings: ServiceSettings) -> list[PatchEntry]:
     return [each for each in settings.patch if each.path[0] == "volumes" and each.value is not None]
 
 

@@ -3,7 +3,7 @@ I/O.
 
 Deploys, rollbacks and restores of all formats use this check. It compares the planned apps and jobs with those that the
 plan leaves unchanged, for whatever reason. Apps and jobs that the plan deletes or updates are safe, because they stop
-before their successors start (`consensus.queries.volumes.writers`).
+before their successors start (`consensus.queries.volumes.single_writer_rule`).
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from msgspec import Struct
 from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.desired_state import HOOK, PROJECT_LABEL, MountPaths
 from api.http.errors import Conflict
-from consensus.apply.stack_rollouts import find_target_spec
+from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.image import repository
 from consensus.model.job import JobSpec
 from consensus.model.mounts import VolumeMount
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.backups.restores import is_completed_standalone_app
 from consensus.queries.stacks.stack_deploys import find_row_by_name
@@ -76,8 +76,8 @@ def check_writers(
             for spec in deleted
             if spec and pair.volume in map_writable_mounts(spec)
         )
-        present = find_present(short(pair.planned.name))
-        warnings += _evaluate_pair(
+        present = find_present(strip_namespace(pair.planned.name))
+        warnings += _check_writer_pair(
             state, namespace, pair, project, present, is_successor=any(map(_is_same_program, formers))
         )
     return warnings[:_MAX_WARNINGS]
@@ -88,10 +88,10 @@ def warn_of_second_writer(state: State, spec: AppSpec) -> list[str]:
 
     This never rejects the app, because deploying it separately is how a user lets two apps share a volume.
     """
-    name, namespace = short(spec.name), spec.namespace
+    name, namespace = strip_namespace(spec.name), spec.namespace
     present = map_writable_mounts(_find_existing_spec(state, namespace, name))
     return [
-        f"{short(pair.staying.name)} also writes to {pair.subject}; if {name} replaces it, stop it now, because two"
+        f"{strip_namespace(pair.staying.name)} also writes to {pair.subject}; if {name} replaces it, stop it now, because two"
         " instances of one program can corrupt their data"
         for pair in _list_writer_pairs(state, namespace, {name: spec}, {name})
         if pair.staying.namespace == namespace and pair.volume not in present
@@ -99,7 +99,7 @@ def warn_of_second_writer(state: State, spec: AppSpec) -> list[str]:
     ][:_MAX_WARNINGS]
 
 
-def _evaluate_pair(
+def _check_writer_pair(
     state: State,
     namespace: str,
     pair: _WriterPair,
@@ -112,7 +112,11 @@ def _evaluate_pair(
 
     `present` is the new writer's spec before the plan. `is_successor` says whether it merely replaces a deleted writer.
     """
-    new, old, is_near = short(pair.planned.name), short(pair.staying.name), pair.staying.namespace == namespace
+    new, old, is_near = (
+        strip_namespace(pair.planned.name),
+        strip_namespace(pair.staying.name),
+        pair.staying.namespace == namespace,
+    )
     is_member = is_near and pair.staying.labels.get(STACK_LABEL) == namespace
     is_leftover = is_member and project is not None and old not in project
     both = f"{new} and {old}{'' if is_near else f' of namespace {pair.staying.namespace}'}"
@@ -154,7 +158,7 @@ def _warn_of_mixed_projects(resulting: Mapping[str, WorkloadSpec]) -> Iterator[s
         for volume in map_writable_mounts(spec):
             other = first.setdefault(volume, spec)
             if other.labels.get(PROJECT_LABEL) != spec.labels.get(PROJECT_LABEL) and not volume.startswith("/"):
-                yield f"{short(other.name)} and {name} both write to volume {volume}, but belong to different projects"
+                yield f"{strip_namespace(other.name)} and {name} both write to volume {volume}, but belong to different projects"
 
 
 def _list_writer_pairs(
@@ -168,7 +172,7 @@ def _list_writer_pairs(
             if volume not in staying:
                 writers = _list_writers(state, namespace, volume, find_coming)
                 staying[volume] = [
-                    each for each in writers if each.namespace != namespace or short(each.name) not in touched
+                    each for each in writers if each.namespace != namespace or strip_namespace(each.name) not in touched
                 ]
             pairs = (_WriterPair(volume, spec, other) for other in staying[volume])
             yield from filter(_mounts_overlap, pairs)
@@ -217,23 +221,23 @@ def _find_resulting_spec(state: State, namespace: str, change: PlannedChange) ->
     return after if isinstance(after, WorkloadSpec) else _find_existing_spec(state, namespace, change.name)
 
 
-def _list_mounts(spec: WorkloadSpec, volume: str) -> set[tuple[str, str]]:
+def _list_writable_mount_paths(spec: WorkloadSpec, volume: str) -> set[tuple[str, str]]:
     """Return (directory in the volume, path in the container) for each writable mount of the volume."""
     return {
         (f"{each.sub_path.strip('/')}/" if isinstance(each, VolumeMount) and each.sub_path else "", each.mount_path)
-        for each in spec.written_mounts.get(volume, ())
+        for each in spec.writable_mounts_by_source.get(volume, ())
     }
 
 
 def _list_container_paths(spec: WorkloadSpec, volume: str) -> set[str]:
-    return {path.rstrip("/") for _, path in _list_mounts(spec, volume)}
+    return {path.rstrip("/") for _, path in _list_writable_mount_paths(spec, volume)}
 
 
 def _mounts_overlap(pair: _WriterPair) -> bool:
     return any(
         one.startswith(other) or other.startswith(one)
-        for one, _ in _list_mounts(pair.planned, pair.volume)
-        for other, _ in _list_mounts(pair.staying, pair.volume)
+        for one, _ in _list_writable_mount_paths(pair.planned, pair.volume)
+        for other, _ in _list_writable_mount_paths(pair.staying, pair.volume)
     )
 
 

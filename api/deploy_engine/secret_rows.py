@@ -4,19 +4,21 @@ from __future__ import annotations
 
 from typing import Any
 
-from api.dispatch.batch import RecordWrite
+from api.dispatch.batch import DeployMetadataWrite
 from consensus.model.secret import Secret
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.store.names import find_or_make_key
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 
 
 def find_secret(state: State, namespace: str, name: str) -> Secret | None:
-    return state.secrets.get(find_or_make_key(make_namespace_lookup(state, "secrets"), namespace, name))
+    return state.secrets.get(find_or_make_row_key(make_namespace_lookup(state, "secrets"), namespace, name))
 
 
-def plan_secret_write(before: Secret | None, namespace: str, name: str, content: dict[str, Any]) -> RecordWrite:
+def plan_secret_write(before: Secret | None, namespace: str, name: str, content: dict[str, Any]) -> DeployMetadataWrite:
     """Return the operation that creates the secret, or updates it if it exists."""
     if before is None:
-        return RecordWrite("POST", "/security/secrets/create", {**content, "name": name, "namespace": namespace})
-    return RecordWrite("PUT", f"/security/secrets/{name}?namespace={namespace}", content)
+        return DeployMetadataWrite(
+            "POST", "/security/secrets/create", {**content, "name": name, "namespace": namespace}
+        )
+    return DeployMetadataWrite("PUT", f"/security/secrets/{name}?namespace={namespace}", content)

@@ -13,17 +13,17 @@ from msgspec.structs import replace
 from api.deploy_engine.desired_state import OWNER_LABELS
 from api.deploy_engine.route_guards import inherit_guards
 from api.deploy_engine.submission import Timeout
-from api.views.build_changes import BuildChange
+from api.views.build_settings_update import BuildChange
 from consensus.model.app_spec import AppSpec
-from consensus.model.container import env_problems
+from consensus.model.container_resources import Resources
 from consensus.model.database_variables import MAX_NAMES, list_referenced_variables
-from consensus.model.http_route import HttpRoute, matches_route
+from consensus.model.http_route import HttpRoute, selector_matches_route
+from consensus.model.image_and_env_validation import env_problems
 from consensus.model.namespace import Name
-from consensus.model.resources import Resources
 from consensus.model.secret_references import PREFIX
 from consensus.model.spec_merge import Path, make_env_mount_key, make_route_key
 from consensus.model.spec_patch import InvalidPatch, combine_patches, format_dotted_path, parse_patch
-from consensus.model.stack_build import VARIABLE_NAME
+from consensus.model.stack_build_settings import VARIABLE_NAME
 from consensus.model.stack_settings import AddedDatabase, Amount, Engine, ServiceSettings, StackSettings, Variable
 
 _STACK_VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
@@ -118,7 +118,7 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def has_field_settings(self) -> bool:
         return bool(self.patch or self.extends)
 
-    def list_paths(self) -> Iterator[Path]:
+    def list_patched_field_paths(self) -> Iterator[Path]:
         """Yield the paths of the spec fields that the change sets, excluding those that it unsets."""
         for key in self.variables:
             yield from (("env", key), ("secrets", make_env_mount_key(key)), ("configs", make_env_mount_key(key)))
@@ -127,8 +127,8 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         yield from [("replicas",)] * (self.replicas is not UNSET)
         yield from (each.path for each in parse_patch(self.patch))
 
-    def removes(self, route: HttpRoute) -> bool:
-        return any(matches_route(text, route.domain, route.path) for text in self.remove_routes)
+    def removes_route(self, route: HttpRoute) -> bool:
+        return any(selector_matches_route(text, route.domain, route.path) for text in self.remove_routes)
 
 
 class StackSettingsChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -155,12 +155,12 @@ class StackSettingsChange(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         return bool(self.variables) or any(each != ServiceChange() for each in self.services.values())
 
     @property
-    def is_database_empty(self) -> bool:
-        return not (self.needs_deploy or self.build.list_fields())
+    def changes_nothing(self) -> bool:
+        return not (self.needs_deploy or self.build.list_changed_fields())
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield the errors that the types cannot catch, as pairs of field path and message."""
-        if self.is_database_empty:
+        if self.changes_nothing:
             yield "variables", "expected at least one change here, in `services` or in `build`"
         yield from _list_variable_problems(self.variables)
         for name, given in self.variables.items():
@@ -168,10 +168,12 @@ class StackSettingsChange(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
             if given is not None and not (VARIABLE_NAME if is_secret else _STACK_VARIABLE).fullmatch(name):
                 yield "variables", f"expected names of letters, digits and underscores, got {name[:80]!r}"
         for name, change in self.services.items():
-            yield from ((f"services.{name}.{field}", text) for field, text in _list_service_problems(name, change))
+            yield from (
+                (f"services.{name}.{field}", text) for field, text in _list_service_change_problems(name, change)
+            )
 
 
-def _list_service_problems(name: str, change: ServiceChange) -> Iterator[tuple[str, str]]:
+def _list_service_change_problems(name: str, change: ServiceChange) -> Iterator[tuple[str, str]]:
     yield from _list_variable_problems(change.variables)
     if any(
         isinstance(each, VariableChange) and each.override_database is not None for each in change.variables.values()
@@ -192,7 +194,7 @@ def _list_service_problems(name: str, change: ServiceChange) -> Iterator[tuple[s
             yield from ((f"resources.{field}", text) for field, text in given.problems())
     if isinstance(change.spec, AppSpec) and change.spec.name != name:
         yield "spec.name", f"expected {name!r}, got {change.spec.name!r}"
-    yield from _list_field_problems(name, change)
+    yield from _list_patch_and_extends_problems(name, change)
     if change.database is not None:
         if change.spec is not UNSET:
             yield "database", "expected either this or `spec`"
@@ -203,7 +205,7 @@ def _list_service_problems(name: str, change: ServiceChange) -> Iterator[tuple[s
             yield "database.variable", f"expected a name such as DATABASE_URL, got {variable[:80]!r}"
 
 
-def _list_field_problems(name: str, change: ServiceChange) -> Iterator[tuple[str, str]]:
+def _list_patch_and_extends_problems(name: str, change: ServiceChange) -> Iterator[tuple[str, str]]:
     if change.edit is not None and change.patch:
         yield "edit", "expected either this or `patch`"
     if change.extends is not None and (change.spec is not UNSET or change.database is not None):
@@ -256,7 +258,9 @@ def patch_settings(settings: StackSettings, body: StackSettingsChange) -> StackS
     # Drop the build secrets whose variables are gone, so that a later variable with the same name does not reach builds
     # unnoticed.
     gone = settings.build_secrets.keys() - result.build_secrets.keys() - body.build.secrets.keys()
-    return replace(result, build=BuildChange(secrets=dict.fromkeys(gone, False)).apply_to(build)).compact()
+    return replace(
+        result, build=BuildChange(secrets=dict.fromkeys(gone, False)).apply_to(build)
+    ).without_empty_entries()
 
 
 def _list_new_routes(change: ServiceChange) -> list[HttpRoute]:
@@ -266,10 +270,10 @@ def _list_new_routes(change: ServiceChange) -> list[HttpRoute]:
 def _patch_service(settings: ServiceSettings, change: ServiceChange) -> ServiceSettings:
     if change.spec is None:
         return ServiceSettings()
-    routes = {route.key: route for route in settings.routes if not change.removes(route)}
+    routes = {route.key: route for route in settings.routes if not change.removes_route(route)}
     routes = {key: route for key, route in routes.items() if f"routes.{make_route_key(route)}" not in change.unset}
     # A new value replaces a stored removal.
-    named = set(change.list_paths())
+    named = set(change.list_patched_field_paths())
     kept = (
         each for each in settings.patch if each.path not in named and format_dotted_path(each.path) not in change.unset
     )
@@ -282,12 +286,12 @@ def _patch_service(settings: ServiceSettings, change: ServiceChange) -> ServiceS
         spec=settings.spec if change.spec is UNSET else replace(change.spec, routes=[]),
         extends=change.extends or (settings.extends if change.spec is UNSET else ""),
         patch=combine_patches(kept, parse_patch(change.patch)),
-        database=settings.database if change.database is None else _convert_database(change.database),
+        database=settings.database if change.database is None else _to_stored_database(change.database),
     )
 
 
-def _convert_database(change: DatabaseChange) -> AddedDatabase:
-    """Convert a database change to its stored form. `fill_database_defaults` must have filled in the defaults."""
+def _to_stored_database(change: DatabaseChange) -> AddedDatabase:
+    """Convert a database change to its stored form. `with_database_defaults` must have filled in the defaults."""
     assert change.variable is not None
     assert change.services is not UNSET
     return AddedDatabase(engine=change.engine, variable=change.variable, services=change.services)
@@ -315,10 +319,10 @@ def _patch_variables(
     return result
 
 
-def describe_changes(body: StackSettingsChange) -> Iterator[str]:
+def describe_changed_settings(body: StackSettingsChange) -> Iterator[str]:
     """Yield descriptions of the changed settings, without their values, for the stack's history."""
     yield from (f"variable {name}" for name in body.variables)
-    yield from ("build secrets" if name == "secrets" else name for name in body.build.list_fields())
+    yield from ("build secrets" if name == "secrets" else name for name in body.build.list_changed_fields())
     for service, change in body.services.items():
         is_added = change.spec is not UNSET or change.extends is not None
         yield from [f"{'database' if change.database else 'service'} {service}"] * is_added

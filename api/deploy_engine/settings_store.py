@@ -14,34 +14,34 @@ from contextlib import contextmanager
 import msgspec
 from msgspec.structs import asdict, replace
 
-from api.deploy_engine.database_specs import make_spec
+from api.deploy_engine.database_specs import make_database_app_spec
+from api.deploy_engine.legacy_variable_import import import_git_variables
 from api.deploy_engine.secret_rows import find_secret, plan_secret_write
-from api.deploy_engine.variable_import import import_git_variables
-from api.deploy_engine.variable_secrets import find_referenced_secrets, resolve_variables
-from api.dispatch.batch import Operation, RecordWrite
+from api.deploy_engine.variable_secrets import find_referenced_secrets, resolve_secret_variables
+from api.dispatch.batch import DeployMetadataWrite, Operation
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, Unavailable
-from api.specs.stored_inputs import limit_to_author_permissions
-from consensus.log.features import ONE_VARIABLE_STORE, SECRET_REFERENCES, STACK_SETTINGS
+from api.specs.stored_input_guard import limit_to_author_permissions
+from consensus.log.feature_levels import ONE_VARIABLE_STORE, SECRET_REFERENCES, STACK_SETTINGS
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.ownership import AuthorRights
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.secret import SecretUnavailable
+from consensus.model.secret_and_config_versions import MAX_BYTES
 from consensus.model.spec_merge import SIDE_FIELDS
-from consensus.model.spec_patch import FieldValue
+from consensus.model.spec_patch import PatchEntry
 from consensus.model.stack_settings import (
     SETTINGS_SECRET,
     AddedDatabase,
-    GitImport,
-    GitVariables,
+    ImportedPipelineVariables,
+    PipelineVariableFields,
     ServiceSettings,
     StackSettings,
     Variable,
     decode_settings,
     encode_settings,
 )
-from consensus.model.versions import MAX_BYTES
-from consensus.queries.apps.unresolved_references import OpenSecret
+from consensus.queries.apps.unresolved_secret_references import OpenSecret
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store.state import State
 
@@ -49,13 +49,13 @@ DESCRIPTION = "The stack's settings"
 _PRIVATE_FIELDS = ("env", "secrets", "configs")
 
 
-def find_git_config(state: State, stack: str) -> PipelineStack | None:
+def find_stack_pipeline_config(state: State, stack: str) -> PipelineStack | None:
     pipeline = find_stack_pipeline(state, stack)
     return None if pipeline is None else pipeline.spec.stack_config
 
 
-def get_git_variables(config: PipelineStack) -> GitVariables:
-    return GitVariables(**{name: getattr(config, name) for name in GitVariables.__struct_fields__})
+def get_git_variables(config: PipelineStack) -> PipelineVariableFields:
+    return PipelineVariableFields(**{name: getattr(config, name) for name in PipelineVariableFields.__struct_fields__})
 
 
 def find_settings_namespace(state: State, stack: str) -> str:
@@ -76,14 +76,14 @@ class SettingsStore:
         self._state, self._open_secret, self._stack = state, open_secret, stack
         self.row = find_secret(state, stack, SETTINGS_SECRET)
         self._version = 0 if self.row is None else self.row.version
-        self._stored = self._open(self._version) if self._version else StackSettings()
+        self._stored = self._decrypt_version(self._version) if self._version else StackSettings()
         self._import = self._stored.git_import
-        if not self._stored.has_all_variables and (config := find_git_config(state, stack)) is not None:
-            self._import = GitImport(fields=get_git_variables(config), version=self._version)
+        if not self._stored.has_all_variables and (config := find_stack_pipeline_config(state, stack)) is not None:
+            self._import = ImportedPipelineVariables(fields=get_git_variables(config), version=self._version)
             if self.row is None:
                 self._stored = StackSettings(first_git_variables=config.variables)
 
-    def _open(self, version: int) -> StackSettings:
+    def _decrypt_version(self, version: int) -> StackSettings:
         assert self.row is not None
         return self._decode(self._open_secret(self._state, self.row.name, version))
 
@@ -96,27 +96,29 @@ class SettingsStore:
                 " again"
             ) from None
 
-    def _complete(self, stored: StackSettings, *, is_newest: bool) -> StackSettings:
+    def _add_legacy_git_variables(self, stored: StackSettings, *, is_newest: bool) -> StackSettings:
         if not stored.has_all_variables and self._import is not None:
             stored = import_git_variables(stored, self._import.fields, is_newest=is_newest)
         return replace(stored, has_all_variables=False, git_import=None)
 
     def read_newest(self) -> StackSettings:
-        return self._complete(self._stored, is_newest=True)
+        return self._add_legacy_git_variables(self._stored, is_newest=True)
 
     def read(self, version: int) -> StackSettings:
         """Return the settings at `version`. Version 0 is for a deploy made before any settings were stored."""
         first = self._stored.first_git_variables
-        stored = self._open(version) if version else StackSettings(first_git_variables=first)
+        stored = self._decrypt_version(version) if version else StackSettings(first_git_variables=first)
         if not version:
             stored = replace(stored, variables={name: Variable(text) for name, text in first.items()})
         # From level 8 on, deploys get the pipeline's variables without storing them.
         is_last = self._import is not None and self._import.version == version
-        return self._complete(stored, is_newest=is_last and self._state.feature_level >= ONE_VARIABLE_STORE)
+        return self._add_legacy_git_variables(
+            stored, is_newest=is_last and self._state.feature_level >= ONE_VARIABLE_STORE
+        )
 
     def read_from_backup(self, data: bytes | None) -> StackSettings:
         """Decode the settings saved in a backup. `data` is None if the backup has none."""
-        return self._complete(StackSettings() if data is None else self._decode(data), is_newest=False)
+        return self._add_legacy_git_variables(StackSettings() if data is None else self._decode(data), is_newest=False)
 
     def encode(self, settings: StackSettings) -> bytes:
         """Encode `settings` as the next version, in the format for the cluster's feature level."""
@@ -126,7 +128,7 @@ class SettingsStore:
         variables = {name: each for name, each in settings.variables.items() if not each.secret}
         return encode_settings(replace(settings, variables=variables, variables_secret=None))
 
-    def encode_change(self, settings: StackSettings) -> bytes | None:
+    def encode_if_changed(self, settings: StackSettings) -> bytes | None:
         """Encode `settings` as the next stored version, or return None if they are unchanged.
 
         Raises `InvalidRequest` if too large.
@@ -146,37 +148,39 @@ class SettingsStore:
         return data
 
     @property
-    def relies_on_pipeline(self) -> bool:
+    def lacks_pipeline_variables(self) -> bool:
         """Whether the newest version lacks variables that only the pipeline has."""
         return not self._stored.has_all_variables and self.read_newest().git_variables != self._stored.git_variables
 
 
 @contextmanager
-def translate_unavailable() -> Iterator[None]:
+def translate_secret_unavailable() -> Iterator[None]:
     try:
         yield
     except SecretUnavailable as error:
         raise Unavailable(str(error)) from None
 
 
-def open_store(call: Call, stack: str) -> SettingsStore:
+def open_settings_store(call: Call, stack: str) -> SettingsStore:
     """Open the stack's settings store. Raises `ApiError` if the settings cannot be read."""
-    with translate_unavailable():
+    with translate_secret_unavailable():
         return SettingsStore(call.state, call.deps.secret_values.open, stack)
 
 
 def load_own_settings(call: Call, stack: str, version: int = 0) -> StackSettings:
     """Return a version of the stack's own settings, by default the newest. Raises ApiError."""
-    store = open_store(call, stack)
-    with translate_unavailable():
+    store = open_settings_store(call, stack)
+    with translate_secret_unavailable():
         settings = store.read(version) if version and store.row is not None else store.read_newest()
-        return resolve_variables(call.state, call.deps.secret_values.open, stack, settings)
+        return resolve_secret_variables(call.state, call.deps.secret_values.open, stack, settings)
 
 
 def load_initial_settings(call: Call, stack: str) -> StackSettings:
     """Return the settings of a deploy made before any settings were stored. Raises `ApiError`."""
-    with translate_unavailable():
-        return resolve_variables(call.state, call.deps.secret_values.open, stack, open_store(call, stack).read(0))
+    with translate_secret_unavailable():
+        return resolve_secret_variables(
+            call.state, call.deps.secret_values.open, stack, open_settings_store(call, stack).read(0)
+        )
 
 
 def load_settings_version(call: Call, stack: str, version: int) -> StackSettings | None:
@@ -187,29 +191,31 @@ def load_settings_version(call: Call, stack: str, version: int) -> StackSettings
     return load_own_settings(call, stack, version) if row is not None and version in row.versions else None
 
 
-def load_settings(call: Call, stack: str) -> StackSettings:
+def load_settings_for_next_deploy(call: Call, stack: str) -> StackSettings:
     """Return the settings that the next deploy will use. Raises `ApiError`."""
     if call.state.feature_level < SECRET_REFERENCES:
         # At this feature level, only pipeline runs have variables, and they fill in the values themselves.
         return StackSettings()
-    with translate_unavailable():
-        return read_settings(call.state, call.deps.secret_values.open, stack)
+    with translate_secret_unavailable():
+        return read_settings_with_secret_values(call.state, call.deps.secret_values.open, stack)
 
 
-def read_settings(state: State, open_secret: OpenSecret, stack: str) -> StackSettings:
+def read_settings_with_secret_values(state: State, open_secret: OpenSecret, stack: str) -> StackSettings:
     """Return the settings of a stack or preview, including secret values. Raises `SecretUnavailable` or `Conflict`."""
-    home, config = find_settings_namespace(state, stack), find_git_config(state, stack)
+    home, config = find_settings_namespace(state, stack), find_stack_pipeline_config(state, stack)
     has_store = state.feature_level >= STACK_SETTINGS
     settings = SettingsStore(state, open_secret, home).read_newest() if has_store else StackSettings()
     if home != stack:
-        settings = _select_for_preview(settings)
+        settings = _select_settings_for_preview(settings)
     if config is not None and (home != stack or not has_store):
         # The cluster derives the pipeline of a preview, with its variables, from production's `previews`.
-        settings = apply_git_variables(settings, GitVariables(), get_git_variables(config))
-    return resolve_variables(state, open_secret, home, settings)
+        settings = apply_pipeline_variable_changes(settings, PipelineVariableFields(), get_git_variables(config))
+    return resolve_secret_variables(state, open_secret, home, settings)
 
 
-def apply_git_variables(settings: StackSettings, old: GitVariables, new: GitVariables) -> StackSettings:
+def apply_pipeline_variable_changes(
+    settings: StackSettings, old: PipelineVariableFields, new: PipelineVariableFields
+) -> StackSettings:
     """Return `settings` after the pipeline's variable fields changed from `old` to `new`.
 
     Variables that these fields do not show are kept.
@@ -228,7 +234,7 @@ def apply_git_variables(settings: StackSettings, old: GitVariables, new: GitVari
     return replace(settings, variables=variables, variables_secret=shared)
 
 
-def _select_for_preview(production: StackSettings) -> StackSettings:
+def _select_settings_for_preview(production: StackSettings) -> StackSettings:
     """Return the subset of production's settings that a preview gets.
 
     A preview runs unreviewed code, so it gets none of production's variables and no login secrets. `adapt_to_preview`
@@ -246,10 +252,10 @@ def _select_for_preview(production: StackSettings) -> StackSettings:
         for name, each in production.services.items()
     }
     # The build secrets are only names, which the preview's own variables and databases fill.
-    return StackSettings(services=services, build=production.build).compact()
+    return StackSettings(services=services, build=production.build).without_empty_entries()
 
 
-def _strip_patch_for_preview(entry: FieldValue) -> FieldValue | None:
+def _strip_patch_for_preview(entry: PatchEntry) -> PatchEntry | None:
     """Return a patch entry without variables, secrets and config files, also in sidecars, or None to drop it."""
     path, value = entry.path, entry.value
     if path[0] in SIDE_FIELDS and len(path) == 2 and value is not None:
@@ -265,10 +271,10 @@ def _strip_spec_for_preview(spec: AppSpec, database: AddedDatabase | None) -> Ap
     """
     if database is None:
         return replace(spec, env={}, secrets=[], configs=[])
-    return make_spec(spec.name, database.engine, spec.image)
+    return make_database_app_spec(spec.name, database.engine, spec.image)
 
 
-def limit_to_settings_author(call: Call, stack: str, settings: StackSettings, version: int = 0) -> None:
+def limit_permissions_to_settings_author(call: Call, stack: str, settings: StackSettings, version: int = 0) -> None:
     """Restrict the request to the permissions of the user who wrote the settings.
 
     For a Git stack's variables, the limits of its pipeline apply instead.
@@ -278,8 +284,8 @@ def limit_to_settings_author(call: Call, stack: str, settings: StackSettings, ve
     state, home = call.state, find_settings_namespace(call.state, stack)
     if error := settings.unreadable.get("variables_secret"):
         raise Conflict(f"variables_secret: {error}; store the stack's variables there, or an empty text for none")
-    is_git = find_git_config(state, stack) is not None
-    if has_non_pipeline_settings(settings) or (not is_git and settings.git_variables != GitVariables()):
+    is_git = find_stack_pipeline_config(state, stack) is not None
+    if has_non_pipeline_settings(settings) or (not is_git and settings.git_variables != PipelineVariableFields()):
         limit_to_author_permissions(call, find_secret(state, home, SETTINGS_SECRET), stack, version)
     for row in () if is_git else find_referenced_secrets(state, home, settings):
         limit_to_author_permissions(call, row, stack)
@@ -291,32 +297,32 @@ def has_non_pipeline_settings(settings: StackSettings) -> bool:
     return bool(settings.services or settings.build.digest) or has_secret
 
 
-def plan_settings(
+def plan_settings_update(
     call: Call, stack: str, settings: StackSettings, rights: AuthorRights | None = None
 ) -> dict[str, Operation]:
     """Return the API operations that store `settings`, or {} if nothing changed. Raises `ApiError`.
 
     Each key is the operation's name in error messages. `rights` are the author's permissions to store; see
-    `RecordWrite`.
+    `DeployMetadataWrite`.
     """
-    store, operations = open_store(call, stack), {}
+    store, operations = open_settings_store(call, stack), {}
     if call.identity.run is not None:
         # A pipeline run never writes variables, because they may have changed since it read them.
         newest = store.read_newest()
         settings = replace(settings, variables=newest.variables, variables_secret=newest.variables_secret)
-    if (data := store.encode_change(settings)) is not None:
-        call.depend_on_name("secrets", stack, SETTINGS_SECRET)
+    if (data := store.encode_if_changed(settings)) is not None:
+        call.require_named_row_unchanged("secrets", stack, SETTINGS_SECRET)
         operations["settings"] = replace(plan_settings_write(store, stack, data), author_rights=rights)
     return operations | plan_pipeline_variable_sync(call.state, stack, settings)
 
 
-def plan_settings_write(store: SettingsStore, stack: str, data: bytes) -> RecordWrite:
+def plan_settings_write(store: SettingsStore, stack: str, data: bytes) -> DeployMetadataWrite:
     content = {"value": base64.b64encode(data).decode(), "encoding": "base64"}
     new = {"description": DESCRIPTION, "labels": {STACK_LABEL: stack}} if store.row is None else {}
     return plan_secret_write(store.row, stack, SETTINGS_SECRET, content | new)
 
 
-def add_variables_to_config(
+def add_variables_to_pipeline_config(
     state: State, stack: str, config: PipelineStack, settings: StackSettings, coming: Collection[str] = ()
 ) -> PipelineStack:
     """Return the pipeline `config` with the variables of `settings`.
@@ -343,7 +349,7 @@ def plan_pipeline_variable_sync(
     pipeline = find_stack_pipeline(state, stack)
     if pipeline is None or (config := pipeline.spec.stack_config) is None or pipeline.preview_of is not None:
         return {}
-    if (shown := add_variables_to_config(state, stack, config, settings, coming)) == config:
+    if (shown := add_variables_to_pipeline_config(state, stack, config, settings, coming)) == config:
         return {}
     body = {**msgspec.to_builtins(replace(pipeline.spec, stack_config=shown)), "name": stack, "namespace": stack}
-    return {f"pipeline {stack}": RecordWrite("PUT", f"/cicd/pipelines/{stack}?namespace={stack}", body)}
+    return {f"pipeline {stack}": DeployMetadataWrite("PUT", f"/cicd/pipelines/{stack}?namespace={stack}", body)}

@@ -14,17 +14,17 @@ from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange, is_present
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.moves import RoutesAndPorts, list_moving
-from consensus.apply.naming import to_user_facing_spec
+from api.deploy_engine.route_and_port_moves import RoutesAndPorts, map_moving_routes_and_ports
+from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.model.app_spec import AppSpec
 from consensus.model.stack_checkpoint import ComingPorts
-from consensus.queries.namespaces import make_namespace_lookup
+from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.volumes.volume_sharing import (
     allows_concurrent_writer,
     find_sharing_in_history,
     map_writable_mounts,
 )
-from consensus.store.names import find_key
+from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State
 
 Stage = Literal["first", "last"]
@@ -58,7 +58,7 @@ def plan_first_stage(
     """Return the first stage of the plan for `wanted`, or None if there is nothing to defer."""
     home = make_namespace_lookup(state, "apps")
     keys = {
-        each.name: find_key(home, namespace, each.name) for each in planned if each.kind == "app" and each.operation
+        each.name: find_row_key(home, namespace, each.name) for each in planned if each.kind == "app" and each.operation
     }
     stored = {name: state.apps[key].spec for name, key in keys.items() if key is not None}
     if not stored and all(each.verb != "delete" for each in planned):
@@ -73,7 +73,7 @@ def plan_first_stage(
         if name not in names and _can_run_beside_successors(state, old, changing, present)
     }
     apps, held = dict(wanted.apps), RoutesAndPorts.of(*(present[name] for name in leaving))
-    for name, moving in list_moving(present, changing).items():
+    for name, moving in map_moving_routes_and_ports(present, changing).items():
         if name not in changing:
             continue
         # A new version may no longer listen on the old port, so only an otherwise unchanged app keeps its endpoints.
@@ -85,7 +85,7 @@ def plan_first_stage(
         taken = (held & RoutesAndPorts.of(spec)) - RoutesAndPorts.of(present.get(name))
         if taken and apps[name] is spec:
             apps[name] = taken.remove_from(spec)
-            coming[name] = _list_coming_ports(spec)
+            coming[name] = _list_routed_and_published_ports(spec)
     spared = {
         (each.kind, each.name)
         for each in planned
@@ -105,11 +105,11 @@ def plan_adoption_stage(plan: DeployPlan) -> FirstStage:
     public = {name: spec for name, spec in plan.wanted.apps.items() if RoutesAndPorts.of(spec)}
     apps = {**plan.wanted.apps, **{name: RoutesAndPorts.of(spec).remove_from(spec) for name, spec in public.items()}}
     deferred = [each for each in plan.changes if each.kind == "app" and each.name in public]
-    coming = {name: _list_coming_ports(spec) for name, spec in public.items()}
+    coming = {name: _list_routed_and_published_ports(spec) for name, spec in public.items()}
     return FirstStage(replace(plan.wanted, apps=apps), deferred, coming)
 
 
-def _list_coming_ports(spec: AppSpec) -> ComingPorts:
+def _list_routed_and_published_ports(spec: AppSpec) -> ComingPorts:
     published = spec.published_container_ports.get("tcp", ())
     return ComingPorts(routed=sorted(spec.routed_ports), published=sorted(published))
 

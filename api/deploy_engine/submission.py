@@ -16,11 +16,21 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange
-from api.deploy_engine.checkpoints import make_adoption_checkpoint, make_checkpoint, make_checkpoint_id, plan_checkpoint
-from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_deploy_record, plan_deploy_start, plan_rendering_write
-from api.deploy_engine.execution import Deployed, DeployedObject, describe_object, dry_run_plan, execute
+from api.deploy_engine.checkpoints import (
+    make_adoption_checkpoint,
+    make_checkpoint,
+    make_checkpoint_id,
+    plan_checkpoint_write,
+)
+from api.deploy_engine.deploy_records import (
+    MEMBER_KINDS,
+    make_begin_deploy_command,
+    make_deploy_record,
+    plan_rendering_write,
+)
+from api.deploy_engine.execution import DeployedObject, DeployResult, describe_object_change, dry_run_plan, execute_plan
+from api.deploy_engine.replacement_checks import check_replacements_can_start, explain_unschedulable_replacement
 from api.deploy_engine.stages import DeployPlan, FirstStage, Stage, plan_first_stage
-from api.deploy_engine.successors import check_replacements_can_start, explain_no_successor
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.http.errors import (
@@ -29,27 +39,27 @@ from api.http.errors import (
     NotFound,
     Overtaken,
     PermissionDenied,
-    translate,
+    to_api_error,
     translate_refusal,
 )
-from consensus.apply.stack_rollouts import Blockers, find_blockers
+from consensus.apply.stack_change_blockers import StackChangeBlockers, find_blockers
 from consensus.commands import AdvanceStackDeploy, AnyCommand
-from consensus.log.features import STACK_DEPLOYS
-from consensus.model.adoption import Adoption
-from consensus.model.operation import Activity, Step
+from consensus.log.feature_levels import STACK_DEPLOYS
+from consensus.model.compose_adoption import Adoption
+from consensus.model.operation import OperationStage, OperationStep
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_deploy import DeployMode, DeploySource, StackDeploy, StackDeployStatus
 from consensus.outcomes import refuse_feature_level
-from consensus.queries.stacks.operations import list_conflicts
+from consensus.queries.stacks.operation_conflicts import list_conflicting_claims
 from consensus.queries.stacks.stack_deploys import (
-    find_checkpoint,
+    find_deploy_in_progress,
     find_newest_deploy,
-    find_open_deploy,
+    find_rollback_checkpoint,
     find_row_by_name,
     list_deploys,
 )
 from consensus.queries.stacks.stack_rendering import find_rendering
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 T = TypeVar("T")
@@ -107,7 +117,7 @@ async def retry_on_stack_change(call: Call, stack: str, attempt: Callable[[], Aw
         try:
             return await attempt()
         except Exception as error:
-            failure = translate(error)
+            failure = to_api_error(error)
             if isinstance(failure, Overtaken) and call.decision is not None:
                 # The whole handler must run again, because the inputs of `attempt` may be outdated, too.
                 raise
@@ -124,11 +134,13 @@ def _make_stack_change_marker(state: State, stack: str) -> tuple[StackDeploy | N
     """
     apps = (state.apps[name] for name in state.changing_apps)
     rollouts = {app.rollout for app in apps if app.rollout and app.spec.namespace == stack}
-    keys: list[object] = [state.get_indexed_keys(lookups.IN_NAMESPACE[table], stack) for table in _OBJECT_TABLES]
+    keys: list[object] = [
+        state.get_indexed_keys(secondary_indexes.IN_NAMESPACE[table], stack) for table in _OBJECT_TABLES
+    ]
     return find_newest_deploy(state, stack), rollouts, keys
 
 
-def find_resumable_deploy(call: Call, stack: str, submission: SubmitOptions) -> Deployed | None:
+def find_resumable_deploy(call: Call, stack: str, submission: SubmitOptions) -> DeployResult | None:
     """Return the deploy that an earlier attempt of this pipeline run submitted, so that no migration runs twice."""
     run = call.identity.run
     rows = list_deploys(call.state, stack) if run is not None and submission.atomic else ()
@@ -139,25 +151,25 @@ def find_resumable_deploy(call: Call, stack: str, submission: SubmitOptions) -> 
         DeployedObject(kind=each.kind, name=each.name, change=each.change, deployment_id=each.deployment_id or None)
         for each in row.changes
     ]
-    return Deployed(objects, [], checkpoint=row.checkpoint or None, deploy=row.number)
+    return DeployResult(objects, [], checkpoint=row.checkpoint or None, deploy=row.number)
 
 
-def must_queue(plan: DeployPlan, submission: SubmitOptions) -> bool:
+def must_queue_deploy(plan: DeployPlan, submission: SubmitOptions) -> bool:
     """Return whether the deploy must be queued behind earlier operations.
 
     If a user's own rollout is in the way, the cluster rejects the deploy instead.
     """
-    if _can_queue(plan, submission) and awaits_restore(plan):
+    if _can_queue_deploy(plan, submission) and awaits_restore(plan):
         return True
     blockers = (
-        _find_blockers(plan)
-        if submission.atomic or (_can_queue(plan, submission) and is_migrating(plan))
-        else Blockers()
+        _find_deploy_blockers(plan)
+        if submission.atomic or (_can_queue_deploy(plan, submission) and is_migration_running(plan))
+        else StackChangeBlockers()
     )
     return bool(blockers) and not blockers.has_foreign
 
 
-def _can_queue(plan: DeployPlan, submission: SubmitOptions) -> bool:
+def _can_queue_deploy(plan: DeployPlan, submission: SubmitOptions) -> bool:
     """Return whether the deploy may be queued.
 
     Staged deploys and Helm charts may not be, because their client or hooks expect the objects to exist on submission.
@@ -167,22 +179,25 @@ def _can_queue(plan: DeployPlan, submission: SubmitOptions) -> bool:
 
 
 def awaits_restore(plan: DeployPlan) -> bool:
-    claims = list_conflicts(plan.state, Step.DEPLOY, plan.stack)
-    return any(each.activity in (Activity.RESTORE_FETCH, Activity.RESTORE_START) for each in claims)
+    claims = list_conflicting_claims(plan.state, OperationStep.DEPLOY, plan.stack)
+    return any(each.activity in (OperationStage.RESTORE_FETCH, OperationStage.RESTORE_START) for each in claims)
 
 
-def is_migrating(plan: DeployPlan) -> bool:
+def is_migration_running(plan: DeployPlan) -> bool:
     """Return whether a migration is running, in which case even an immediate deploy or rollback is queued."""
-    return any(each.activity is Activity.MIGRATION for each in list_conflicts(plan.state, Step.DEPLOY, plan.stack))
+    return any(
+        each.activity is OperationStage.MIGRATION
+        for each in list_conflicting_claims(plan.state, OperationStep.DEPLOY, plan.stack)
+    )
 
 
-def _find_blockers(plan: DeployPlan) -> Blockers:
+def _find_deploy_blockers(plan: DeployPlan) -> StackChangeBlockers:
     changes = [each for each in plan.changes if each.kind in ("app", "job") and each.operation is not None]
     updated = [each.name for each in changes if each.verb == "update"]
-    return find_blockers(plan.state, plan.stack, updated) if changes else Blockers()
+    return find_blockers(plan.state, plan.stack, updated) if changes else StackChangeBlockers()
 
 
-async def plan_first_changes(
+async def validate_and_split_plan(
     call: Call, plan: DeployPlan, *, has_stages: bool = True
 ) -> tuple[list[PlannedChange], FirstStage | None]:
     """Validate the whole plan. Return the changes to make now, and the first stage if the deploy is split."""
@@ -197,11 +212,11 @@ async def check_service_replacements(call: Call, plan: DeployPlan, submission: S
     Raises `Conflict` or returns warnings. A dry run without stages, as in `stack diff`, may precede either kind of
     deploy.
     """
-    if (reason := explain_no_successor(plan.state, plan.stack, plan.changes)) is None:
+    if (reason := explain_unschedulable_replacement(plan.state, plan.stack, plan.changes)) is None:
         return []
-    if must_queue(plan, submission):
+    if must_queue_deploy(plan, submission):
         return [f"the deploy may fail when its turn comes: {reason}"]
-    await plan_first_changes(call, plan)
+    await validate_and_split_plan(call, plan)
     return [] if submission.has_stages else [f"a deploy that is not atomic, as with --detach, is refused: {reason}"]
 
 
@@ -219,28 +234,30 @@ async def _split_stages(call: Call, plan: DeployPlan) -> tuple[list[PlannedChang
     return (plan.changes if first is None else early), first
 
 
-async def submit(call: Call, plan: DeployPlan, submission: SubmitOptions, more: Mapping[str, Operation]) -> Deployed:
+async def submit_deploy(
+    call: Call, plan: DeployPlan, submission: SubmitOptions, more: Mapping[str, Operation]
+) -> DeployResult:
     """Commit the changes that a stack deploy makes immediately. If this raises `ApiError`, nothing has changed."""
     state, stack, first = plan.state, plan.stack, None
     is_recorded = submission.is_recorded and state.feature_level >= STACK_DEPLOYS
     if is_recorded and submission.stage == "last":
-        _refuse_late_stage(call, plan, submission)
-    if is_queued := submission.adoption is not None or must_queue(plan, submission):
+        _refuse_superseded_last_stage(call, plan, submission)
+    if is_queued := submission.adoption is not None or must_queue_deploy(plan, submission):
         # The state machine's rejections are known only after the rollouts have ended. An adoption has none to wait for.
         await dry_run_plan(call, plan.changes, more, applied=submission.adoption is not None)
         now = [each for each in plan.changes if each.kind not in MEMBER_KINDS or each.verb == "none"]
         pending = [each for each in plan.changes if each.kind in MEMBER_KINDS and each.verb != "none"]
     else:
-        now, first = await plan_first_changes(call, plan, has_stages=submission.has_stages)
+        now, first = await validate_and_split_plan(call, plan, has_stages=submission.has_stages)
         pending = [] if first is None else first.deferred
     record = partial(_make_checkpoint, call, plan, submission, now, first, is_queued=is_queued)
     checkpoint = await trio.to_thread.run_sync(record)
-    records: list[AnyCommand] = [*plan_checkpoint(state, stack, checkpoint)]
+    records: list[AnyCommand] = [*plan_checkpoint_write(state, stack, checkpoint)]
     deferred, number = [] if first is None else first.deferred, None
     needs_row = _needs_deploy_record(plan, submission, more)
     if is_recorded and not is_queued and (needs_row or plan.wanted.rendering != find_rendering(state, stack)):
         records += plan_rendering_write(plan, first)
-    resumed = find_open_deploy(state, stack) if submission.stage == "last" else None
+    resumed = find_deploy_in_progress(state, stack) if submission.stage == "last" else None
     if is_recorded and resumed is not None and resumed.fingerprint == _hash_request_content(call, submission):
         row = await trio.to_thread.run_sync(make_deploy_record, plan, call.author, submission.source)
         step = partial(AdvanceStackDeploy, stack=stack, number=resumed.number, version=resumed.version)
@@ -261,16 +278,16 @@ async def submit(call: Call, plan: DeployPlan, submission: SubmitOptions, more: 
             adoption=submission.adoption,
         )
         row = await trio.to_thread.run_sync(describe)
-        records.append(plan_deploy_start(plan, row, pending))
+        records.append(make_begin_deploy_command(plan, row, pending))
         number = row.number
-    done = await execute(call, now, more, records)
-    removals = _warn_of_removals(plan) if is_recorded and submission.mode == "immediate" else []
+    done = await execute_plan(call, now, more, records)
+    removals = _warn_of_serving_app_removals(plan) if is_recorded and submission.mode == "immediate" else []
     if is_recorded and not is_queued and awaits_restore(plan):
         removals.append(f"this deploy cannot wait for the restore of stack {stack}, which may replace its result")
-    return Deployed(
-        objects=[*done.objects, *map(describe_object, pending if is_queued else ())],
+    return DeployResult(
+        objects=[*done.objects, *map(describe_object_change, pending if is_queued else ())],
         warnings=[*done.warnings, *removals],
-        deferred=[describe_object(each) for each in deferred],
+        deferred=[describe_object_change(each) for each in deferred],
         checkpoint=None if checkpoint is None else checkpoint.id,
         deploy=number,
     )
@@ -299,15 +316,15 @@ def _make_checkpoint(
 
 def _inherits_rollback_target(plan: DeployPlan, *, is_queued: bool) -> bool:
     """Return whether an earlier deploy is unfinished, so that this deploy must take over its rollback target."""
-    known, previous = plan.state.last_deploys.get(plan.stack), find_open_deploy(plan.state, plan.stack)
+    known, previous = plan.state.last_deploys.get(plan.stack), find_deploy_in_progress(plan.state, plan.stack)
     if known is not None and known.is_open:
         return True  # Also after a first stage from before the upgrade, which has no row.
-    if previous is None or find_checkpoint(plan.state, previous) is None:
+    if previous is None or find_rollback_checkpoint(plan.state, previous) is None:
         return False
     # A deploy that has applied everything counts as the previous version, unless this deploy aborts its rollouts. An
     # atomic deploy counts only from its last stage, when its services have been seen serving.
     is_unproven = previous.mode == "atomic" and previous.status is not StackDeployStatus.FINISHING
-    blockers = _find_blockers(plan) if is_queued else Blockers()
+    blockers = _find_deploy_blockers(plan) if is_queued else StackChangeBlockers()
     return is_unproven or previous.status is StackDeployStatus.QUEUED or bool(blockers.aborts or blockers.later_aborts)
 
 
@@ -320,14 +337,14 @@ def _needs_deploy_record(plan: DeployPlan, submission: SubmitOptions, more: Mapp
 
     A non-atomic deploy that only repeats the last one needs none.
     """
-    if submission.mode == "atomic" or _has_changes(plan) or must_queue(plan, submission):
+    if submission.mode == "atomic" or _has_changes(plan) or must_queue_deploy(plan, submission):
         return True
     newest = find_newest_deploy(plan.state, plan.stack)
-    is_settled = newest is None or newest.status is StackDeployStatus.SUCCEEDED or _is_only_monitoring(newest)
+    is_settled = newest is None or newest.status is StackDeployStatus.SUCCEEDED or _is_deploy_only_monitoring(newest)
     return submission.stage != "last" and (bool(more) or not is_settled)
 
 
-def _is_only_monitoring(row: StackDeploy) -> bool:
+def _is_deploy_only_monitoring(row: StackDeploy) -> bool:
     return row.status is StackDeployStatus.APPLYING and row.mode != "atomic" and not row.has_deferred_changes
 
 
@@ -337,7 +354,7 @@ def _hash_request_content(call: Call, submission: SubmitOptions) -> str:
     return hashlib.blake2b(content, digest_size=12, key=call.deps.fingerprint_key()).hexdigest()
 
 
-def _refuse_late_stage(call: Call, plan: DeployPlan, submission: SubmitOptions) -> None:
+def _refuse_superseded_last_stage(call: Call, plan: DeployPlan, submission: SubmitOptions) -> None:
     """Raise `Conflict` if a last stage arrives after its first stage was superseded or rolled back.
 
     A last stage contains the whole project again, so it would undo any deploy that followed its first stage.
@@ -354,7 +371,7 @@ def _refuse_late_stage(call: Call, plan: DeployPlan, submission: SubmitOptions) 
         raise Conflict(f"stage: deploy {newest.number} of stack {plan.stack!r} was rolled back: {newest.message}")
 
 
-def _warn_of_removals(plan: DeployPlan) -> list[str]:
+def _warn_of_serving_app_removals(plan: DeployPlan) -> list[str]:
     state = plan.state
     names = (each.name for each in plan.changes if (each.kind, each.verb) == ("app", "delete"))
     serving = sorted(

@@ -7,10 +7,10 @@ from msgspec.structs import replace
 from api.deploy_engine.secret_rows import find_secret
 from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.loader.errors import ComposeError
-from consensus.model.expansion import TooLarge
+from consensus.model.expansion_limits import TooLarge
 from consensus.model.secret import Secret
 from consensus.model.stack_settings import StackSettings
-from consensus.queries.apps.unresolved_references import OpenSecret
+from consensus.queries.apps.unresolved_secret_references import OpenSecret
 from consensus.store.state import State
 
 
@@ -20,7 +20,7 @@ def find_referenced_secrets(state: State, namespace: str, settings: StackSetting
     return [row for name in dict.fromkeys(names) if name and (row := find_secret(state, namespace, name))]
 
 
-def resolve_variables(
+def resolve_secret_variables(
     state: State, open_secret: OpenSecret, namespace: str, settings: StackSettings, age: int = 0
 ) -> StackSettings:
     """Return `settings` with the values of the referenced secrets filled in. Raises `SecretUnavailable`.

@@ -29,22 +29,22 @@ from api.dispatch.dispatcher import (
     pop_namespace_parameter,
     run_handler,
 )
-from api.dispatch.idempotency import is_keyed
-from api.http.errors import ApiError, ErrorBody, InvalidRequest, NotFound, translate, translate_refusal
+from api.dispatch.idempotency import is_idempotent_write
+from api.http.errors import ApiError, ErrorBody, InvalidRequest, NotFound, to_api_error, translate_refusal
 from api.http.parameter import NAMESPACE
 from api.http.query import Query
 from api.http.responses import JSON, Response, encode
-from api.resources.names import NameResolver
+from api.resources.name_resolution import NameResolver
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
 from consensus.authorization.access import Access
 from consensus.authorization.namespace_scope import EVERYWHERE, NOWHERE
 from consensus.commands import AnyCommand, Batch
 from consensus.log.entry import CommandId
-from consensus.model.expansion import MAX_RESPONSE_BYTES
+from consensus.model.expansion_limits import MAX_RESPONSE_BYTES
 from consensus.model.namespace import Reach
-from consensus.model.origin import Origin
 from consensus.model.ownership import AuthorRights
+from consensus.model.request_origin import Origin
 from consensus.outcomes import AnyOutcome, Batched, Refusal
 from consensus.store.state import State
 
@@ -64,7 +64,7 @@ class Operation(Struct, frozen=True, forbid_unknown_fields=True):
     body: Any = None
 
 
-class RecordWrite(Operation, frozen=True):
+class DeployMetadataWrite(Operation, frozen=True):
     """An internal operation with which a deploy stores its own files, variables or revision. Clients cannot send it.
 
     Attributes:
@@ -86,7 +86,7 @@ class Result(Struct, frozen=True, kw_only=True):
     error: ErrorBody | UnsetType = UNSET
 
 
-def make_failure(error: ApiError) -> Result:
+def make_failed_result(error: ApiError) -> Result:
     return Result(success=False, status=error.status, error=ErrorBody(error.code, error.message))
 
 
@@ -103,10 +103,10 @@ async def run(batch: Call, operations: Sequence[Operation]) -> list[Result]:
         try:
             if size > MAX_RESPONSE_BYTES:
                 raise InvalidRequest(f"not run: the earlier results exceed the limit of {MAX_RESPONSE_BYTES >> 20} MiB")
-            results.append(await _run_operation(*_prepare(batch, operation, number)))
+            results.append(await _run_operation(*_make_operation_call(batch, operation, number)))
             size += len(encode(results[-1]))
         except Exception as error:
-            results.append(make_failure(translate(error)))
+            results.append(make_failed_result(to_api_error(error)))
     if batch.attempt is not None:
         has_writes = any(operation.method.upper() != "GET" for operation in operations)
         batch.attempt.is_final = has_writes and all(result.status < 500 for result in results)
@@ -116,7 +116,7 @@ async def run(batch: Call, operations: Sequence[Operation]) -> list[Result]:
 async def _run_operation(call: Call, names: NameResolver | None) -> Result:
     if names is None:
         return await _run_handler_to_result(call)
-    if not is_keyed(call.route, call.headers, call.state):
+    if not is_idempotent_write(call.route, call.headers, call.state):
         authorise_call(call, names, call.path)
         return await _run_handler_to_result(call)
     # Each operation has its own idempotency key, so that retrying an interrupted batch resumes it.
@@ -146,15 +146,15 @@ async def run_atomically(
     titles = titles or [f"operation {number}" for number in range(len(operations))]
     async with trio.open_nursery() as nursery:
         with nullcontext() if batch.decision is None else batch.decision.use_batch_base(batch.state):
-            prepared = await _prepare_operations(batch, operations, titles, first, nursery)
+            prepared = await _run_handlers_until_proposal(batch, operations, titles, first, nursery)
         target = ", ".join(f"{operation.method} {operation.path}" for operation in operations)
-        parts = _list_scoped_commands(first, prepared)
+        parts = _pair_commands_with_permissions(first, prepared)
         if last:
             parts += [(None, command) for command in last]
             target = f"{batch.target}, with {target}" if target else batch.target
-        outcome = await batch.submit_batch(parts, target=target)
+        outcome = await batch.propose_admitted_batch(parts, target=target)
         if isinstance(outcome, Refusal):
-            raise _explain_refusal(outcome, titles, first, prepared)
+            raise _convert_refusal_to_api_error(outcome, titles, first, prepared)
         if not isinstance(outcome, Batched):
             raise TypeError(f"expected Batched as the outcome of a batch, got {type(outcome).__name__}")
         outcomes = iter(outcome.outcomes[len(first) :])
@@ -178,44 +178,44 @@ async def dry_run_atomically(
     checks run.
     """
     async with trio.open_nursery() as nursery:
-        prepared = await _prepare_operations(batch, operations, titles, first, nursery)
+        prepared = await _run_handlers_until_proposal(batch, operations, titles, first, nursery)
         nursery.cancel_scope.cancel()
-    if applied and (refusal := await batch.predict_refusal(_list_scoped_commands(first, prepared))):
-        raise _explain_refusal(refusal, titles, first, prepared)
+    if applied and (refusal := await batch.predict_refusal(_pair_commands_with_permissions(first, prepared))):
+        raise _convert_refusal_to_api_error(refusal, titles, first, prepared)
 
 
-def _list_scoped_commands(
-    first: Sequence[AnyCommand], prepared: Sequence[_PreparedOperation]
+def _pair_commands_with_permissions(
+    first: Sequence[AnyCommand], prepared: Sequence[_SuspendedBatchOperation]
 ) -> list[tuple[Reach | None, AnyCommand]]:
-    own = ((one.reach, command) for one in prepared for command in one.list_commands())
+    own = ((one.permission_scope, command) for one in prepared for command in one.list_commands())
     return [*((None, command) for command in first), *own]
 
 
-def _explain_refusal(
-    refusal: Refusal, titles: Sequence[str], first: Sequence[AnyCommand], prepared: Sequence[_PreparedOperation]
+def _convert_refusal_to_api_error(
+    refusal: Refusal, titles: Sequence[str], first: Sequence[AnyCommand], prepared: Sequence[_SuspendedBatchOperation]
 ) -> ApiError:
     error, number = translate_refusal(refusal), (refusal.operation or 0) - len(first)
     by_command = [*(one.title for one in prepared for _ in one.list_commands()), *titles[len(prepared) :]]
     return error if number < 0 else _make_batch_error(error, by_command[number])
 
 
-async def _prepare_operations(
+async def _run_handlers_until_proposal(
     batch: Call,
     operations: Sequence[Operation],
     titles: Sequence[str],
     first: Sequence[AnyCommand],
     nursery: trio.Nursery,
-) -> list[_PreparedOperation]:
+) -> list[_SuspendedBatchOperation]:
     """Run each operation's handler in `nursery` until it proposes its command. Raises `ApiError`."""
     prepared, after = [], batch.state
     for number, command in enumerate(first, len(operations)):
-        after = _preview_command(after, command, number, batch.now_s)
+        after = _preview_state_after_command(after, command, number, batch.now_s)
     for number, operation in enumerate(operations):
-        one = _PreparedOperation(batch, operation, number, after, titles[number])
+        one = _SuspendedBatchOperation(batch, operation, number, after, titles[number])
         prepared.append(one)
         nursery.start_soon(one.run)
         await one.stopped.wait()
-        after = _preview_command(after, one.require_command(), number, batch.now_s)
+        after = _preview_state_after_command(after, one.require_command(), number, batch.now_s)
     return prepared
 
 
@@ -223,7 +223,7 @@ def _make_batch_error(error: ApiError, title: str) -> ApiError:
     return type(error).from_message(f"{title}: {error.message}; nothing was done", error.headers)
 
 
-def _preview_command(state: State, command: AnyCommand, number: int, now_s: float) -> State:
+def _preview_state_after_command(state: State, command: AnyCommand, number: int, now_s: float) -> State:
     """Return a preview of `state` after `command`, which is at position `number` in a batch.
 
     If the command is rejected, return `state` unchanged; the whole batch will then be rejected.
@@ -232,7 +232,7 @@ def _preview_command(state: State, command: AnyCommand, number: int, now_s: floa
     return state if isinstance(apply_command(draft, command), Refusal) else draft.state
 
 
-class _PreparedOperation:
+class _SuspendedBatchOperation:
     """One operation of an atomic batch, whose handler is suspended when it proposes its command.
 
     `after` is the state after the preceding operations. The operation may refer to objects that exist only there.
@@ -248,8 +248,8 @@ class _PreparedOperation:
         self._error: ApiError | None = None
         try:
             # A reference cycle would keep the call, and the state in it, until a garbage collection.
-            propose = partial(_PreparedOperation._propose, weakref.proxy(self))
-            self.call, names = _prepare(batch, operation, number, propose=propose, after=after)
+            propose = partial(_SuspendedBatchOperation._capture_command_and_suspend, weakref.proxy(self))
+            self.call, names = _make_operation_call(batch, operation, number, propose=propose, after=after)
             self.call.attempt, self.call.decision, route = batch.attempt, batch.decision, self.call.route
             if names is not None:
                 authorise_call(self.call, names, self.call.path)
@@ -259,24 +259,24 @@ class _PreparedOperation:
             raise _make_batch_error(error, title) from None
 
     @property
-    def reach(self) -> Reach | None:
+    def permission_scope(self) -> Reach | None:
         return self.call.stored_permission_scope
 
     @property
     def result(self) -> Result:
         if self._result is None:
-            return make_failure(self._error or InvalidRequest("no answer"))
+            return make_failed_result(self._error or InvalidRequest("no answer"))
         return self._result
 
     async def run(self) -> None:
         try:
             self._result = await _run_handler_to_result(self.call)
         except Exception as error:
-            self._error = translate(error)
+            self._error = to_api_error(error)
         finally:
             self.stopped.set()
 
-    async def _propose(self, command: AnyCommand, origin: Origin) -> AnyOutcome:
+    async def _capture_command_and_suspend(self, command: AnyCommand, origin: Origin) -> AnyOutcome:
         self.command = command
         self.stopped.set()
         await self._resumed.wait()
@@ -302,7 +302,7 @@ class _PreparedOperation:
         self._resumed.set()
 
 
-def _prepare(
+def _make_operation_call(
     batch: Call, operation: Operation, number: int, *, propose: Propose | None = None, after: State | None = None
 ) -> tuple[Call, NameResolver | None]:
     """Build the `Call` for an operation, and the names for `authorise_call` (None for a public route).
@@ -316,7 +316,7 @@ def _prepare(
     if match is None:
         raise NotFound(f"there is no {operation.method[:10]} {parts.path[:200]}; paths are relative to /api")
     route, path = match
-    if isinstance(operation, RecordWrite) and operation.permission:
+    if isinstance(operation, DeployMetadataWrite) and operation.permission:
         route = replace(route, permission=operation.permission)
     if not route.batchable or route.media_type != JSON:
         raise InvalidRequest(f"{route.name} cannot be part of a batch")
@@ -326,7 +326,7 @@ def _prepare(
     variables: Mapping[str, str] = {name: unquote(value) for name, value in path.items()}
     names = None
     if route.access is not Access.PUBLIC:
-        names = NameResolver(batch.identity, route.need, namespace or query.text(NAMESPACE.name), after)
+        names = NameResolver(batch.identity, route.required_permission, namespace or query.text(NAMESPACE.name), after)
     body = b"" if operation.body is None else encode(operation.body)
 
     async def read_body() -> bytes:
@@ -354,7 +354,7 @@ def _prepare(
     )
     call.depth, call.warnings, call.is_recovery = batch.depth + 1, batch.warnings, batch.is_recovery
     call.usable_secrets = batch.usable_secrets
-    if isinstance(operation, RecordWrite):
+    if isinstance(operation, DeployMetadataWrite):
         call.writes_record, call.record_rights = True, operation.author_rights
     return call, names
 

@@ -13,57 +13,57 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.admission import image_checks, numbers
-from api.admission.data_holds import reject_held_app_replacement
+from api.admission import image_checks, risky_value_warnings
+from api.admission.data_loss_guard import reject_data_losing_replacement
 from api.admission.data_placement import check_volume_placement
-from api.admission.host_access.admission import admit
+from api.admission.host_access.admission import authorise_command_host_access
 from api.admission.host_access.privileged_containers import RequestAuthor
-from api.admission.pipeline_runs import admit_commit, authorise_stack_variables, check_run_policy_namespace
-from api.admission.secret_references import admit_references
+from api.admission.pipeline_run_limits import admit_commit, authorise_run_network_policy, authorise_stack_variables
+from api.admission.secret_references import check_secret_references
+from api.auth.audit_journal import AuditJournal
 from api.auth.authenticator import Authenticator
-from api.auth.identity import Identity, InputLimit
-from api.auth.journal import AuditJournal
+from api.auth.identity import Identity, StoredInputRestriction
 from api.auth.rate_limits import RateLimits
-from api.catch_up import CatchUp
 from api.deps import Deps
-from api.dispatch.attempt import IdempotentAttempt
 from api.dispatch.audit_objects import list_audit_objects
 from api.dispatch.background import BackgroundTasks
-from api.dispatch.decision import OptimisticWrite
-from api.dispatch.own_term import LeaderTermGuard
+from api.dispatch.idempotent_attempt import IdempotentAttempt
+from api.dispatch.leader_term_guard import LeaderTermGuard
+from api.dispatch.optimistic_write import OptimisticWrite
 from api.dispatch.response_store import ResponseStore
 from api.events.frames import FrameCache
 from api.http import body as bodies
-from api.http.closing import ShutdownSignal
 from api.http.errors import InvalidRequest, NotFound, ResponseLost, UnsupportedMediaType, translate_refusal
 from api.http.parameter import NAMESPACE
 from api.http.query import Query
 from api.http.responses import RawResponse, Response
+from api.http.shutdown_signal import ShutdownSignal
 from api.resources import etags
 from api.resources import listing as lists
-from api.resources.memo import Memo
-from api.resources.names import FilterNameResolver, NameResolver
+from api.resources.identity_cache import SourceIdentityCache
+from api.resources.name_resolution import FilterNameResolver, NameResolver
 from api.resources.node_names import resolve_nodes_in_body, resolve_nodes_in_query
 from api.resources.ordered_keys import OrderedKeys
 from api.resources.resource_type import ReadContext
 from api.resources.route import Route, RouteTable
+from api.state_catch_up import StateCatchUp
 from api.views.container import ContainerItem
 from api.views.health_counts import HealthCounts
 from consensus.apply.draft import Draft
-from consensus.apply.origin import apply_entry, check_if_match
+from consensus.apply.request_checks import apply_entry, check_if_match
 from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.commands import AnyCommand, Batch
+from consensus.cooperative_steps import run_steps_to_completion
 from consensus.log.entry import CommandId, Entry
-from consensus.log.features import OWNERS, TRACES
-from consensus.model.namespace import DEFAULT, short, split
+from consensus.log.feature_levels import OWNERS, TRACES
+from consensus.model.namespace import DEFAULT, split, strip_namespace
 from consensus.model.namespace import Reach as OriginReach
-from consensus.model.origin import Guard, Once, Origin, scope_idempotency_key
 from consensus.model.ownership import AuthorRights
+from consensus.model.request_origin import Guard, Once, Origin, scope_idempotency_key
 from consensus.model.task import Task
 from consensus.outcomes import AnyOutcome, Refusal
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.steps import run_steps
-from consensus.store.names import find_or_make_key
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 
 
@@ -98,7 +98,7 @@ MAX_OPERATIONS = 100
 """The maximum number of operations in a client's batch."""
 
 
-class Services(Struct, frozen=True):
+class SharedApiServices(Struct, frozen=True):
     """The services and caches that all API requests share."""
 
     deps: Deps
@@ -107,17 +107,17 @@ class Services(Struct, frozen=True):
     closing: ShutdownSignal
     journal: AuditJournal
     responses: ResponseStore
-    catch_up: CatchUp
+    catch_up: StateCatchUp
     background: BackgroundTasks
     limits: RateLimits
     frames: FrameCache
-    items: Memo[Task, ContainerItem]
+    items: SourceIdentityCache[Task, ContainerItem]
     health: HealthCounts
-    answers: Memo[State, RawResponse]
+    answers: SourceIdentityCache[State, RawResponse]
     orders: dict[str, OrderedKeys] = {}
     shared: dict[object, Any] = {}
 
-    def get_shared(self, make: Callable[[Deps], T]) -> T:
+    def get_or_create_singleton(self, make: Callable[[Deps], T]) -> T:
         """Return this API's single instance of a class from a higher layer, creating it on first use."""
         if make not in self.shared:
             self.shared[make] = make(self.deps)
@@ -144,8 +144,8 @@ class Call:
         warnings: warnings from admission checks. They are added to the response, and shared by the operations of a
             batch.
         attempt: set while the request runs as an idempotent `IdempotentWrite`.
-        decision: the rows that the handler's command depends on; set while `handling.run_with_conflict_retry` runs a
-            handler that commits at most once.
+        decision: the rows that the handler's command depends on; set while `conflict_retry.run_with_conflict_retry`
+            runs a handler that commits at most once.
         own_term: set if the leader started the request before confirming that its state is current.
         depth: the number of batches in which this operation is nested.
         is_recovery: whether the request only restores, after a failure, something that the cluster ran before. Its
@@ -155,13 +155,13 @@ class Call:
         has_dump: whether the user has confirmed having a dump of a database that is protected from being stopped
             without one.
         writes_record, record_rights: whether the operation is a deploy's internal write of its own files, variables or
-            revision (`RecordWrite`), and that operation's `author_rights`.
+            revision (`DeployMetadataWrite`), and that operation's `author_rights`.
     """
 
     def __init__(
         self,
         *,
-        services: Services,
+        services: SharedApiServices,
         route: Route[Call],
         path: Mapping[str, str],
         target: str,
@@ -218,14 +218,14 @@ class Call:
         return self._identity
 
     @property
-    def pieces(self) -> AsyncIterator[bytes]:
+    def upload_chunks(self) -> AsyncIterator[bytes]:
         """The body of an upload, as a stream of chunks."""
         if self._pieces is None:
             raise RuntimeError(f"{self.route.name} is not declared as an upload")
         return self._pieces
 
-    @pieces.setter
-    def pieces(self, pieces: AsyncIterator[bytes]) -> None:
+    @upload_chunks.setter
+    def upload_chunks(self, pieces: AsyncIterator[bytes]) -> None:
         self._pieces = pieces
 
     @property
@@ -241,7 +241,7 @@ class Call:
         """
         if self.decision is not None and self.decision.after is not None:
             return self.decision.after
-        return (self.attempt.state if self.attempt else None) or self.deps.replica.state
+        return (self.attempt.historical_state if self.attempt else None) or self.deps.replica.state
 
     @property
     def now_s(self) -> float:
@@ -266,11 +266,12 @@ class Call:
         # In a batch, prefix the object's name, because the field alone would not identify the object.
         name = getattr(body, "name", None) or next(iter(self.path.values()), "")
         self.warnings += (
-            f"{name}: {each}" if self.depth and name else each for each in numbers.list_body_warnings(body)
+            f"{name}: {each}" if self.depth and name else each
+            for each in risky_value_warnings.list_risky_value_warnings(body)
         )
         return body if self._identity is None else resolve_nodes_in_body(self.state, self._identity, body)
 
-    async def refuse(self, problems: Iterator[tuple[str, str]]) -> None:
+    async def raise_for_body_problems(self, problems: Iterator[tuple[str, str]]) -> None:
         """Raise `InvalidRequest` if the lazy iterator `problems` yields any problem with the body. For a large body, it
         runs in a thread.
         """
@@ -279,7 +280,7 @@ class Call:
         else:
             raise_for_problems(problems)
 
-    async def resolve_new_namespace(self, body: N) -> N:
+    async def with_resolved_namespace(self, body: N) -> N:
         """Return `body`, the spec of a new object, with its `namespace` set and any prefix removed from its `name`.
 
         The namespace comes from the name (``shop/web``), the body or the query, in that order. If none gives one, it is
@@ -301,7 +302,7 @@ class Call:
         allowed = self.reach.namespaces
         return next(iter(allowed)) if allowed is not None and len(allowed) == 1 else DEFAULT
 
-    async def resolve_replacement_key(self, body: N, variable: str, before: N | None) -> N:
+    async def with_key_of_replaced_object(self, body: N, variable: str, before: N | None) -> N:
         """Return `body`, the replacement for the object `before`, with its key and namespace set.
 
         The path's `variable` names the object. If neither the name nor the body gives a namespace, the object keeps its
@@ -310,14 +311,14 @@ class Call:
         key = self.path[variable]
         prefix, name = split(body.name)
         given = prefix or bodies.decode(await self._read_body(), _BodyNamespace).namespace
-        if name != short(key):
-            raise InvalidRequest(f"name: expected {short(key)!r}, as in the path, got {name!r}")
+        if name != strip_namespace(key):
+            raise InvalidRequest(f"name: expected {strip_namespace(key)!r}, as in the path, got {name!r}")
         # For a missing object, use the path's namespace, so that the error is about the object and not about the body's
         # namespace.
         namespace = (split(key)[0] if before is None else None) or given or (before or body).namespace
         return cast("N", replace(cast("Any", body), name=key, namespace=namespace))
 
-    def resolve_key(self, table: str, name: str) -> str:
+    def resolve_name_to_row_key(self, table: str, name: str) -> str:
         """Resolve a client-supplied `name` to a row key in `table`. Raises `InvalidRequest` or `NotFound`."""
         if self._names is None:
             raise RuntimeError(f"{self.route.name} is public, so it cannot resolve names")
@@ -337,7 +338,7 @@ class Call:
         `about` is the table and key of the row that If-Match refers to; it defaults to the route's subject. Raises an
         `ApiError` if the command is rejected, and may raise `consensus.errors.Unavailable` or `OutcomeUnknown`.
         """
-        outcome = await self.submit(command, about=about)
+        outcome = await self.propose_returning_refusal(command, about=about)
         if isinstance(outcome, Refusal):
             raise translate_refusal(outcome)
         return outcome
@@ -346,22 +347,22 @@ class Call:
         """Propose commands that are applied atomically. Raises the same errors as `propose`."""
         for command in commands:
             self._run_admission_checks(command)
-        outcome = await self.submit_batch(
+        outcome = await self.propose_admitted_batch(
             [(self.stored_permission_scope, command) for command in commands], target=self.target
         )
         if isinstance(outcome, Refusal):
             raise translate_refusal(outcome)
 
-    async def confirm(self) -> None:
+    async def confirm_state_current(self) -> None:
         """Confirm that the local state is current. Raises `Unavailable`.
 
         The handler of a `replicated` route (one whose change is a single Raft command) must call this before it has any
         side effect other than `propose`.
         """
         if self.own_term is not None:
-            await self.own_term.confirm()
+            await self.own_term.require_valid_result()
 
-    def depend_on(self, table: str, key: str) -> None:
+    def require_row_unchanged(self, table: str, key: str) -> None:
         """Declare that the command depends on this row, or on its absence. Call this where the row is read.
 
         If the row changes before the commit, the command has no effect and the handler runs again.
@@ -369,19 +370,21 @@ class Call:
         if self.decision is None:
             return
         # Preconditions are checked before the first command of a batch. A dry run has no base state.
-        state = self.decision.batch_base if self.is_batched else self.state
+        state = self.decision.batch_base if self.is_in_atomic_batch_or_dry_run else self.state
         if state is not None:
-            self.decision.add_premise(state, table, key)
+            self.decision.add_row_precondition(state, table, key)
 
-    def depend_on_name(self, table: str, namespace: str, name: str) -> None:
+    def require_named_row_unchanged(self, table: str, namespace: str, name: str) -> None:
         """Declare that the command depends on the row with this namespace and name, or on its absence.
 
         The row may have no key yet. If it changes before the commit, the command has no effect and the handler runs
         again.
         """
-        self.depend_on(table, find_or_make_key(make_namespace_lookup(self.state, table), namespace, name))
+        self.require_row_unchanged(
+            table, find_or_make_row_key(make_namespace_lookup(self.state, table), namespace, name)
+        )
 
-    def copy_with_guard(self, guard: Guard, *, is_first: bool = False) -> Call:
+    def copy_with_precondition(self, guard: Guard, *, is_first: bool = False) -> Call:
         """Return a copy of this request whose command is rejected unless `guard` holds.
 
         `is_first` says whether this is the request's first command, which is the only one that the Idempotency-Key
@@ -401,12 +404,16 @@ class Call:
         }
         return call
 
-    async def submit(self, command: AnyCommand, *, about: tuple[str, str] | None = None) -> AnyOutcome:
+    async def propose_returning_refusal(
+        self, command: AnyCommand, *, about: tuple[str, str] | None = None
+    ) -> AnyOutcome:
         """Propose `command`, and return its outcome once this node has applied it. A rejection is returned as a
         `Refusal`, not raised.
         """
         self._run_admission_checks(command)
-        return await self._commit(command, about=about, target=self.target, reach=(self.stored_permission_scope,))
+        return await self._propose_with_request_origin(
+            command, about=about, target=self.target, reach=(self.stored_permission_scope,)
+        )
 
     async def perform_dry_run(self, *commands: AnyCommand) -> None:
         """Dry-run `commands`: raise the `ApiError` that proposing them would raise, but change nothing."""
@@ -431,32 +438,34 @@ class Call:
         entry = Entry(id=CommandId("dry-run", 1), time_s=self.now_s, command=command, origin=origin)
         steps = apply_entry(Draft(self.state, index=0, time_s=entry.time_s, command_id=entry.id), entry)
         # In a thread, because hundreds of commands would block the event loop for too long.
-        _, outcome = await trio.to_thread.run_sync(run_steps, steps)
+        _, outcome = await trio.to_thread.run_sync(run_steps_to_completion, steps)
         return outcome if isinstance(outcome, Refusal) else None
 
     def _run_admission_checks(self, command: AnyCommand) -> None:
-        admit(self.state, self.author, command)
+        authorise_command_host_access(self.state, self.author, command)
         check_volume_placement(self.state, command)
-        self.warnings += numbers.list_setting_warnings(command)
-        check_run_policy_namespace(self.state, self.identity, command)
+        self.warnings += risky_value_warnings.list_setting_warnings(command)
+        authorise_run_network_policy(self.state, self.identity, command)
         admit_commit(self.state, self.author, command)
         authorise_stack_variables(self.state, self.author, command, self.now_s)
         if not self.has_dump:
-            reject_held_app_replacement(self.state, self.reach, command, self.now_s)
+            reject_data_losing_replacement(self.state, self.reach, command, self.now_s)
         if not self.is_recovery:
-            self.warnings += admit_references(self.state, self.reach, command, self.deps.secret_values.open)
+            self.warnings += check_secret_references(self.state, self.reach, command, self.deps.secret_values.open)
 
-    async def submit_batch(self, parts: Sequence[tuple[OriginReach | None, AnyCommand]], *, target: str) -> AnyOutcome:
+    async def propose_admitted_batch(
+        self, parts: Sequence[tuple[OriginReach | None, AnyCommand]], *, target: str
+    ) -> AnyOutcome:
         """Propose the commands of an atomic batch as one log entry.
 
-        `submit` has already run the admission checks for each command, against the state that precedes it. `target` is
-        recorded in the audit log.
+        `propose_returning_refusal` has already run the admission checks for each command, against the state that
+        precedes it. `target` is recorded in the audit log.
         """
         command = Batch(commands=[command for _, command in parts])
         reach = tuple(reach for reach, _ in parts)
-        return await self._commit(command, about=None, target=target, reach=reach)
+        return await self._propose_with_request_origin(command, about=None, target=target, reach=reach)
 
-    async def _commit(
+    async def _propose_with_request_origin(
         self, command: AnyCommand, *, about: tuple[str, str] | None, target: str, reach: tuple[OriginReach | None, ...]
     ) -> AnyOutcome:
         origin = Origin(
@@ -465,7 +474,7 @@ class Call:
             action=self.route.name,
             target=target[:MAX_TARGET_LENGTH],
             once=await self._make_idempotency_record(),
-            guard=self._make_guard(about),
+            guard=self._make_if_match_precondition(about),
             reach=reach if any(reach) else (),
             trace=self.span if self.state.feature_level >= TRACES else "",
             objects=list_audit_objects(command) if self.state.feature_level >= OWNERS else (),
@@ -475,7 +484,7 @@ class Call:
         self.image_warnings += await image_checks.check_image_policies(
             self.deps, self.state, reach, command, may_wait=may_wait
         )
-        with self.deps.tracer.span("commit", self.span):
+        with self.deps.tracer.open_child_span("commit", self.span):
             outcome = await (self._propose or self._propose_now)(command, self.identity.bind(origin, self.state))
         self._state_before = None
         return outcome
@@ -484,7 +493,7 @@ class Call:
     def author(self) -> RequestAuthor:
         return RequestAuthor(self.identity, self.reach, self.writes_record)
 
-    def limit(self, limit: InputLimit) -> None:
+    def limit(self, limit: StoredInputRestriction) -> None:
         """Restrict the permissions of all further operations of this request."""
         if limit not in self.identity.input_limits:
             self._identity = replace(self.identity, input_limits=(*self.identity.input_limits, limit))
@@ -503,7 +512,7 @@ class Call:
             return self.attempt.committed.outcome
         timeout_s = self.deps.settings.propose_timeout_s
         if self.decision is not None:
-            origin = self.decision.bind(origin, self.state.feature_level)
+            origin = self.decision.attach_preconditions(origin, self.state.feature_level)
         if self.own_term is not None:
             committed = await self.own_term.propose(command, origin)
         else:
@@ -521,7 +530,7 @@ class Call:
         return key
 
     @property
-    def is_repeated(self) -> bool:
+    def is_idempotent_retry(self) -> bool:
         """Whether the cluster has already accepted a request from this user with this Idempotency-Key."""
         key = self.idempotency_key
         return key is not None and scope_idempotency_key(self.identity.user_id, key) in self.state.once
@@ -530,9 +539,9 @@ class Call:
         key = self.idempotency_key
         if key is None:
             return None
-        return Once(key, await self.compute_fingerprint(), b"" if self.attempt is None else self.attempt.context)
+        return Once(key, await self.compute_request_digest(), b"" if self.attempt is None else self.attempt.context)
 
-    async def compute_fingerprint(self) -> str:
+    async def compute_request_digest(self) -> str:
         """Return a digest of the request's method, target and body. The body of an upload is excluded."""
         if self._fingerprint:
             return self._fingerprint
@@ -543,7 +552,7 @@ class Call:
         self._fingerprint = hashlib.blake2b(request, digest_size=12, key=secret).hexdigest()
         return self._fingerprint
 
-    def _make_guard(self, about: tuple[str, str] | None) -> Guard | None:
+    def _make_if_match_precondition(self, about: tuple[str, str] | None) -> Guard | None:
         if_match, subject = self.headers.get("if-match"), self.route.subject
         if if_match is None:
             return self._own_guard
@@ -551,10 +560,10 @@ class Call:
             if subject is None:
                 raise InvalidRequest("header If-Match: this operation does not change a single resource")
             about = (subject.table, self.path[subject.variable])
-        return etags.parse_if_match(if_match, *about)
+        return etags.parse_if_match_guard(if_match, *about)
 
     @property
-    def is_batched(self) -> bool:
+    def is_in_atomic_batch_or_dry_run(self) -> bool:
         """Whether the request is an operation of an atomic batch, or of a dry run."""
         return self._propose is not None
 
@@ -563,7 +572,7 @@ class Call:
         """Whether the request's command is already committed, and only its lost response is being rebuilt."""
         return self.attempt is not None and self.attempt.committed is not None
 
-    def begin_external_step(self, what: str) -> bool:
+    def check_before_side_effect(self, what: str) -> bool:
         """Check preconditions before a handler causes a side effect outside the Raft log and then proposes its command.
 
         Return False if the command is already committed and only the response is being rebuilt, so that the side effect
@@ -573,11 +582,11 @@ class Call:
             raise InvalidRequest(f"{what} cannot be part of an atomic batch")
         if self.is_rebuilding_response:
             return False
-        if refusal := check_if_match(self.state, self._make_guard(None)):
+        if refusal := check_if_match(self.state, self._make_if_match_precondition(None)):
             raise translate_refusal(refusal)
         return True
 
-    def require_row(self, rows: Mapping[str, T], variable: str, noun: str) -> T:
+    def require_row_named_in_path(self, rows: Mapping[str, T], variable: str, noun: str) -> T:
         """Return the row of `rows` that the path's `variable` names. Raises NotFound."""
         row = rows.get(self.path[variable])
         if row is None:
@@ -588,10 +597,10 @@ class Call:
     def read_context(self) -> ReadContext:
         return ReadContext(self.deps, self.identity, self.committed_state)
 
-    def require(self, namespace: str) -> None:
+    def require_permission_in_namespace(self, namespace: str) -> None:
         """Check the permission in `namespace` for an action that proposes no command. Raises `PermissionDenied`."""
         if not self.reach.holds(namespace):
-            self.identity.authorise_in(self.route.need, namespace)
+            self.identity.authorise_in_namespace(self.route.required_permission, namespace)
 
     def note(self, message: str = "", *, outcome: str = "done") -> None:
         """Write an audit log record for an action that proposes no command."""
@@ -608,12 +617,12 @@ class Call:
         return self.reach.holds(item.namespace)
 
     @property
-    def _listing(self) -> lists.Listing:
+    def _listing(self) -> lists.ListEndpointSpec:
         if self.route.listing is None:
             raise RuntimeError(f"{self.route.name} is not declared as a list")
         return self.route.listing
 
-    def read_list_request(self) -> lists.ListRequest:
+    def parse_list_options(self) -> lists.ListRequest:
         """Parse the list options (filters, sorting and paging) from the query. Raises `InvalidRequest`."""
         # The route's own parameters are for its handler, and are no filters.
         query = self.query.omit(self.route.parameters)
@@ -628,12 +637,12 @@ class Call:
         sorting, only the requested page is converted. `sources` must not change in the meantime, so take them from a
         single `State`.
         """
-        request = self.read_list_request()
+        request = self.parse_list_options()
         if self.route.place is None and not self.reach.everywhere:
             request = replace(request, filters=(self._is_in_permitted_namespace, *request.filters))
-        return await self.make_page(sources, show, request)
+        return await self.paginate_without_permission_check(sources, show, request)
 
-    async def make_page(
+    async def paginate_without_permission_check(
         self, sources: Sequence[S], show: Callable[[S], Struct], request: lists.ListRequest
     ) -> Response:
         """Convert `sources` with `show`, and return the page that the list options in `request` select. Does not filter
@@ -647,7 +656,7 @@ class Call:
         items: list[Struct] = []
         deadline_s = time.perf_counter() + SLICE_S
         for source in sources:
-            if request.wants(item := show(source)):
+            if request.matches_filters(item := show(source)):
                 items.append(item)
             if time.perf_counter() >= deadline_s:
                 await trio.lowlevel.checkpoint()

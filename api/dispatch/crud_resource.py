@@ -15,10 +15,10 @@ from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from consensus.authorization.access import Access
 from consensus.commands import AnyCommand
 from consensus.store.tables import get_row_table
@@ -51,13 +51,13 @@ class CrudResource(ResourceType, frozen=True, kw_only=True):
         return get_row_table(self.row).key
 
     @property
-    def variable(self) -> str:
+    def path_variable_name(self) -> str:
         """The path variable that names a single object, such as ``policy_name``."""
-        return f"{self.single.rpartition('_')[2]}_{self.key}"
+        return f"{self.snake_case_name.rpartition('_')[2]}_{self.key}"
 
     @property
     def item_path(self) -> str:
-        return f"{self.path}/{{{self.variable}}}"
+        return f"{self.path}/{{{self.path_variable_name}}}"
 
     @property
     def many(self) -> str:
@@ -67,7 +67,7 @@ class CrudResource(ResourceType, frozen=True, kw_only=True):
     @property
     def one(self) -> str:
         """The singular with its article for use in text, such as "a network policy"."""
-        return f"{'an' if self.words[0] in 'aeiou' else 'a'} {self.words}"
+        return f"{'an' if self.display_name[0] in 'aeiou' else 'a'} {self.display_name}"
 
 
 def declare_crud_resource(
@@ -77,7 +77,7 @@ def declare_crud_resource(
     columns: Mapping[str, str],
     plural: str = "",
     path: str = "",
-    listing: Listing | None = None,
+    listing: ListEndpointSpec | None = None,
     item: Callable[[ReadContext, R], Any] = lambda context, row: row,
 ) -> CrudResource:
     """Declare a CRUD resource type for rows of type `row`.
@@ -93,7 +93,7 @@ def declare_crud_resource(
         permission=f"{resource}:read",
         table=table,
         item=lambda context, key: item(context, getattr(context.state, table)[key]),
-        listing=listing or Listing(plural, row),
+        listing=listing or ListEndpointSpec(plural, row),
         row=row,
         replacement=msgspec.defstruct(
             f"{row.__name__}Body",
@@ -125,7 +125,7 @@ def make_crud_routes(
     `problems` method reports invalid values that its type cannot rule out. `changes` is the access level needed to
     create, replace and delete. `check` is awaited before a row is created or replaced, and raises to reject it.
     """
-    resource, variable, key = noun.permission.partition(":")[0], noun.variable, noun.key
+    resource, variable, key = noun.permission.partition(":")[0], noun.path_variable_name, noun.key
 
     async def create(call: Call) -> Response:
         row: Any = await call.decode_body(noun.row)
@@ -153,7 +153,9 @@ def make_crud_routes(
         return done(name, "deleted")
 
     def done(name: str, change: str, *, status: int = 200) -> Response:
-        return Response(Message(name=name, message=f"{noun.words.capitalize()} {change} successfully"), status=status)
+        return Response(
+            Message(name=name, message=f"{noun.display_name.capitalize()} {change} successfully"), status=status
+        )
 
     def route(
         method: str, verb: str, handler: Callable[[Call], Awaitable[Response]], text: str, **more: Any
@@ -165,7 +167,7 @@ def make_crud_routes(
         handler.__module__, handler.__doc__ = f"api.routes.{noun.plural}", text
         return Route(method=method, access=changes, permission=f"{resource}:{verb}", handler=handler, **more)
 
-    subject, getter = Subject(noun.table, variable), f"get_{variable.removesuffix(f'_{key}')}"
+    subject, getter = RouteTargetRow(noun.table, variable), f"get_{variable.removesuffix(f'_{key}')}"
     one: dict[str, Any] = {"path": noun.item_path, "subject": subject}
     return (
         make_list_route(noun, noun.path, f"{noun.plural}.list_{noun.listing.key}", f"List the {noun.many}."),

@@ -12,33 +12,33 @@ import trio
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
-from api.admission.pipeline_runs import authorise_run_request
+from api.admission.pipeline_run_limits import authorise_pipeline_run_request
 from api.auth.authenticator import parse_bearer
 from api.auth.identity import Identity
 from api.auth.rate_limits import EXEMPT_USER_AGENT, Use, make_limit_headers, pick_tighter_budget, raise_if_rate_limited
-from api.auth.revocable import RevocableBody, RevocableChunks
-from api.dispatch.call import Call, Services
-from api.dispatch.handling import run_with_conflict_retry
-from api.dispatch.idempotency import REPLAYED, IdempotentWrite, is_keyed
+from api.auth.revocable_streams import RevocableBody, RevocableChunks
+from api.dispatch.call import Call, SharedApiServices
+from api.dispatch.conflict_retry import run_with_conflict_retry
+from api.dispatch.idempotency import REPLAYED, IdempotentWrite, is_idempotent_write
+from api.dispatch.leader_term_guard import LeaderTermGuard
 from api.dispatch.leaderless import LEADERLESS_ROUTES, works_without_leader
-from api.dispatch.own_term import LeaderTermGuard
-from api.http import compression, versions
-from api.http.byte_body import ByteBody
+from api.http import api_version, compression
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
 from api.http.longpoll import LongPoll
 from api.http.parameter import NAMESPACE
 from api.http.query import COMMON_GET_PARAMETERS, Query
 from api.http.request import Request
-from api.http.responses import RawResponse, Reply, Response, Stream, encode_response, make_reply
+from api.http.responses import RawResponse, Reply, Response, StreamedResponse, encode_response, make_reply
 from api.http.sliding_window import RateLimitBudget
+from api.http.streamed_bodies import StreamedByteBody
 from api.resources import etags, listing
-from api.resources.names import NameResolver
+from api.resources.name_resolution import NameResolver
 from api.resources.route import Route
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.authorization.namespace_scope import EVERYWHERE, NamespaceScope
 from consensus.log.errors import OutcomeUnknown, Unavailable
-from consensus.model.expansion import limit_request_expansion
+from consensus.model.expansion_limits import limit_request_expansion
 from consensus.model.namespace import NAME_PATTERN
 from consensus.store.state import State
 from consensus.store.tables import TABLES, find_namespace
@@ -63,15 +63,15 @@ class Caller:
 class Dispatcher(Struct, frozen=True):
     """Runs each API request through the pipeline."""
 
-    services: Services
+    services: SharedApiServices
 
-    def admit(self, caller: Caller, use: Use, *, cost: int = 1) -> None:
+    def charge_address_rate_limit(self, caller: Caller, use: Use, *, cost: int = 1) -> None:
         """Count a request against the address's rate limit, before any other check. Raises RateLimited."""
         caller.budget = self.services.limits.charge_address(caller.address, use, self.services.deps.now_s(), cost=cost)
         raise_if_rate_limited(caller.budget, use, "address")
         caller.address_cost = cost
 
-    def use_client_rate_limit(self, caller: Caller, use: Use) -> None:
+    def switch_to_own_client_rate_limit(self, caller: Caller, use: Use) -> None:
         """Move an authenticated request from one of Hivemind's own clients to the larger per-address rate limit.
 
         Raises `RateLimited`.
@@ -87,7 +87,7 @@ class Dispatcher(Struct, frozen=True):
         if reason is not None:
             raise Unavailable(reason)
 
-    def charge(self, caller: Caller, identity: Identity, use: Use, *, cost: int = 1) -> None:
+    def charge_user_rate_limit(self, caller: Caller, identity: Identity, use: Use, *, cost: int = 1) -> None:
         """Count a request against the rate limit of its user or API key. Raises RateLimited."""
         budget = self.services.limits.charge_identity(identity, use, self.services.deps.now_s(), cost=cost)
         caller.budget = pick_tighter_budget(caller.budget, budget)
@@ -101,22 +101,24 @@ class Dispatcher(Struct, frozen=True):
         If `free` is set, the request does not count against its user's rate limit.
         """
         if not route.reads:
-            if (term := LeaderTermGuard.begin(self.services.deps, self.services.catch_up, route)) is not None:
+            if (
+                term := LeaderTermGuard.create_if_applicable(self.services.deps, self.services.catch_up, route)
+            ) is not None:
                 try:
-                    with self._explain_quorum_loss():
+                    with self._annotate_quorum_loss_errors():
                         return await self._dispatch_once(request, caller, route, path, free=free, own_term=term)
                 except Exception:
                     # Any error may be due to stale state. Then the request starts again below.
                     if await term.is_result_valid():
                         raise
-            await self._prepare_write(request, route, caller.address)
+            await self._confirm_state_before_write(request, route, caller.address)
         elif not route.probe:
-            await self.services.catch_up.prepare_read()
+            await self.services.catch_up.catch_up_before_read()
         while True:
-            with suppress(_AccessChanged), self._annotate_stale_not_found(), self._explain_quorum_loss():
+            with suppress(_AccessChanged), self._annotate_stale_not_found(), self._annotate_quorum_loss_errors():
                 return await self._dispatch_once(request, caller, route, path, free=free)
 
-    async def _prepare_write(self, request: Request, route: Route[Call], address: str) -> None:
+    async def _confirm_state_before_write(self, request: Request, route: Route[Call], address: str) -> None:
         """Confirm that the local state is current before a write uses it, even to authenticate.
 
         Raises `Unavailable`.
@@ -124,11 +126,11 @@ class Dispatcher(Struct, frozen=True):
         if route.name in LEADERLESS_ROUTES:
             await self.services.catch_up.catch_up_best_effort()
             return
-        with self._explain_quorum_loss():
+        with self._annotate_quorum_loss_errors():
             self.require_usable_state()
             # A request without credentials gets 401 in any state.
             if route.access is Access.PUBLIC or request.headers.get("authorization"):
-                await self.services.catch_up.prepare_write(
+                await self.services.catch_up.catch_up_before_write(
                     partial(works_without_leader, self.services, route, request, address)
                 )
 
@@ -143,7 +145,7 @@ class Dispatcher(Struct, frozen=True):
             raise NotFound(f"{error.message} (unconfirmed: this node's state may be stale)") from error
 
     @contextmanager
-    def _explain_quorum_loss(self) -> Iterator[None]:
+    def _annotate_quorum_loss_errors(self) -> Iterator[None]:
         """If an error in the block is due to a lost quorum, add the missing voters and advice to its message."""
         try:
             yield
@@ -163,28 +165,30 @@ class Dispatcher(Struct, frozen=True):
         own_term: LeaderTermGuard | None = None,
     ) -> Reply:
         address = caller.address
-        versions.check(request.headers.get("accept"))
+        api_version.check_requested_version(request.headers.get("accept"))
         query = request.parse_query()
         namespace = pop_namespace_parameter(route, query)
         target = format_audit_target(request.path.removeprefix("/api"), namespace)
         identity, names, reach, still_allowed = None, None, EVERYWHERE, lambda: True
         pieces: AsyncIterator[bytes] | None = None
-        has_key = is_keyed(route, request.headers, self.services.deps.replica.state)
+        has_key = is_idempotent_write(route, request.headers, self.services.deps.replica.state)
         if route.access is not Access.PUBLIC:
             self.require_usable_state()
             authorization = request.headers.get("authorization")
             identity = await self.services.authenticator.identify(authorization, address)
-            authorise_run_request(identity, route.name)
+            authorise_pipeline_run_request(identity, route.name)
             if route.counted:
                 is_watching = route.reads and request.headers.get("user-agent") == EXEMPT_USER_AGENT
                 if is_watching:
-                    self.use_client_rate_limit(caller, "reads")
+                    self.switch_to_own_client_rate_limit(caller, "reads")
                 cost = 0 if route.probe or free or is_watching else 1
-                self.charge(caller, identity, "reads" if route.reads else "writes", cost=cost)
-            names = NameResolver(identity, route.need, namespace or query.text(NAMESPACE.name))
-            still_allowed = self.services.authenticator.watch(identity, parse_bearer(authorization), route.need)
+                self.charge_user_rate_limit(caller, identity, "reads" if route.reads else "writes", cost=cost)
+            names = NameResolver(identity, route.required_permission, namespace or query.text(NAMESPACE.name))
+            still_allowed = self.services.authenticator.watch(
+                identity, parse_bearer(authorization), route.required_permission
+            )
             if not has_key:
-                path, reach = await self._authorise(
+                path, reach = await self._authorise_with_catch_up(
                     names, route, still_allowed, path=path, target=target, address=address
                 )
             if route.upload:
@@ -226,7 +230,7 @@ class Dispatcher(Struct, frozen=True):
                 raise
         return await self._respond(call)
 
-    async def _authorise(
+    async def _authorise_with_catch_up(
         self,
         names: NameResolver,
         route: Route[Call],
@@ -244,7 +248,7 @@ class Dispatcher(Struct, frozen=True):
         if route.reads:
             state = self.services.deps.replica.state
             with suppress(InvalidRequest, NotFound, PermissionDenied):
-                keys, reach = _check_permission(state, names, route, path)
+                keys, reach = _authorise_without_audit(state, names, route, path)
                 if not _is_row_missing(state, route.place, keys):
                     return keys, reach
             if await self.services.catch_up.fetch_newer_state(state) is not None and not still_allowed():
@@ -259,7 +263,7 @@ class Dispatcher(Struct, frozen=True):
         poll = LongPoll(call.query, call.deps.replica, self.services.closing, call.deps.cluster)
         await poll.wait_for_index()
         while True:
-            if poll.waits and not call.still_allowed():
+            if poll.is_requested and not call.still_allowed():
                 raise _AccessChanged
             reply = await render_reply(await self._run_read(call), call)
             if reply.status != 304 or not await poll.wait_for_change():
@@ -267,14 +271,17 @@ class Dispatcher(Struct, frozen=True):
                 reply.headers[INDEX] = str(poll.index)
                 return reply
 
-    async def _run_write(self, call: Call) -> Response | RawResponse | Stream:
+    async def _run_write(self, call: Call) -> Response | RawResponse | StreamedResponse:
         # No limit without a body: such a request uses only input that was already accepted, and deletions must always
         # work.
         budget = nullcontext() if call.route.body is None else limit_request_expansion()
-        with budget, self.services.deps.tracer.request(call.route.name, call.headers.get("traceparent")) as call.span:
+        with (
+            budget,
+            self.services.deps.tracer.open_request_span(call.route.name, call.headers.get("traceparent")) as call.span,
+        ):
             return _add_warnings(await run_handler(call), call.warnings)
 
-    async def _run_read(self, call: Call) -> Response | RawResponse | Stream:
+    async def _run_read(self, call: Call) -> Response | RawResponse | StreamedResponse:
         """Run the handler of a read, and return its result.
 
         If the result depends only on the cluster state (`Route.of_state`), it is cached for that state.
@@ -282,15 +289,21 @@ class Dispatcher(Struct, frozen=True):
         if not call.route.of_state:
             response = await run_handler(call)
             return response if call.route.listing is None else _add_warnings(response, call.warnings)
-        answers, state = self.services.answers, call.deps.cluster.add_observations(call.state)
-        key = (call.target, call.reach, call.identity.reach(VIEW_ENV), *call.path.values(), *call.query.values.items())
+        answers, state = self.services.answers, call.deps.cluster.add_uncommitted_observations(call.state)
+        key = (
+            call.target,
+            call.reach,
+            call.identity.get_allowed_namespaces(VIEW_ENV),
+            *call.path.values(),
+            *call.query.values.items(),
+        )
         known = answers.find(key, state)
         if known is None:
             made = await run_handler(call)
             if not isinstance(made, Response):
                 return made
             raw = encode_response(made)
-            known = answers.keep(key, state, replace(raw, digest=etags.digest_body(raw.body)))
+            known = answers.store(key, state, replace(raw, digest=etags.digest_body(raw.body)))
         return known
 
     async def _wait_for_read_barrier(self) -> None:
@@ -309,7 +322,7 @@ class Dispatcher(Struct, frozen=True):
                     raise
             await trio.sleep(BARRIER_PAUSE_S)
 
-    def make_headers(self, caller: Caller | None) -> dict[str, str]:
+    def make_common_reply_headers(self, caller: Caller | None) -> dict[str, str]:
         """Return the headers of every reply: the leader, this node's log index, and the remaining rate limit."""
         deps = self.services.deps
         cluster = deps.cluster
@@ -330,14 +343,16 @@ class _AuthorisableRoute(Protocol):
     @property
     def path(self) -> str: ...
     @property
-    def need(self) -> RequiredPermission: ...
+    def required_permission(self) -> RequiredPermission: ...
     @property
-    def place(self) -> Subject | None: ...
+    def place(self) -> RouteTargetRow | None: ...
     @property
     def sifted(self) -> bool: ...
 
 
-def _add_warnings(answer: Response | RawResponse | Stream, warnings: Sequence[str]) -> Response | RawResponse | Stream:
+def _add_warnings(
+    answer: Response | RawResponse | StreamedResponse, warnings: Sequence[str]
+) -> Response | RawResponse | StreamedResponse:
     if not warnings or not isinstance(answer, Response) or not isinstance(data := to_builtins(answer.data), dict):
         return answer
     return replace(answer, data={**data, "warnings": list(dict.fromkeys([*data.get("warnings", ()), *warnings]))})
@@ -349,9 +364,9 @@ def pop_namespace_parameter(route: Route[Call], query: Query) -> str | None:
     Return None for routes that do not take one, such as lists, where the parameter stays in `query` as a filter. Raises
     `InvalidRequest`.
     """
-    namespace = query.take(NAMESPACE.name) if route.takes_namespace else None
+    namespace = query.pop(NAMESPACE.name) if route.takes_namespace_parameter else None
     # Writes that read the parameter themselves create something in that namespace.
-    given = namespace if route.takes_namespace or route.reads else query.text(NAMESPACE.name) or None
+    given = namespace if route.takes_namespace_parameter or route.reads else query.text(NAMESPACE.name) or None
     if given is not None and not re.fullmatch(NAME_PATTERN, given):
         raise InvalidRequest(f"parameter {NAMESPACE.name!r}: expected a name, got {given[:70]!r}")
     return namespace
@@ -362,12 +377,12 @@ def format_audit_target(path: str, namespace: str | None) -> str:
     return path if namespace is None else f"{path}?{NAMESPACE.name}={namespace}"
 
 
-def _is_row_missing(state: State, place: Subject | None, path: Mapping[str, str]) -> bool:
+def _is_row_missing(state: State, place: RouteTargetRow | None, path: Mapping[str, str]) -> bool:
     return place is not None and path[place.variable] not in getattr(state, place.table)
 
 
 def authorise(
-    services: Services,
+    services: SharedApiServices,
     names: NameResolver,
     route: _AuthorisableRoute,
     *,
@@ -386,39 +401,39 @@ def authorise(
         NotFound: the client may not see the named row, or a row named by id is not in the namespace that the client
             gave.
     """
-    with _audit_refusals(services, names, route, target=target, address=address):
-        return _check_permission(services.deps.replica.state, names, route, path)
+    with _audit_authorisation_failures(services, names, route, target=target, address=address):
+        return _authorise_without_audit(services.deps.replica.state, names, route, path)
 
 
 def authorise_call(call: Call, names: NameResolver, path: Mapping[str, str]) -> None:
     """Check the client's permission against `call.committed_state`, and set the call's resolved path and permitted
     namespaces. A refusal is written to the audit log.
     """
-    with _audit_refusals(call.services, names, call.route, target=call.target, address=call.address):
-        call.path, call.reach = _check_permission(call.committed_state, names, call.route, path)
+    with _audit_authorisation_failures(call.services, names, call.route, target=call.target, address=call.address):
+        call.path, call.reach = _authorise_without_audit(call.committed_state, names, call.route, path)
 
 
 def make_idempotent_write(
-    call: Call, names: NameResolver, handle: Callable[[], Awaitable[Response | RawResponse | Stream]]
+    call: Call, names: NameResolver, handle: Callable[[], Awaitable[Response | RawResponse | StreamedResponse]]
 ) -> IdempotentWrite:
     """Build the idempotent write for a call whose path is not resolved yet.
 
     Raises `PermissionDenied` if the user may not perform the operation in any namespace.
     """
-    with _audit_refusals(call.services, names, call.route, target=call.target, address=call.address):
+    with _audit_authorisation_failures(call.services, names, call.route, target=call.target, address=call.address):
         call.identity.require_second_factor(call.route.name)
-        call.identity.authorise(call.route.need)
+        call.identity.authorise(call.route.required_permission)
     return IdempotentWrite(call, partial(authorise_call, call, names, call.path), handle)
 
 
-def _check_permission(
+def _authorise_without_audit(
     state: State, names: NameResolver, route: _AuthorisableRoute, path: Mapping[str, str]
 ) -> tuple[Mapping[str, str], NamespaceScope]:
     """Resolve the names in `path` to row keys, and check the client's permission, without writing to the audit log."""
     place, identity = route.place, names.identity
     identity.require_second_factor(route.name)
-    reach = identity.authorise(route.need)
-    keys = names.keys(state, route.path, path, place)
+    reach = identity.authorise(route.required_permission)
+    keys = names.resolve_path_variables(state, route.path, path, place)
     if place is None:
         return keys, reach & NamespaceScope(frozenset({names.namespace})) if route.sifted and names.namespace else reach
     key = keys[place.variable]
@@ -426,15 +441,15 @@ def _check_permission(
         return keys, reach
     namespace = find_namespace(state, place.table, key)
     if not reach.everywhere:
-        identity.authorise_in(route.need, namespace)
+        identity.authorise_in_namespace(route.required_permission, namespace)
     if names.namespace not in (None, namespace):
         raise NotFound(f"there is no {TABLES[place.table].kind} {key!r} in namespace {names.namespace!r}")
     return keys, reach
 
 
 @contextmanager
-def _audit_refusals(
-    services: Services, names: NameResolver, route: _AuthorisableRoute, *, target: str, address: str
+def _audit_authorisation_failures(
+    services: SharedApiServices, names: NameResolver, route: _AuthorisableRoute, *, target: str, address: str
 ) -> Iterator[None]:
     """Record in the audit log any authorisation failure raised in the block.
 
@@ -443,7 +458,7 @@ def _audit_refusals(
     try:
         yield
     except (PermissionDenied, NotFound) as error:
-        if isinstance(error, PermissionDenied) or route.need.access is not Access.VIEW:
+        if isinstance(error, PermissionDenied) or route.required_permission.access is not Access.VIEW:
             services.journal.record_request(
                 names.identity,
                 address=address,
@@ -459,35 +474,35 @@ def _audit_refusals(
 def check_query_parameters(route: Route[Call], query: Query) -> Query:
     """Return `query` unchanged. Raises `InvalidRequest` if it has parameters that `route` does not accept."""
     if route.listing is None:
-        known = (*route.parameters, NAMESPACE) if route.takes_namespace else route.parameters
-        known += (listing.FIELDS,) if route.selects_fields else ()
-        query.refuse_unknown((*known, *COMMON_GET_PARAMETERS) if route.reads else known)
+        known = (*route.parameters, NAMESPACE) if route.takes_namespace_parameter else route.parameters
+        known += (listing.FIELDS,) if route.supports_field_selection else ()
+        query.reject_unknown_parameters((*known, *COMMON_GET_PARAMETERS) if route.reads else known)
     return query
 
 
-async def run_handler(call: Call) -> Response | RawResponse | Stream:
+async def run_handler(call: Call) -> Response | RawResponse | StreamedResponse:
     """Run the route's handler, and apply the `fields` parameter to a single-object result.
 
     Lists apply that parameter to their items themselves.
     """
     route = call.route
-    fields = listing.parse_selected_fields(call.query, route.answer) if route.selects_fields else None
+    fields = listing.parse_selected_fields(call.query, route.answer) if route.supports_field_selection else None
     response = await run_with_conflict_retry(call)
     if fields is None or not isinstance(response, Response):
         return response
     return replace(response, data=listing.select_fields([response.data], fields, route.answer)[0])
 
 
-async def render_reply(answer: Response | RawResponse | Stream, call: Call) -> Reply:
+async def render_reply(answer: Response | RawResponse | StreamedResponse, call: Call) -> Reply:
     """Convert a handler's result into an HTTP reply, with an ETag for reads and compression where worthwhile."""
-    if isinstance(answer, Stream):
+    if isinstance(answer, StreamedResponse):
         headers = {"Content-Type": answer.content_type, "Cache-Control": "no-store", "X-Accel-Buffering": "no"}
         if answer.content_type == "application/octet-stream":
             # It may be a user's file, which must never run as a page of the dashboard's origin.
             headers |= {"X-Content-Type-Options": "nosniff", "Content-Disposition": "attachment"}
         stream = answer.body
         # Streams of events and logs watch the credentials themselves, because they tell the client why they end.
-        if isinstance(stream, ByteBody):
+        if isinstance(stream, StreamedByteBody):
             stream = RevocableBody(stream, call.identity, call.deps.replica)
         return Reply(200, headers, b"" if call.is_head else stream)
     raw = encode_response(answer) if isinstance(answer, Response) else answer

@@ -1,9 +1,9 @@
 """Idempotent API writes: a retry with the same Idempotency-Key gets the first successful response, on any node.
 
-The state machine applies only one command per key (consensus/apply/origin.py). The response exists only after that
-commit, and is replicated a moment later. If its node dies in between, the node that receives the retry rebuilds the
-response: it runs the handler on the states before and after the commit, with the same random values, and gives it the
-recorded outcome instead of proposing again.
+The state machine applies only one command per key (consensus/apply/request_checks.py). The response exists only after
+that commit, and is replicated a moment later. If its node dies in between, the node that receives the retry rebuilds
+the response: it runs the handler on the states before and after the commit, with the same random values, and gives it
+the recorded outcome instead of proposing again.
 
 A handler with side effects outside the Raft log must not run twice, so its node first claims the key.
 """
@@ -17,11 +17,17 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from api import repeatable
-from api.dispatch.attempt import IdempotentAttempt
+from api import seeded_random
 from api.dispatch.call import INLINE_BODY_BYTES, Call
+from api.dispatch.idempotency_context import (
+    OTHER_REQUEST,
+    IdempotentRequestRecord,
+    decrypt_context_for_replay,
+    encrypt_context,
+    make_context,
+)
+from api.dispatch.idempotent_attempt import IdempotentAttempt
 from api.dispatch.leaderless import is_dry_run
-from api.dispatch.request_context import OTHER_REQUEST, RequestContext, make_context, open_context, seal_context
 from api.http.errors import (
     Conflict,
     NotFound,
@@ -30,15 +36,20 @@ from api.http.errors import (
     ResponseLost,
     Timeout,
     Unavailable,
-    translate,
+    to_api_error,
 )
-from api.http.responses import RawResponse, Response, Stream, encode_response
-from api.resources.effects import RouteSideEffects, classify_effects
+from api.http.responses import RawResponse, Response, StreamedResponse, encode_response
 from api.resources.route import Route
+from api.resources.route_side_effects import RouteSideEffects, classify_effects
 from consensus.commands import ClaimRequest
 from consensus.log.errors import ConsensusError
-from consensus.log.features import STORED_RESPONSES
-from consensus.model.origin import OnceRecord, StoredResponse, find_unexpired_record, scope_idempotency_key
+from consensus.log.feature_levels import STORED_RESPONSES
+from consensus.model.request_origin import (
+    OnceRecord,
+    StoredResponse,
+    find_unexpired_record,
+    scope_idempotency_key,
+)
 from consensus.outcomes import Refusal
 from consensus.store.state import State
 
@@ -53,7 +64,7 @@ CLAIM_WAIT_S = 20.0
 LEADER_WAIT_S = 2.0
 
 
-def is_keyed(route: Route[Call], headers: Mapping[str, str], state: State) -> bool:
+def is_idempotent_write(route: Route[Call], headers: Mapping[str, str], state: State) -> bool:
     """Return whether a request must run as an `IdempotentWrite`.
 
     Until all nodes can store responses, only the state machine checks idempotency keys.
@@ -78,7 +89,7 @@ class IdempotentWrite:
         self,
         call: Call,
         authorise: Callable[[], None],
-        handle: Callable[[], Awaitable[Response | RawResponse | Stream]],
+        handle: Callable[[], Awaitable[Response | RawResponse | StreamedResponse]],
     ) -> None:
         self.is_replayed = False
         self._call, self._authorise, self._handle = call, authorise, handle
@@ -88,24 +99,24 @@ class IdempotentWrite:
         self._fingerprint = ""
         self._upload = None
         if call.route.upload:
-            call.pieces = self._upload = _HashedUpload(call.pieces)
+            call.upload_chunks = self._upload = _HashedUpload(call.upload_chunks)
 
     async def respond(self) -> RawResponse:
         """Run the request or replay its first successful response. Raises `ApiError`, and the handler's errors."""
-        self._fingerprint = await self._call.compute_fingerprint()
+        self._fingerprint = await self._call.compute_request_digest()
         async with self._store.lock(self._key):
-            while (response := await self._try()) is None:
+            while (response := await self._try_run_or_replay()) is None:
                 await trio.lowlevel.checkpoint()
         return response
 
-    async def _try(self) -> RawResponse | None:
+    async def _try_run_or_replay(self) -> RawResponse | None:
         """Return the response, or None to try again because another attempt with the same key got ahead."""
         self._call.attempt = None
-        row, committed = self._store.find(self._key), self._find_commit()
+        row, committed = self._store.find(self._key), self._find_committed_command_record()
         if row is not None:
-            first = self._open(row.sealed)
+            first = self._decrypt_and_check_context(row.sealed)
             if not row.is_claim:
-                return await self._replay(first)
+                return await self._replay_stored_response(first)
             if self._is_claimed_by_live_node(row):
                 await self._wait_for_claim_holder(row)
                 return None
@@ -116,7 +127,7 @@ class IdempotentWrite:
             self._authorise()
             return await self._run_handler()
         if committed is not None:
-            first = self._open(committed.context)
+            first = self._decrypt_and_check_context(committed.context)
             if not self._is_external:
                 return (
                     None
@@ -127,22 +138,26 @@ class IdempotentWrite:
         if await is_dry_run(self._call.route, self._call.query, self._call.read_raw_body):
             return await self._run_handler()
         context = make_context(self._call, self._fingerprint)
-        attempt = self._call.attempt = IdempotentAttempt(seal_context(self._deps, context))
+        attempt = self._call.attempt = IdempotentAttempt(encrypt_context(self._deps, context))
         return await (
-            self._claim_key_and_run(context, attempt, row) if self._is_external else self._run(context, attempt)
+            self._claim_key_and_run(context, attempt, row)
+            if self._is_external
+            else self._run_and_store_response(context, attempt)
         )
 
-    async def _run(self, context: RequestContext, attempt: IdempotentAttempt) -> RawResponse | None:
+    async def _run_and_store_response(
+        self, context: IdempotentRequestRecord, attempt: IdempotentAttempt
+    ) -> RawResponse | None:
         try:
-            with repeatable.use_seed(context.seed):
+            with seeded_random.use_seed(context.seed):
                 response = await self._run_handler()
         except Exception as error:
             # A commit by another attempt can make the handler fail in any way.
             if self._has_other_attempt_won(attempt):
                 return None
-            failure = translate(error)
+            failure = to_api_error(error)
             if isinstance(failure, Conflict | NotFound):
-                await self._confirm_state()
+                await self._confirm_state_current()
                 if self._has_other_attempt_won(attempt):
                     return None
             raise failure from error
@@ -150,7 +165,7 @@ class IdempotentWrite:
             return None
         if not attempt.is_final:
             return response
-        has_committed = self._find_commit() is not None
+        has_committed = self._find_committed_command_record() is not None
         row = await self._make_stored_response(context, response)
         if has_committed:
             self._store.enqueue(row)
@@ -160,7 +175,7 @@ class IdempotentWrite:
         return None if isinstance(outcome, Refusal) and self._has_other_attempt_won(attempt) else response
 
     async def _claim_key_and_run(
-        self, context: RequestContext, attempt: IdempotentAttempt, abandoned: StoredResponse | None
+        self, context: IdempotentRequestRecord, attempt: IdempotentAttempt, abandoned: StoredResponse | None
     ) -> RawResponse | None:
         node_id = self._deps.cluster.node_id
         claim = StoredResponse(
@@ -172,7 +187,7 @@ class IdempotentWrite:
         )
         row = claim
         try:
-            if not await self._claim(claim, abandoned):
+            if not await self._claim_idempotency_key(claim, abandoned):
                 return None
             response = await self._run_handler()
             row = await self._make_stored_response(context, response)
@@ -183,7 +198,7 @@ class IdempotentWrite:
                 await self._store.flush()
         return response
 
-    async def _claim(self, claim: StoredResponse, abandoned: StoredResponse | None) -> bool:
+    async def _claim_idempotency_key(self, claim: StoredResponse, abandoned: StoredResponse | None) -> bool:
         """Claim the key in the Raft log, and return whether the handler may run.
 
         The handler may also run if the log is unavailable, because some requests repair the log: pruning images frees a
@@ -202,7 +217,7 @@ class IdempotentWrite:
             raise Unavailable(committed.outcome.message)
         return not isinstance(committed.outcome, Refusal)
 
-    async def _replay(self, first: RequestContext) -> RawResponse:
+    async def _replay_stored_response(self, first: IdempotentRequestRecord) -> RawResponse:
         if self._upload is not None and await self._upload.finish() != first.upload_digest:
             raise Conflict(OTHER_REQUEST)
         if first.response is None:
@@ -210,8 +225,8 @@ class IdempotentWrite:
         self.is_replayed = True
         return first.response
 
-    async def _rebuild_response(self, first: RequestContext, committed: OnceRecord) -> RawResponse:
-        transition = self._deps.replica.unanswered.find(self._key)
+    async def _rebuild_response(self, first: IdempotentRequestRecord, committed: OnceRecord) -> RawResponse:
+        transition = self._deps.replica.unanswered.find_transition(self._key)
         # A plan against the current state would report that nothing has changed.
         if transition is None and not self._call.route.replicated:
             raise ResponseLost("this node no longer has the state from which to rebuild it")
@@ -219,10 +234,10 @@ class IdempotentWrite:
         self._call.image_warnings.clear()
         try:
             self._authorise()
-            with repeatable.use_seed(first.seed):
+            with seeded_random.use_seed(first.seed):
                 response = await self._run_handler()
         except Exception as error:
-            failure = translate(error)
+            failure = to_api_error(error)
             if isinstance(failure, Unavailable | Timeout | RateLimited | ResponseLost):
                 raise failure from error
             raise ResponseLost(f"it cannot be rebuilt ({failure.message})") from error
@@ -234,37 +249,37 @@ class IdempotentWrite:
 
     async def _run_handler(self) -> RawResponse:
         result = await self._handle()
-        if isinstance(result, Stream):
+        if isinstance(result, StreamedResponse):
             raise TypeError(f"{self._call.route.name} returns a stream, so it belongs in IGNORING_KEYS")
         return encode_response(result) if isinstance(result, Response) else result
 
-    async def _make_stored_response(self, context: RequestContext, response: RawResponse) -> StoredResponse:
+    async def _make_stored_response(self, context: IdempotentRequestRecord, response: RawResponse) -> StoredResponse:
         digest = b"" if self._upload is None else await self._upload.finish()
         context = replace(context, seed=b"", upload_digest=digest, response=response)
         if len(response.body) > INLINE_BODY_BYTES:
-            sealed = await trio.to_thread.run_sync(seal_context, self._deps, context)
+            sealed = await trio.to_thread.run_sync(encrypt_context, self._deps, context)
         else:
-            sealed = seal_context(self._deps, context)
+            sealed = encrypt_context(self._deps, context)
         if len(sealed) > MAX_STORED_BYTES:
-            sealed = seal_context(self._deps, replace(context, response=None))
+            sealed = encrypt_context(self._deps, replace(context, response=None))
         return StoredResponse(key=self._key, time_s=self._deps.now_s(), sealed=sealed)
 
-    def _open(self, sealed: bytes) -> RequestContext:
+    def _decrypt_and_check_context(self, sealed: bytes) -> IdempotentRequestRecord:
         try:
-            return open_context(self._call, sealed, self._fingerprint)
+            return decrypt_context_for_replay(self._call, sealed, self._fingerprint)
         except PermissionDenied as error:
             self._call.note(error.message, outcome=error.code)
             raise
 
-    def _find_commit(self) -> OnceRecord | None:
+    def _find_committed_command_record(self) -> OnceRecord | None:
         return find_unexpired_record(self._deps.replica.state.once, self._key, self._deps.now_s())
 
     def _has_other_attempt_won(self, attempt: IdempotentAttempt) -> bool:
-        committed = self._find_commit()
+        committed = self._find_committed_command_record()
         is_foreign = committed is not None and committed.context != attempt.context
         return is_foreign or self._store.find(self._key) is not None
 
-    async def _confirm_state(self) -> None:
+    async def _confirm_state_current(self) -> None:
         """Raise `Unavailable` unless the local state is confirmed to be current.
 
         A stale node may have missed a successful first attempt, and rejecting the retry would report that as a failure.

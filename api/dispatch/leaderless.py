@@ -15,13 +15,13 @@ from urllib.parse import parse_qsl, urlsplit
 import msgspec
 from msgspec import Struct
 
-from api.dispatch.call import MAX_OPERATIONS, Services
+from api.dispatch.call import MAX_OPERATIONS, SharedApiServices
 from api.http.errors import AuthenticationFailed
 from api.http.query import Query
 from api.http.request import Request
-from api.resources.effects import RouteSideEffects, classify_effects
 from api.resources.route import Route, RouteTable
-from consensus.model.origin import find_unexpired_record, scope_idempotency_key
+from api.resources.route_side_effects import RouteSideEffects, classify_effects
+from consensus.model.request_origin import find_unexpired_record, scope_idempotency_key
 
 LEADERLESS_ROUTES = frozenset(
     {
@@ -95,7 +95,7 @@ async def is_dry_run(route: Route[Any], query: Query, read_body: Callable[[], Aw
         return False  # The handler reports what is wrong with the body.
 
 
-async def works_without_leader(services: Services, route: Route[Any], request: Request, address: str) -> bool:
+async def works_without_leader(services: SharedApiServices, route: Route[Any], request: Request, address: str) -> bool:
     """Return whether a request works without a leader although its route is not among this module's leaderless routes.
 
     This applies to a dry run, to a retry whose result this node already has, and to a batch whose operations all work
@@ -115,7 +115,7 @@ async def works_without_leader(services: Services, route: Route[Any], request: R
     return await is_dry_run(route, request.parse_query(), read_body)
 
 
-def _has_stored_result(services: Services, route: Route[Any], key: str) -> bool:
+def _has_stored_result(services: SharedApiServices, route: Route[Any], key: str) -> bool:
     effects, response = classify_effects(route), services.responses.find(key)
     if response is not None:
         return effects is not RouteSideEffects.UNTRACKED and not response.is_claim

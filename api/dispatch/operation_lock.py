@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from api.dispatch.call import Call
 from api.http.errors import Conflict
-from consensus.model.operation import Activity, Step
-from consensus.replica.operation_lock import TurnRefused, hold_operation_lock, make_operation
+from consensus.model.operation import OperationStage, OperationStep
+from consensus.replica.operation_lock import TurnRefused, hold_operation_lock, make_operation_row
 
 
 @asynccontextmanager
@@ -21,8 +21,8 @@ async def lock_volume(
     node_id: str,
     title: str,
     *,
-    step: Step = Step.VOLUME_RESTORE,
-    activity: Activity = Activity.VOLUME_RESTORE,
+    step: OperationStep = OperationStep.VOLUME_RESTORE,
+    activity: OperationStage = OperationStage.VOLUME_RESTORE,
     replaces: bool = True,
 ) -> AsyncIterator[None]:
     """Wait for conflicting operations, and hold the volume's operation lock during the block. Raises `ApiError`.
@@ -31,11 +31,11 @@ async def lock_volume(
     goes to a new volume, so the lock only keeps that node from leaving the cluster. An atomic batch cannot wait, so the
     state machine rejects its command if there is a conflict.
     """
-    await call.confirm()
-    if call.is_batched or call.is_rebuilding_response or volume not in call.state.volumes:
+    await call.confirm_state_current()
+    if call.is_in_atomic_batch_or_dry_run or call.is_rebuilding_response or volume not in call.state.volumes:
         yield
         return
-    row = make_operation(call.state, call.deps.cluster.node_id, step, activity, title, volume, node_id)
+    row = make_operation_row(call.state, call.deps.cluster.node_id, step, activity, title, volume, node_id)
     row = row if replaces else replace(row, volume="")
     defer = partial(call.services.background.start, title)
     try:

@@ -11,7 +11,7 @@ The node responds with ``{"id": 1, "status": 200, "tag": …, "index": …, "bod
 `tag` is its ETag and `index` is the value of `X-Hivemind-Index`. A streamed response arrives as ``{"id": 1, "piece":
 "text"}`` messages, and ends with ``{"id": 1, "status": 200}``.
 
-The node's first message is a `Greeting`, which it sends again whenever its contents change.
+The node's first message is a `DashboardSessionInfo`, which it sends again whenever its contents change.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ from msgspec import Struct, field
 
 from api.auth.identity import Identity
 from api.dispatch.dispatcher import INDEX, Caller, Dispatcher
-from api.dispatch.sockets import SocketRoute
+from api.dispatch.websocket_routes import SocketRoute
 from api.events.websocket import GOING_AWAY, UNAUTHENTICATED, CloseReason, Socket
 from api.http.cors import list_node_origins
-from api.http.errors import ApiError, InvalidRequest, NotFound, RateLimited, translate
-from api.http.liveness import compute_next_check_s, is_cut_off_from_leader
+from api.http.errors import ApiError, InvalidRequest, NotFound, RateLimited, to_api_error
+from api.http.leader_contact import compute_leader_check_delay_s, is_cut_off_from_leader
 from api.http.request import Request
 from api.http.responses import JSON, Reply, encode, make_error_reply
 
@@ -40,7 +40,7 @@ _UNREADABLE = 1003
 _FORWARDED_HEADERS = ("if-none-match", "if-match", "idempotency-key", "accept")
 
 
-class Greeting(Struct, frozen=True, kw_only=True):
+class DashboardSessionInfo(Struct, frozen=True, kw_only=True):
     """The information about the user and the cluster that the node pushes to the dashboard.
 
     Attributes:
@@ -115,7 +115,7 @@ class RequestSocketSession:
                 nursery.cancel_scope.cancel()
 
             async def watch() -> None:
-                await end(await self._keep_greeting_current())
+                await end(await self._push_session_info_on_change())
 
             nursery.start_soon(watch)
             try:
@@ -125,29 +125,29 @@ class RequestSocketSession:
                 await end(CloseReason(_UNREADABLE, str(error)[:100]))
         await self._socket.close(reason.code, reason.reason)
 
-    async def _keep_greeting_current(self) -> CloseReason:
+    async def _push_session_info_on_change(self) -> CloseReason:
         """Send the greeting whenever it changes, until the credentials become invalid or the server shuts down."""
         while True:
             try:
                 identity = await self._services.authenticator.identify(self._authorization, self._address)
-                greeting = encode(self._make_greeting(identity))
+                greeting = encode(self._make_session_info(identity))
             except ApiError:
                 return UNAUTHENTICATED
             if greeting != self._greeted:
                 self._greeted = greeting
                 await self._send(b'{"greeting":' + greeting + b"}")
             closing, deps = self._services.closing, self._services.deps
-            with closing.wait_scope(min(deps.settings.heartbeat_s, compute_next_check_s(deps.cluster))):
+            with closing.wait_scope(min(deps.settings.heartbeat_s, compute_leader_check_delay_s(deps.cluster))):
                 await trio.sleep_forever()
             if closing.closed:
                 return GOING_AWAY
 
-    def _make_greeting(self, identity: Identity) -> Greeting:
+    def _make_session_info(self, identity: Identity) -> DashboardSessionInfo:
         deps = self._services.deps
-        needs = {route.name: route.need for route in self._services.table.routes}
-        needs |= {route.name: route.need for route in self._sockets}
-        reaches = {name: identity.reach(need) for name, need in needs.items()}
-        return Greeting(
+        needs = {route.name: route.required_permission for route in self._services.table.routes}
+        needs |= {route.name: route.required_permission for route in self._sockets}
+        reaches = {name: identity.get_allowed_namespaces(need) for name, need in needs.items()}
+        return DashboardSessionInfo(
             user_id=identity.user_id,
             username=identity.username,
             role=identity.role,
@@ -183,7 +183,7 @@ class RequestSocketSession:
                     raise RateLimited(1)
                 await self._send_reply(message.id, await self._dispatch(message))
             except (Exception, BaseExceptionGroup) as error:
-                await self._send_reply(message.id, make_error_reply(translate(error)))
+                await self._send_reply(message.id, make_error_reply(to_api_error(error)))
         del self._running[message.id]
         if scope.cancelled_caught:
             await self._send(encode({"id": message.id, "status": 0}))
@@ -199,12 +199,12 @@ class RequestSocketSession:
             raise InvalidRequest(f"{route.name} needs a connection of its own")
         caller = Caller(self._address)
         if not route.reads:
-            self._dispatcher.admit(caller, "writes")
-        request = self._request(message, parts.path, parts.query)
+            self._dispatcher.charge_address_rate_limit(caller, "writes")
+        request = self._make_http_request(message, parts.path, parts.query)
         path = {name: unquote(value) for name, value in variables.items()}
         return await self._dispatcher.dispatch(request, caller, route, path, free=route.reads)
 
-    def _request(self, message: _ClientMessage, path: str, query: str) -> Request:
+    def _make_http_request(self, message: _ClientMessage, path: str, query: str) -> Request:
         body = b"" if message.body is None else encode(message.body)
         passed_on = {name: value for name, value in message.headers.items() if name in _FORWARDED_HEADERS}
         headers = {**passed_on, "authorization": self._authorization, "content-type": JSON}

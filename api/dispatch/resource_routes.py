@@ -16,13 +16,13 @@ from api.dispatch.call import Call
 from api.http.errors import NotFound
 from api.http.responses import Response
 from api.resources.listing import ListRequest
-from api.resources.mirror_probes import LIST_TIMEOUT_S
+from api.resources.mirror_status import LIST_TIMEOUT_S
 from api.resources.ordered_keys import OrderedKeys
 from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
-from consensus.model.namespace import qualified
-from consensus.queries.namespaces import NAMED_TABLES
+from api.resources.subject import RouteTargetRow
+from consensus.model.namespace import qualify_name
+from consensus.queries.namespace_authorization import NAMED_TABLES
 from consensus.store.state import State
 from consensus.store.tables import TABLES, find_namespace, list_keys_by_name
 
@@ -34,23 +34,25 @@ def make_list_route(
 
     async def list_rows(call: Call) -> Response:
         context = call.read_context
-        page = await list_page(call, noun, context, partial(noun.item, context))
-        if await context.ask_nodes(LIST_TIMEOUT_S):
-            page = await list_page(call, noun, context, partial(noun.item, context))
+        page = await make_resource_list_page(call, noun, context, partial(noun.item, context))
+        if await context.fetch_live_statuses(LIST_TIMEOUT_S):
+            page = await make_resource_list_page(call, noun, context, partial(noun.item, context))
         return page
 
     return _make_route(noun, list_rows, operation, description, path=path, listing=noun.listing, of_state=of_state)
 
 
-async def list_page(call: Call, noun: ResourceType, context: ReadContext, show: Callable[[str], Struct]) -> Response:
+async def make_resource_list_page(
+    call: Call, noun: ResourceType, context: ReadContext, show: Callable[[str], Struct]
+) -> Response:
     """Return the page of a resource type's list that the query selects. `show` converts a key to a list item.
 
     Rows outside the page are converted only if the query sorts, or filters on something other than the namespace.
     """
     state, table = context.state, TABLES.get(noun.table)
     if table is None or table.namespace is None or noun.order is not None or noun.visible is not None:
-        return await call.paginate([key for key in noun.keys(state) if noun.shows(context, key)], show)
-    request, namespaces = call.read_list_request(), call.reach.namespaces
+        return await call.paginate([key for key in noun.keys(state) if noun.is_row_visible(context, key)], show)
+    request, namespaces = call.parse_list_options(), call.reach.namespaces
     for name in request.list_filter_values("namespace"):
         namespaces = frozenset({name} if namespaces is None else {name} & namespaces)
     if (found := _find_keys_by_index(state, noun, request, namespaces)) is not None:
@@ -59,8 +61,8 @@ async def list_page(call: Call, noun: ResourceType, context: ReadContext, show: 
     else:
         if table.name not in call.services.orders:
             call.services.orders[table.name] = OrderedKeys(table.name, noun.rank)
-        keys = call.services.orders[table.name].select(state, namespaces)
-    return await call.make_page(keys, show, request.drop_filters("namespace"))
+        keys = call.services.orders[table.name].list_sorted_keys(state, namespaces)
+    return await call.paginate_without_permission_check(keys, show, request.drop_filters("namespace"))
 
 
 def _find_keys_by_index(
@@ -70,7 +72,7 @@ def _find_keys_by_index(
     for name in request.list_filter_values("name") if noun.table in NAMED_TABLES else ():
         if namespaces is None:
             return list_keys_by_name(state, noun.table, name)
-        keys = {name, *(qualified(namespace, name) for namespace in namespaces)}
+        keys = {name, *(qualify_name(namespace, name) for namespace in namespaces)}
         return filter(getattr(state, noun.table).__contains__, keys)
     for field, find in noun.finders.items():
         for value in request.list_filter_values(field):
@@ -80,16 +82,16 @@ def _find_keys_by_index(
 
 
 def make_detail_route(
-    noun: ResourceType, path: str, subject: Subject, operation: str, description: str, *, of_state: bool = False
+    noun: ResourceType, path: str, subject: RouteTargetRow, operation: str, description: str, *, of_state: bool = False
 ) -> Route[Call]:
     """Build the route that returns the details of the object named in the path, or raises `NotFound`."""
 
     async def get_row(call: Call) -> Response:
         context, key = call.read_context, call.path[subject.variable]
         if not noun.exists(context.state, key):
-            raise NotFound(f"there is no {noun.words} {key!r}")
-        details = noun.details(context, key)
-        return Response(noun.details(context, key) if await context.ask_nodes() else details)
+            raise NotFound(f"there is no {noun.display_name} {key!r}")
+        details = noun.make_detail_view(context, key)
+        return Response(noun.make_detail_view(context, key) if await context.fetch_live_statuses() else details)
 
     return _make_route(
         noun, get_row, operation, description, path=path, answer=noun.detail_type, subject=subject, of_state=of_state

@@ -14,7 +14,7 @@ import trio
 from api.deps import Deps
 from consensus.commands import StoreResponses
 from consensus.log.errors import ConsensusError
-from consensus.model.origin import StoredResponse, find_unexpired_record
+from consensus.model.request_origin import StoredResponse, find_unexpired_record
 from consensus.outcomes import Refusal
 
 log = structlog.get_logger()
@@ -62,7 +62,7 @@ class ResponseStore:
         self._waiting[row.key] = row
         self._news.set()
 
-    async def _commit(self, rows: list[StoredResponse]) -> None:
+    async def _commit_responses_and_releases(self, rows: list[StoredResponse]) -> None:
         command = StoreResponses(
             responses=tuple(row for row in rows if not row.is_claim),
             released=tuple(row for row in rows if row.is_claim),
@@ -91,7 +91,7 @@ class ResponseStore:
                 batch.append(rows.pop())
                 size += len(batch[-1].sealed)
             try:
-                await self._commit(batch)
+                await self._commit_responses_and_releases(batch)
             except ConsensusError as error:
                 log.info("stored_responses_wait", responses=len(self._waiting), error=str(error))
                 return

@@ -2,7 +2,7 @@
 
 feed.py       one client's events: filtered, replayed from a position in the history, and then live
 frames.py     encodes each event once for all clients
-reference.py  the meaning and the fields of each event type
+payload_schemas.py  the meaning and the fields of each event type
 sse.py        delivery as Server-Sent Events
 websocket.py  delivery over WebSockets
 """

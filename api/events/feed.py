@@ -12,13 +12,13 @@ import trio
 from msgspec import Struct
 
 from api.http.errors import InvalidRequest
-from api.resources.names import FilterNameResolver
+from api.resources.name_resolution import FilterNameResolver
 from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.model.event import Event, EventType
-from consensus.model.namespace import short
-from consensus.queries.namespaces import NAMED_TABLES, WORKLOADS
-from consensus.replica.events import EventGap
-from consensus.replica.follow import find_resume_position, format_event_id
+from consensus.model.namespace import strip_namespace
+from consensus.queries.namespace_authorization import NAMED_TABLES, WORKLOADS
+from consensus.replica.event_history import EventGap
+from consensus.replica.event_stream import find_resume_position, format_event_id
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from consensus.store.tables import TABLES
@@ -64,7 +64,9 @@ class EventFilter(Struct, frozen=True):
     resources: frozenset[str] = frozenset()
 
     @classmethod
-    def of(cls, state: State, reach: NamespaceScope, types: Iterable[str], resources: Iterable[str]) -> EventFilter:
+    def from_query_parameters(
+        cls, state: State, reach: NamespaceScope, types: Iterable[str], resources: Iterable[str]
+    ) -> EventFilter:
         """Build a filter from a client's query parameters.
 
         Args:
@@ -82,9 +84,13 @@ class EventFilter(Struct, frozen=True):
                 f"parameter 'types': unknown event type {name!r}; there are: {', '.join(sorted(known))}"
             )
         selector = FilterNameResolver(state, reach)
-        return cls(reach, frozenset(chosen), frozenset(one for name in resources for one in _wanted(selector, name)))
+        return cls(
+            reach,
+            frozenset(chosen),
+            frozenset(one for name in resources for one in _expand_resource_filter(selector, name)),
+        )
 
-    def passes(self, event: Event) -> bool:
+    def matches(self, event: Event) -> bool:
         if not self.reach.holds(event.namespace):
             return False
         if self.types and event.type.value not in self.types:
@@ -94,7 +100,7 @@ class EventFilter(Struct, frozen=True):
         for resource in event.resources:
             kind, _, name = resource.partition("/")
             if kind in _NAMED_RESOURCE_TABLES:
-                name = short(name)
+                name = strip_namespace(name)
                 spellings: tuple[str, ...] = (
                     kind,
                     kind + "s",
@@ -108,7 +114,7 @@ class EventFilter(Struct, frozen=True):
         return False
 
 
-def _wanted(selector: FilterNameResolver, resource: str) -> Iterator[str]:
+def _expand_resource_filter(selector: FilterNameResolver, resource: str) -> Iterator[str]:
     """Yield every `EventFilter.resources` entry that `resource` may mean: a kind, an ID, or a name of any kind."""
     resource = resource.replace(":", "/", 1)
     yield resource
@@ -119,7 +125,7 @@ def _wanted(selector: FilterNameResolver, resource: str) -> Iterator[str]:
     else:
         kinds = (kind,) if kind in _NAMED_RESOURCE_TABLES else ()
     for named in kinds:
-        namespace, name = selector.select(_NAMED_RESOURCE_TABLES[named], reference)
+        namespace, name = selector.resolve_filter_name(_NAMED_RESOURCE_TABLES[named], reference)
         yield f"{named}/{namespace or _ANY}/{name}"
 
 
@@ -138,7 +144,7 @@ class EventFeed:
         self._fsm = fsm
         self._wanted = wanted
         try:
-            self._position = fsm.events.before_oldest if remembered else find_resume_position(fsm, since)
+            self._position = fsm.events.position_before_oldest if remembered else find_resume_position(fsm, since)
         except ValueError as error:
             raise InvalidRequest(f"parameter 'since': {error}") from None
         self.live = False
@@ -148,39 +154,39 @@ class EventFeed:
         """The id of the newest event that was sent to this client or filtered out."""
         return format_event_id(self._fsm, self._position)
 
-    def ready(self) -> list[EventItem]:
+    def take_client_events(self) -> list[EventItem]:
         """Return the next available events in order, or an empty list if the client is up to date.
 
         `live` becomes True when the client first catches up.
         """
-        events = self.take()
-        return [events] if isinstance(events, EventItem) else [self.item(event) for event in events]
+        events = self.take_raw_events()
+        return [events] if isinstance(events, EventItem) else [self.to_event_item(event) for event in events]
 
-    def take(self) -> list[Event] | EventItem:
+    def take_raw_events(self) -> list[Event] | EventItem:
         """Return the next available events in their internal form. A gap in the history is returned as a single
         EventItem.
         """
         while True:
             news = self._fsm.events.read_after(self._position)
             if isinstance(news, EventGap):
-                return self._skip_gap(news)
+                return self._skip_and_report_gap(news)
             if not news:
                 self.live = True
                 return []
             self._position = news[-1].position
-            wanted = [event for event in news if self._wanted.passes(event)]
+            wanted = [event for event in news if self._wanted.matches(event)]
             if wanted:
                 return wanted
 
-    async def more(self) -> None:
+    async def wait_for_new_events(self) -> None:
         """Wait until the node applies another log entry. Call this after `ready` returned nothing. Safe to cancel."""
         # There is no checkpoint between `ready` and this line, so no entry can be applied unnoticed.
-        await self._fsm.watch.wait_past(self._fsm.watch.index)
+        await self._fsm.watch.wait_past_index(self._fsm.watch.index)
 
-    def item(self, event: Event) -> EventItem:
+    def to_event_item(self, event: Event) -> EventItem:
         return EventItem(event.type.value, event.data, format_event_id(self._fsm, event.position))
 
-    def _skip_gap(self, gap: EventGap) -> EventItem:
+    def _skip_and_report_gap(self, gap: EventGap) -> EventItem:
         self._position = gap.until
         return EventItem(
             GAP,
@@ -193,7 +199,9 @@ class EventFeed:
         )
 
 
-async def remembered(fsm: StateMachine, wanted: EventFilter, *, since: str | None, limit: int) -> list[EventItem]:
+async def list_stored_events(
+    fsm: StateMachine, wanted: EventFilter, *, since: str | None, limit: int
+) -> list[EventItem]:
     """Return the newest `limit` stored events, or the first `limit` after `since`. Raises InvalidRequest."""
     events = await list_all_stored_events(fsm, wanted, since=since)
     return events[:limit] if since is not None else events[-limit:]
@@ -203,7 +211,7 @@ async def list_all_stored_events(fsm: StateMachine, wanted: EventFilter, *, sinc
     """Return all matching events that the node still stores, oldest first. Raises InvalidRequest."""
     feed = EventFeed(fsm, since=since, wanted=wanted, remembered=since is None)
     events: list[EventItem] = []
-    while ready := feed.ready():
+    while ready := feed.take_client_events():
         events += ready
         await trio.lowlevel.checkpoint()
     return events

@@ -49,7 +49,7 @@ class FrameCache:
         self._frames: dict[EventPosition, bytes] = {}
         self._size = 0
 
-    def of(self, event: Event, convert: Callable[[Event], EventItem]) -> bytes:
+    def get_or_encode(self, event: Event, convert: Callable[[Event], EventItem]) -> bytes:
         frame = self._frames.get(event.position)
         if frame is None:
             frame = self._frames[event.position] = encode_text_frame(encode(convert(event)))

@@ -12,12 +12,12 @@ import trio
 
 from api.deps import ClusterView
 from api.events.feed import GAP, EventFeed, EventItem
-from api.http.closing import ShutdownSignal
-from api.http.liveness import compute_next_check_s, is_cut_off_from_leader
+from api.http.leader_contact import compute_leader_check_delay_s, is_cut_off_from_leader
 from api.http.responses import encode
+from api.http.shutdown_signal import ShutdownSignal
 
 
-class EventBody:
+class EventStreamBody:
     """The response body of an event stream.
 
     The stream ends when the server shuts down or loses its leader, when the client is so slow that the node dropped
@@ -43,7 +43,7 @@ class EventBody:
         self._greeted = False
         self._last_words: bytes | None = None
 
-    async def __aenter__(self) -> EventBody:
+    async def __aenter__(self) -> EventStreamBody:
         return self
 
     async def __aexit__(
@@ -51,7 +51,7 @@ class EventBody:
     ) -> None:
         return None
 
-    def __aiter__(self) -> EventBody:
+    def __aiter__(self) -> EventStreamBody:
         return self
 
     async def __anext__(self) -> bytes:
@@ -60,7 +60,7 @@ class EventBody:
         if not self._greeted:
             # The first chunk sends the headers, and gives the client a position to resume from.
             self._greeted = True
-            return self._encode_position()
+            return self._encode_id_only_message()
         # Entries whose events are filtered out wake the loop, and must not postpone the heartbeat.
         heartbeat_at_s = trio.current_time() + self._heartbeat_s
         while True:
@@ -71,20 +71,20 @@ class EventBody:
                 if not self._still_allowed():
                     return self._end_with_comment("your credentials are no longer valid")
             was_live = self._feed.live
-            ready = self._feed.ready()
+            ready = self._feed.take_client_events()
             if ready:
                 if was_live and ready[0].type == GAP:
                     return self._end_with_comment("too slow")
-                return b"".join(map(_frame, ready))
+                return b"".join(map(_encode_sse_event, ready))
             left_s = heartbeat_at_s - trio.current_time()
             if left_s <= 0:
-                return b": heartbeat\n" + self._encode_position()
-            with self._closing.wait_scope(min(left_s, compute_next_check_s(self._cluster))):
-                await self._feed.more()
+                return b": heartbeat\n" + self._encode_id_only_message()
+            with self._closing.wait_scope(min(left_s, compute_leader_check_delay_s(self._cluster))):
+                await self._feed.wait_for_new_events()
             if self._closing.closed:
                 return self._end_with_comment("going away")
 
-    def _encode_position(self) -> bytes:
+    def _encode_id_only_message(self) -> bytes:
         """Return a message with only an ID. Browsers fire no event for it, but resume from it (WHATWG HTML, 9.2.6)."""
         return f"id: {self._feed.last_id}\n\n".encode()
 
@@ -93,5 +93,5 @@ class EventBody:
         return self._last_words
 
 
-def _frame(event: EventItem) -> bytes:
+def _encode_sse_event(event: EventItem) -> bytes:
     return f"event: {event.sse_name}\nid: {event.id}\ndata: ".encode() + encode(event.data) + b"\n\n"

@@ -16,9 +16,9 @@ from msgspec import Struct
 from api.deps import ClusterView
 from api.events.feed import EventFeed, EventItem
 from api.events.frames import FrameCache, batch_frames
-from api.http.closing import ShutdownSignal
-from api.http.liveness import compute_next_check_s, is_cut_off_from_leader
+from api.http.leader_contact import compute_leader_check_delay_s, is_cut_off_from_leader
 from api.http.responses import encode
+from api.http.shutdown_signal import ShutdownSignal
 from consensus.model.event import Event
 
 
@@ -44,7 +44,7 @@ UNAUTHENTICATED = CloseReason(4401, "your credentials are no longer valid")
 NO_LEADER = CloseReason(4503, "this node has no leader; resume at another node")
 
 
-async def run(
+async def stream_events(
     socket: Socket,
     feed: EventFeed,
     closing: ShutdownSignal,
@@ -87,13 +87,13 @@ class _EventSender:
     async def send(self, ready: list[Event] | EventItem, closing: ShutdownSignal) -> None:
         """Send the events, stopping early if the server shuts down."""
         if self._frames is not None and self._send_raw is not None and not isinstance(ready, EventItem):
-            frames, convert = self._frames, self._feed.item
-            for data in batch_frames(frames.of(event, convert) for event in ready):
+            frames, convert = self._frames, self._feed.to_event_item
+            for data in batch_frames(frames.get_or_encode(event, convert) for event in ready):
                 await self._send_raw(data)
                 if closing.closed:
                     return
             return
-        for item in [ready] if isinstance(ready, EventItem) else map(self._feed.item, ready):
+        for item in [ready] if isinstance(ready, EventItem) else map(self._feed.to_event_item, ready):
             await self._socket.send(encode(item).decode())
             if closing.closed:
                 return
@@ -112,14 +112,14 @@ async def _send(
         if is_cut_off_from_leader(cluster):
             return NO_LEADER
         was_live = feed.live
-        ready = feed.take()
+        ready = feed.take_raw_events()
         if was_live and isinstance(ready, EventItem):
             return TOO_SLOW
         if ready:
             await sender.send(ready, closing)
         else:
-            with closing.wait_scope(min(heartbeat_s, compute_next_check_s(cluster))):
-                await feed.more()
+            with closing.wait_scope(min(heartbeat_s, compute_leader_check_delay_s(cluster))):
+                await feed.wait_for_new_events()
         if closing.closed:
             return GOING_AWAY
         if trio.current_time() - checked_s >= heartbeat_s:

@@ -1,4 +1,4 @@
-"""Parses untrusted TOML within the size and depth limits of `consensus.model.expansion`."""
+"""Parses untrusted TOML within the size and depth limits of `consensus.model.expansion_limits`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 import tomllib
 from typing import Any
 
-from consensus.model.expansion import check_depth, get_allowance
+from consensus.model.expansion_limits import check_nesting_depth, get_expansion_budget
 
 _PART = r"""(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')"""
 _KEY = re.compile(
@@ -19,12 +19,12 @@ _VALUES_PER_TABLE = 25
 
 def load(text: str) -> dict[str, Any]:
     """Parse TOML. Raises ValueError (including TooLarge if a limit is exceeded) or RecursionError."""
-    allowance = get_allowance()
+    allowance = get_expansion_budget()
     # tomllib keeps each prefix of a dotted key, so its memory grows with the square of the key's length.
     for found in _KEY.finditer(text):
         if found["table"] or "." in found["key"]:
             tables = sum(1 for _ in re.finditer(_PART, found["key"])) - (not found["table"])
-            check_depth(tables)
+            check_nesting_depth(tables)
             if _END_OF_KEY.match(text, found.end("key")):
                 allowance.spend(values=_VALUES_PER_TABLE * tables)
     return tomllib.loads(text)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import zstandard
 
-from consensus.model.expansion import MAX_BYTES, Allowance
+from consensus.model.expansion_limits import MAX_BYTES, ExpansionBudget
 
 _CHUNK_BYTES = 64 * 1024
 
@@ -15,7 +15,7 @@ _CHUNK_BYTES = 64 * 1024
 def decompress(data: bytes) -> bytearray:
     """Decompress `data`. Raises TooLarge if it exceeds the limit, or zstandard.ZstdError."""
     # Allow twice the usual limit, since a Helm revision holds both the rendered objects and the values.
-    allowance, plain = Allowance("compressed records", max_bytes=2 * MAX_BYTES), bytearray()
+    allowance, plain = ExpansionBudget("compressed records", max_bytes=2 * MAX_BYTES), bytearray()
     reader = zstandard.ZstdDecompressor().stream_reader(data)
     while piece := reader.read(_CHUNK_BYTES):
         allowance.spend(size=len(piece))

@@ -12,7 +12,7 @@ from typing import Any, ClassVar
 import yaml
 
 from consensus.encoding import bounded_yaml
-from consensus.model.expansion import Allowance
+from consensus.model.expansion_limits import ExpansionBudget
 
 _BaseDumper: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
 _TAG = "tag:yaml.org,2002:"
@@ -32,7 +32,7 @@ _NOT_TEXT = re.compile("|".join((*(pattern for _, pattern, _ in _RESOLVERS), _DA
 _NO_FOLDING = 1 << 30
 
 
-class Loader(bounded_yaml.FastLoader):  # type: ignore[misc]
+class GoYamlLoader(bounded_yaml.FastLoader):  # type: ignore[misc]
     """A loader for `bounded_yaml` that resolves scalars as Go's YAML library does."""
 
     yaml_implicit_resolvers: ClassVar[dict[str, Any]] = {}
@@ -42,7 +42,7 @@ class Loader(bounded_yaml.FastLoader):  # type: ignore[misc]
             return dict(super().construct_mapping(node, deep=deep))
         self.flatten_mapping(node)
         return {
-            _convert_key(self.construct_object(key, deep=True)): self.construct_object(value, deep=deep)
+            _stringify_key(self.construct_object(key, deep=True)): self.construct_object(value, deep=deep)
             for key, value in node.value
         }
 
@@ -58,7 +58,7 @@ class Loader(bounded_yaml.FastLoader):  # type: ignore[misc]
 class _Dumper(_BaseDumper):  # type: ignore[misc]
     yaml_implicit_resolvers: ClassVar[dict[str, Any]] = {}
 
-    def represent_text(self, text: str) -> Any:
+    def represent_string(self, text: str) -> Any:
         """Represent a string, double-quoting it if it could be parsed as another type."""
         style = "|" if "\n" in text else '"' if _NOT_TEXT.fullmatch(text) else None
         return self.represent_scalar(f"{_TAG}str", text, style=style)
@@ -66,20 +66,20 @@ class _Dumper(_BaseDumper):  # type: ignore[misc]
 
 for _name, _pattern, _starts in _RESOLVERS:
     _Dumper.add_implicit_resolver(f"{_TAG}{_name}", re.compile(rf"^(?:{_pattern})\Z"), list(_starts))
-    Loader.add_implicit_resolver(f"{_TAG}{_name}", re.compile(rf"^(?:{_pattern})\Z"), list(_starts))
-Loader.add_constructor(f"{_TAG}bool", Loader.construct_bool)
-Loader.add_constructor(f"{_TAG}float", Loader.construct_number)
-_Dumper.add_representer(str, _Dumper.represent_text)
+    GoYamlLoader.add_implicit_resolver(f"{_TAG}{_name}", re.compile(rf"^(?:{_pattern})\Z"), list(_starts))
+GoYamlLoader.add_constructor(f"{_TAG}bool", GoYamlLoader.construct_bool)
+GoYamlLoader.add_constructor(f"{_TAG}float", GoYamlLoader.construct_number)
+_Dumper.add_representer(str, _Dumper.represent_string)
 
 
-def load(text: str | bytes, allowance: Allowance | None = None) -> Any:
+def load(text: str | bytes, allowance: ExpansionBudget | None = None) -> Any:
     """Return the only document in `text`. Raises yaml.YAMLError and TooLarge."""
-    return bounded_yaml.load(text, Loader, allowance)
+    return bounded_yaml.load(text, GoYamlLoader, allowance)
 
 
 def load_all(text: str | bytes) -> Iterator[Any]:
     """Iterate over the documents in `text`. Raises yaml.YAMLError or TooLarge during iteration."""
-    return bounded_yaml.load_all(text, Loader)
+    return bounded_yaml.load_all(text, GoYamlLoader)
 
 
 def dump(value: Any) -> str:
@@ -88,5 +88,5 @@ def dump(value: Any) -> str:
     return text.removesuffix("\n...\n").removesuffix("\n")
 
 
-def _convert_key(key: Any) -> str:
+def _stringify_key(key: Any) -> str:
     return "null" if key is None else str(key).lower() if isinstance(key, bool) else str(key)

@@ -35,7 +35,7 @@ class ClusterViewSnapshot:
     def members(self) -> Mapping[str, MemberView]:
         return self._members
 
-    def add_observations(self, state: State) -> State:
+    def add_uncommitted_observations(self, state: State) -> State:
         """Return `state` unchanged, because the query's snapshot already includes this node's live observations."""
         return state
 

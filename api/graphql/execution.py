@@ -22,13 +22,13 @@ from msgspec import Struct, field
 
 from api.auth.identity import Identity
 from api.deps import Deps
-from api.events.feed import EventFilter, remembered
+from api.events.feed import EventFilter, list_stored_events
 from api.graphql import limits
 from api.graphql.context import QueryContext
 from api.graphql.schema import schema
 from api.graphql.singletons import VIEW_EVENTS
-from api.http.errors import InvalidRequest, translate
-from api.resources.mirror_probes import LIST_TIMEOUT_S
+from api.http.errors import InvalidRequest, to_api_error
+from api.resources.mirror_status import LIST_TIMEOUT_S
 from api.routes.images import list_node_images
 from runtime.container_access import GatewayError
 
@@ -84,7 +84,7 @@ def parse_and_validate(request: Request) -> PreparedRequest:
         operation = get_operation_ast(document, request.operationName)
         if operation is None:
             raise GraphQLError("operationName: expected the name of one of the query's operations")
-        cost = limits.check(document, operation, request.variables or {})
+        cost = limits.check_depth_and_cost(document, operation, request.variables or {})
     except GraphQLError as error:
         raise Rejected([error]) from None
     except RecursionError:
@@ -95,22 +95,24 @@ def parse_and_validate(request: Request) -> PreparedRequest:
 async def execute(prepared: PreparedRequest, deps: Deps, identity: Identity) -> ExecutionResult:
     """Execute a query against a single State snapshot, and return its result."""
     context = QueryContext(deps, identity)
-    result = await _run(prepared, context)
-    has_asked = await context.ask_nodes(LIST_TIMEOUT_S)
+    result = await _execute_pass(prepared, context)
+    has_asked = await context.fetch_live_statuses(LIST_TIMEOUT_S)
     if has_asked or context.wanted_stats or context.wanted_events or context.wanted_images:
-        await _fetch_stats(context, deps)
+        await _fetch_container_metrics(context, deps)
         await _fetch_events(context, deps)
         await _fetch_images(context, deps)
-        result = await _run(prepared, context)
+        result = await _execute_pass(prepared, context)
     return result
 
 
-async def execute_event(prepared: PreparedRequest, deps: Deps, identity: Identity, event: Any) -> ExecutionResult:
+async def execute_subscription_for_event(
+    prepared: PreparedRequest, deps: Deps, identity: Identity, event: Any
+) -> ExecutionResult:
     """Execute a subscription for one event, and return the result."""
-    return await _run(prepared, QueryContext(deps, identity), root=event)
+    return await _execute_pass(prepared, QueryContext(deps, identity), root=event)
 
 
-async def _run(prepared: PreparedRequest, context: QueryContext, *, root: Any = None) -> ExecutionResult:
+async def _execute_pass(prepared: PreparedRequest, context: QueryContext, *, root: Any = None) -> ExecutionResult:
     run = partial(
         execute_sync,
         schema(),
@@ -130,7 +132,7 @@ async def _run(prepared: PreparedRequest, context: QueryContext, *, root: Any = 
         return ExecutionResult(None, [AnswerTooLarge(str(stopped))])
 
 
-async def _fetch_stats(context: QueryContext, deps: Deps) -> None:
+async def _fetch_container_metrics(context: QueryContext, deps: Deps) -> None:
     """Fetch the requested metrics of at most `MAX_STATS` tasks. Metrics that do not arrive in time are None."""
     limiter = trio.CapacityLimiter(MAX_CONCURRENT_STATS)
 
@@ -153,9 +155,11 @@ async def _fetch_stats(context: QueryContext, deps: Deps) -> None:
 async def _fetch_events(context: QueryContext, deps: Deps) -> None:
     for query in context.wanted_events:
         try:
-            context.events[query] = await remembered(
+            context.events[query] = await list_stored_events(
                 deps.replica,
-                EventFilter.of(context.state, context.identity.reach(VIEW_EVENTS), query.types, query.resources),
+                EventFilter.from_query_parameters(
+                    context.state, context.identity.get_allowed_namespaces(VIEW_EVENTS), query.types, query.resources
+                ),
                 since=query.since,
                 limit=query.limit,
             )
@@ -168,4 +172,4 @@ async def _fetch_images(context: QueryContext, deps: Deps) -> None:
         try:
             context.images[node_id] = await list_node_images(context.state, deps.nodes, node_id)
         except (GatewayError, InvalidRequest) as error:
-            context.images[node_id] = translate(error)
+            context.images[node_id] = to_api_error(error)

@@ -28,7 +28,7 @@ from graphql import (
 
 from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT
 from api.routes.resource_types import RESOURCE_TYPES
-from consensus.model.expansion import MAX_RESPONSE_BYTES, MAX_VALUES, Allowance, TooLarge
+from consensus.model.expansion_limits import MAX_RESPONSE_BYTES, MAX_VALUES, ExpansionBudget, TooLarge
 
 MAX_DEPTH = 10
 MAX_COST = 50_000
@@ -48,7 +48,7 @@ class ResponseSizeLimiter:
     """Middleware that counts resolved fields and their values, and raises Stopped at the limit."""
 
     def __init__(self, *, max_bytes: int = MAX_RESPONSE_BYTES, max_values: int = MAX_VALUES) -> None:
-        self._allowance = Allowance("aliases and fragments", max_bytes=max_bytes, max_values=max_values)
+        self._allowance = ExpansionBudget("aliases and fragments", max_bytes=max_bytes, max_values=max_values)
 
     def resolve(
         self, resolver: Callable[..., Any], source: Any, info: GraphQLResolveInfo[Any], /, **arguments: Any
@@ -99,9 +99,9 @@ class _CostEstimator:
             # Introspection queries are deep, but the schema that they read is small and fixed.
             return 1, 1
         depth, cost = self.measure_selection(node.selection_set)
-        return depth + 1, 1 + cost * (self._limit(node) if name in _LISTS else 1)
+        return depth + 1, 1 + cost * (self._read_limit_argument(node) if name in _LISTS else 1)
 
-    def _limit(self, node: FieldNode) -> int:
+    def _read_limit_argument(self, node: FieldNode) -> int:
         for argument in node.arguments or ():
             if argument.name.value == "limit":
                 value: Any = None
@@ -114,7 +114,9 @@ class _CostEstimator:
         return DEFAULT_LIMIT
 
 
-def check(document: DocumentNode, operation: OperationDefinitionNode, variables: Mapping[str, Any]) -> int:
+def check_depth_and_cost(
+    document: DocumentNode, operation: OperationDefinitionNode, variables: Mapping[str, Any]
+) -> int:
     """Check an operation against the limits, and return its cost. `document` must already be validated.
 
     Raises:

@@ -7,7 +7,7 @@ from typing import Any
 from msgspec import Struct
 
 from api.dispatch.call import Call
-from api.dispatch.sockets import SocketCall, SocketRoute
+from api.dispatch.websocket_routes import SocketCall, SocketRoute
 from api.http.errors import InvalidRequest
 from api.http.responses import JSON, RawResponse, encode
 from api.resources.route import Route

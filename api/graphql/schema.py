@@ -24,11 +24,11 @@ from api.http.parameter import NAMESPACE
 from api.http.query import Query
 from api.resources import listing as lists
 from api.resources.listing import map_filterable_fields
-from api.resources.names import FilterNameResolver, NameResolver
+from api.resources.name_resolution import FilterNameResolver, NameResolver
 from api.resources.resource_type import ResourceType
 from api.routes.apps import APP
 from api.routes.backup_schedules import BACKUP_SCHEDULE
-from api.routes.config_files import CONFIG_FILE, ContentAnswer, get_content
+from api.routes.config_files import CONFIG_FILE, ContentAnswer, get_version_content
 from api.routes.containers import CONTAINER, StatsAnswer
 from api.routes.databases import DATABASE
 from api.routes.deployments import DEPLOYMENT
@@ -40,16 +40,16 @@ from api.routes.services import SERVICE
 from api.routes.stacks import STACK
 from api.routes.volumes import VOLUME
 from api.views.deployment import DeploymentProgress, RevisionItem, make_deployment_progress, make_revision_item
-from api.views.preview import PreviewItem, describe_preview
+from api.views.preview import PreviewItem, make_preview_item
+from api.views.secrets_and_configs import VersionItem, list_version_items
 from api.views.stack_deploy import StackDeployItem, make_stack_deploy_item
 from api.views.stack_history import StackHistoryEntry, describe_history_entry
-from api.views.versions import VersionItem, list_version_items
 from consensus.encoding.timestamp import format_utc
-from consensus.queries.namespaces import NAMED_TABLES
+from consensus.queries.namespace_authorization import NAMED_TABLES
 from consensus.queries.stacks.previews import list_previews
 from consensus.queries.stacks.stack_deploys import list_deploys
 from consensus.queries.stacks.stack_history import list_history_entries
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 _STATS = {
@@ -77,7 +77,7 @@ class ResourceRow:
         if hasattr(self.item, name) and name not in _DETAIL_VIEW_FIELDS:
             return getattr(self.item, name)
         if self._detail is None:
-            self._detail = self.noun.details(self.context, self.key)
+            self._detail = self.noun.make_detail_view(self.context, self.key)
         return getattr(self._detail, name)
 
 
@@ -102,14 +102,16 @@ def _make_list_arguments(noun: ResourceType) -> dict[str, GraphQLArgument]:
     }
 
 
-def _rows(
+def _select_page_of_rows(
     context: QueryContext, noun: ResourceType, keys: Iterable[str], arguments: dict[str, Any]
 ) -> list[ResourceRow]:
     """Filter, sort and paginate the resources in `keys` according to `arguments`. Raises GraphQLError."""
     with convert_api_errors():
         visible = noun.filter_visible(context, keys)
         query = Query((name, str(value)) for name, value in arguments.items() if value is not None)
-        selector = FilterNameResolver(context.state, context.identity.reach(noun.need), query.text(NAMESPACE.name))
+        selector = FilterNameResolver(
+            context.state, context.identity.get_allowed_namespaces(noun.required_permission), query.text(NAMESPACE.name)
+        )
         request = lists.read(query, noun.listing, selector)
     if request.is_unfiltered_and_unsorted:
         chosen = request.select_page(visible)
@@ -117,7 +119,7 @@ def _rows(
     # Items do not contain their key, so it is looked up by the item's identity after sorting.
     items = [(key, noun.item(context, key)) for key in visible]
     keys_by_item = {id(item): key for key, item in items}
-    ordered = lists.sort_items([item for _, item in items if request.wants(item)], request)
+    ordered = lists.sort_items([item for _, item in items if request.matches_filters(item)], request)
     page = ordered[request.offset : request.offset + request.limit]
     return [ResourceRow(context, noun, keys_by_item[id(item)], item) for item in page]
 
@@ -125,8 +127,12 @@ def _rows(
 def _find_visible_row(context: QueryContext, noun: ResourceType, key: str) -> ResourceRow | None:
     """Return the resource `key`, or None if it does not exist or the client may not see it. Raises GraphQLError."""
     with convert_api_errors():
-        context.identity.authorise(noun.need)
-        if not (noun.exists(context.state, key) and noun.shows(context, key) and noun.filter_visible(context, [key])):
+        context.identity.authorise(noun.required_permission)
+        if not (
+            noun.exists(context.state, key)
+            and noun.is_row_visible(context, key)
+            and noun.filter_visible(context, [key])
+        ):
             return None
     return ResourceRow(context, noun, key, noun.item(context, key))
 
@@ -155,85 +161,103 @@ class _SchemaBuilder:
         """Return the fields that link a resource type to related resource types."""
         if noun is CONTAINER:
             return {
-                "app": self._make_single_link(APP, lambda state, key: [state.tasks[key].app]),
-                "node": self._make_single_link(NODE, lambda state, key: [state.tasks[key].node_id or ""]),
-                "service": self._make_single_link(SERVICE, _service_of_task),
+                "app": self._make_to_one_link_field(APP, lambda state, key: [state.tasks[key].app]),
+                "node": self._make_to_one_link_field(NODE, lambda state, key: [state.tasks[key].node_id or ""]),
+                "service": self._make_to_one_link_field(SERVICE, _service_of_task),
                 "metrics": GraphQLField(self._metrics_type(), resolve=_resolve_metrics),
             }
         if noun is APP:
             return {
-                "containers": self._make_list_link(
+                "containers": self._make_to_many_link_field(
                     CONTAINER, lambda state, key: [task.id for task in state.list_app_tasks(key)]
                 ),
-                "service": self._make_single_link(SERVICE, lambda state, key: [state.apps[key].service_name]),
-                "services": self._make_list_link(SERVICE, lambda state, key: list(state.apps[key].service_names)),
-                "history": GraphQLField(self.types.of(list[RevisionItem]), resolve=_resolve_app_history),
-                "deployments": self._make_list_link(DEPLOYMENT, _deployments_of_app),
+                "service": self._make_to_one_link_field(SERVICE, lambda state, key: [state.apps[key].service_name]),
+                "services": self._make_to_many_link_field(
+                    SERVICE, lambda state, key: list(state.apps[key].service_names)
+                ),
+                "history": GraphQLField(self.types.get_output_type(list[RevisionItem]), resolve=_resolve_app_history),
+                "deployments": self._make_to_many_link_field(DEPLOYMENT, _deployments_of_app),
             }
         if noun is STACK:
             return {
-                "previews": GraphQLField(self.types.of(list[PreviewItem]), resolve=_resolve_previews),
-                "deploys": GraphQLField(self.types.of(list[StackDeployItem]), resolve=_resolve_deploys),
-                "history": GraphQLField(self.types.of(list[StackHistoryEntry]), resolve=_resolve_stack_history),
+                "previews": GraphQLField(self.types.get_output_type(list[PreviewItem]), resolve=_resolve_previews),
+                "deploys": GraphQLField(
+                    self.types.get_output_type(list[StackDeployItem]), resolve=_resolve_stack_deploys
+                ),
+                "history": GraphQLField(
+                    self.types.get_output_type(list[StackHistoryEntry]), resolve=_resolve_stack_history
+                ),
             }
         if noun is NODE:
             return {
                 "name": GraphQLField(GraphQLNonNull(GraphQLString), resolve=lambda row, info: row.key),
-                "containers": self._make_list_link(
+                "containers": self._make_to_many_link_field(
                     CONTAINER, lambda state, key: sorted(task.id for task in state.list_node_tasks(key))
                 ),
             }
         if noun is SERVICE:
             return {
-                "apps": self._make_list_link(APP, _apps_of_service),
-                "containers": self._make_list_link(
+                "apps": self._make_to_many_link_field(APP, _apps_of_service),
+                "containers": self._make_to_many_link_field(
                     CONTAINER, lambda state, key: [task.id for task in state.list_service_tasks(key)]
                 ),
             }
         if noun is VOLUME:
             return {
-                "containers": self._make_list_link(
-                    CONTAINER, lambda state, key: [task.id for task in state.list_volume_users(key)]
+                "containers": self._make_to_many_link_field(
+                    CONTAINER, lambda state, key: [task.id for task in state.list_tasks_mounting_volume(key)]
                 ),
-                "snapshots": self._make_list_link(VOLUME, _snapshots_of_volume),
-                "backup_schedules": self._make_list_link(BACKUP_SCHEDULE, _backup_schedules_of_volume),
+                "snapshots": self._make_to_many_link_field(VOLUME, _snapshots_of_volume),
+                "backup_schedules": self._make_to_many_link_field(BACKUP_SCHEDULE, _backup_schedules_of_volume),
             }
         if noun is BACKUP_SCHEDULE:
             return {
-                "volume": self._make_single_link(VOLUME, lambda state, key: [state.backup_schedules[key].spec.volume])
+                "volume": self._make_to_one_link_field(
+                    VOLUME, lambda state, key: [state.backup_schedules[key].spec.volume]
+                )
             }
         if noun is DATABASE:
-            return {"volume": self._make_single_link(VOLUME, _volume_of_database)}
+            return {"volume": self._make_to_one_link_field(VOLUME, _volume_of_database)}
         if noun is JOB:
             return {
-                "runs": self._make_list_link(RUN, lambda state, key: [run.id for run in state.list_runs(key)[::-1]])
+                "runs": self._make_to_many_link_field(
+                    RUN, lambda state, key: [run.id for run in state.list_runs(key)[::-1]]
+                )
             }
         if noun is RUN:
             return {
-                "job": self._make_single_link(JOB, lambda state, key: [state.runs[key].owner]),
-                "containers": self._make_list_link(
+                "job": self._make_to_one_link_field(JOB, lambda state, key: [state.runs[key].owner]),
+                "containers": self._make_to_many_link_field(
                     CONTAINER, lambda state, key: [task.id for task in state.list_run_tasks(state.runs[key])]
                 ),
             }
         if noun is SECRET:
-            return {"history": GraphQLField(self.types.of(list[VersionItem]), resolve=_resolve_versions)}
+            return {
+                "history": GraphQLField(
+                    self.types.get_output_type(list[VersionItem]), resolve=_resolve_secret_or_config_versions
+                )
+            }
         if noun is CONFIG_FILE:
             return {
-                "history": GraphQLField(self.types.of(list[VersionItem]), resolve=_resolve_versions),
+                "history": GraphQLField(
+                    self.types.get_output_type(list[VersionItem]), resolve=_resolve_secret_or_config_versions
+                ),
                 "content": GraphQLField(
-                    self.types.of(ContentAnswer),
+                    self.types.get_output_type(ContentAnswer),
                     args={"version": GraphQLArgument(GraphQLInt, description="by default the newest one")},
-                    resolve=_resolve_content,
+                    resolve=_resolve_config_file_content,
                 ),
             }
         if noun is DEPLOYMENT:
             return {
-                "app": self._make_single_link(APP, lambda state, key: [state.deployments[key].app]),
-                "progress": GraphQLField(self.types.struct(DeploymentProgress), resolve=_resolve_progress),
+                "app": self._make_to_one_link_field(APP, lambda state, key: [state.deployments[key].app]),
+                "progress": GraphQLField(
+                    self.types.get_struct_type(DeploymentProgress), resolve=_resolve_deployment_progress
+                ),
             }
         return {}
 
-    def _make_single_link(self, noun: ResourceType, keys: Keys) -> GraphQLField:
+    def _make_to_one_link_field(self, noun: ResourceType, keys: Keys) -> GraphQLField:
         def resolve(row: ResourceRow, info: Info) -> ResourceRow | None:
             context = get_context(info)
             (key,) = keys(context.state, row.key)
@@ -241,10 +265,10 @@ class _SchemaBuilder:
 
         return GraphQLField(self.objects[noun.name], resolve=resolve)
 
-    def _make_list_link(self, noun: ResourceType, keys: Keys) -> GraphQLField:
+    def _make_to_many_link_field(self, noun: ResourceType, keys: Keys) -> GraphQLField:
         def resolve(row: ResourceRow, info: Info, **arguments: Any) -> list[ResourceRow]:
             context = get_context(info)
-            return _rows(context, noun, keys(context.state, row.key), arguments)
+            return _select_page_of_rows(context, noun, keys(context.state, row.key), arguments)
 
         return GraphQLField(self._make_list_type(noun), args=_make_list_arguments(noun), resolve=resolve)
 
@@ -252,15 +276,15 @@ class _SchemaBuilder:
         return GraphQLNonNull(GraphQLList(GraphQLNonNull(self.objects[noun.name])))
 
     def _metrics_type(self) -> GraphQLObjectType:
-        return self.types.struct(StatsAnswer)
+        return self.types.get_struct_type(StatsAnswer)
 
-    def query(self) -> GraphQLObjectType:
-        fields = singletons.make_query_fields(self.types, self.event)
+    def build_query_type(self) -> GraphQLObjectType:
+        fields = singletons.make_singleton_query_fields(self.types, self.event)
         for noun in RESOURCE_TYPES:
             fields[noun.plural] = GraphQLField(
                 self._make_list_type(noun), args=_make_list_arguments(noun), resolve=_make_list_resolver(noun)
             )
-            fields[noun.single] = GraphQLField(
+            fields[noun.snake_case_name] = GraphQLField(
                 self.objects[noun.name],
                 args={
                     "id": GraphQLArgument(
@@ -275,7 +299,7 @@ class _SchemaBuilder:
 def _make_list_resolver(noun: ResourceType) -> Callable[..., list[ResourceRow]]:
     def resolve(root: Any, info: Info, **arguments: Any) -> list[ResourceRow]:
         context = get_context(info)
-        return _rows(context, noun, noun.keys(context.state), arguments)
+        return _select_page_of_rows(context, noun, noun.keys(context.state), arguments)
 
     return resolve
 
@@ -285,7 +309,12 @@ def _make_single_resolver(noun: ResourceType) -> Callable[..., ResourceRow | Non
         context, key = get_context(info), id
         if noun.table in NAMED_TABLES:
             with convert_api_errors():
-                key = NameResolver(context.identity, noun.need).find(context.state, noun.table, id) or ""
+                key = (
+                    NameResolver(context.identity, noun.required_permission).find_visible_key(
+                        context.state, noun.table, id
+                    )
+                    or ""
+                )
         return _find_visible_row(context, noun, key)
 
     return resolve
@@ -304,7 +333,7 @@ def _resolve_metrics(row: ResourceRow, info: Info) -> StatsAnswer | None:
     return StatsAnswer(**values, timestamp=format_utc(stats.timestamp_s))
 
 
-def _resolve_progress(row: ResourceRow, info: Info) -> DeploymentProgress:
+def _resolve_deployment_progress(row: ResourceRow, info: Info) -> DeploymentProgress:
     context = get_context(info)
     return make_deployment_progress(context.state, context.state.deployments[row.key], context.now_s)
 
@@ -313,16 +342,17 @@ def _resolve_app_history(row: ResourceRow, info: Info) -> list[RevisionItem]:
     context = get_context(info)
     app = context.state.apps[row.key]
     return [
-        APP.hide_values(context, row.key, make_revision_item(context.state, app, entry)) for entry in app.history[::-1]
+        APP.hide_env_values(context, row.key, make_revision_item(context.state, app, entry))
+        for entry in app.history[::-1]
     ]
 
 
 def _resolve_previews(row: ResourceRow, info: Info) -> list[PreviewItem]:
     state = get_context(info).state
-    return [describe_preview(state, preview) for preview in list_previews(state, row.key)]
+    return [make_preview_item(state, preview) for preview in list_previews(state, row.key)]
 
 
-def _resolve_deploys(row: ResourceRow, info: Info) -> list[StackDeployItem]:
+def _resolve_stack_deploys(row: ResourceRow, info: Info) -> list[StackDeployItem]:
     context = get_context(info)
     rows = list_deploys(context.state, row.key)[::-1]
     return [make_stack_deploy_item(context.state, each, context.now_s, context.deploy_watch_s) for each in rows]
@@ -334,19 +364,19 @@ def _resolve_stack_history(row: ResourceRow, info: Info) -> list[StackHistoryEnt
     return [describe_history_entry(context.state, each, context.now_s, context.deploy_watch_s) for each in entries]
 
 
-def _resolve_versions(row: ResourceRow, info: Info) -> list[VersionItem]:
+def _resolve_secret_or_config_versions(row: ResourceRow, info: Info) -> list[VersionItem]:
     state, table = get_context(info).state, row.noun.table
     return list_version_items(state, table, getattr(state, table)[row.key])
 
 
-def _resolve_content(row: ResourceRow, info: Info, *, version: int | None = None) -> ContentAnswer:
+def _resolve_config_file_content(row: ResourceRow, info: Info, *, version: int | None = None) -> ContentAnswer:
     state = get_context(info).state
     with convert_api_errors():
-        return get_content(state, state.config_files[row.key], version)
+        return get_version_content(state, state.config_files[row.key], version)
 
 
 def _snapshots_of_volume(state: State, key: str) -> list[str]:
-    return [name for name in state.find(lookups.VOLUMES_BY_SOURCE, key) if state.volumes[name].snapshot]
+    return [name for name in state.find(secondary_indexes.VOLUMES_BY_SOURCE, key) if state.volumes[name].snapshot]
 
 
 def _service_of_task(state: State, key: str) -> list[str]:
@@ -364,11 +394,11 @@ def _volume_of_database(state: State, key: str) -> list[str]:
 
 
 def _backup_schedules_of_volume(state: State, name: str) -> list[str]:
-    return state.find(lookups.SCHEDULES_BY_VOLUME, name)
+    return state.find(secondary_indexes.SCHEDULES_BY_VOLUME, name)
 
 
 def _deployments_of_app(state: State, key: str) -> list[str]:
-    return DEPLOYMENT.sort_keys(state, state.find(lookups.DEPLOYMENTS_BY_APP, key))
+    return DEPLOYMENT.sort_keys(state, state.find(secondary_indexes.DEPLOYMENTS_BY_APP, key))
 
 
 @cache
@@ -376,5 +406,5 @@ def schema() -> GraphQLSchema:
     """Return the schema. It is slow to build, so it is built on the first query and cached."""
     builder = _SchemaBuilder()
     return GraphQLSchema(
-        builder.query(), subscription=singletons.make_subscription_type(builder.event), types=[Long, Json]
+        builder.build_query_type(), subscription=singletons.make_subscription_type(builder.event), types=[Long, Json]
     )

@@ -19,14 +19,14 @@ from api.graphql.context import EventQuery, Info, convert_api_errors, get_contex
 from api.graphql.types import Json, TypeRegistry
 from api.http.errors import ApiError, InvalidRequest
 from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT
-from api.resources.node_names import resolve_node
+from api.resources.node_names import resolve_node_id
 from api.routes.cluster import ClusterAnswer
 from api.routes.health import HEALTH_COUNT_PERMISSION, HealthAnswer, describe_health
 from api.routes.images import ImageItem
 from api.views.health_counts import HealthCounts
 from api.views.node import VIEW_CONTAINERS
 from api.views.overlay import OverlayView, make_overlay_view
-from api.views.reboot import RebootState, make_reboot_state
+from api.views.reboot import RebootState, make_reboot_state_view
 from consensus.authorization.access import Access, RequiredPermission
 
 VIEW_CLUSTER = RequiredPermission(Access.VIEW, "cluster:read")
@@ -52,7 +52,7 @@ def make_event_type() -> GraphQLObjectType:
     )
 
 
-def make_query_fields(types: TypeRegistry, event: GraphQLObjectType) -> dict[str, GraphQLField]:
+def make_singleton_query_fields(types: TypeRegistry, event: GraphQLObjectType) -> dict[str, GraphQLField]:
     events = GraphQLField(
         GraphQLNonNull(GraphQLList(GraphQLNonNull(event))),
         args={**_EVENT_ARGUMENTS, "limit": GraphQLArgument(GraphQLInt)},
@@ -60,16 +60,20 @@ def make_query_fields(types: TypeRegistry, event: GraphQLObjectType) -> dict[str
         description="Stored events, oldest first: the newest ones, or with `since` those that follow it.",
     )
     images = GraphQLField(
-        types.of(list[ImageItem]),
+        types.get_output_type(list[ImageItem]),
         args={"node": GraphQLArgument(GraphQLString, description="only the images on this node")},
         resolve=_resolve_images,
     )
     return {
         "images": images,
-        "cluster": GraphQLField(types.struct(ClusterAnswer), resolve=_resolve_cluster),
-        "health": GraphQLField(GraphQLNonNull(types.struct(HealthAnswer, "ClusterHealth")), resolve=_resolve_health),
-        "overlay": GraphQLField(GraphQLNonNull(types.struct(OverlayView)), resolve=_resolve_overlay),
-        "reboot_status": GraphQLField(GraphQLNonNull(types.struct(RebootState)), resolve=_resolve_reboot_status),
+        "cluster": GraphQLField(types.get_struct_type(ClusterAnswer), resolve=_resolve_cluster),
+        "health": GraphQLField(
+            GraphQLNonNull(types.get_struct_type(HealthAnswer, "ClusterHealth")), resolve=_resolve_health
+        ),
+        "overlay": GraphQLField(GraphQLNonNull(types.get_struct_type(OverlayView)), resolve=_resolve_overlay_network),
+        "reboot_status": GraphQLField(
+            GraphQLNonNull(types.get_struct_type(RebootState)), resolve=_resolve_reboot_status
+        ),
         "events": events,
     }
 
@@ -90,11 +94,11 @@ def _resolve_health(root: Any, info: Info) -> HealthAnswer:
     context = get_context(info)
     # Queries run in worker threads, so they cannot share the REST route's `HealthCounts`.
     return describe_health(
-        context.state, context.cluster, context.identity.reach(HEALTH_COUNT_PERMISSION), HealthCounts()
+        context.state, context.cluster, context.identity.get_allowed_namespaces(HEALTH_COUNT_PERMISSION), HealthCounts()
     )
 
 
-def _resolve_overlay(root: Any, info: Info) -> OverlayView:
+def _resolve_overlay_network(root: Any, info: Info) -> OverlayView:
     context = get_context(info)
     with convert_api_errors():
         context.identity.authorise(VIEW_CLUSTER)
@@ -105,7 +109,7 @@ def _resolve_reboot_status(root: Any, info: Info) -> RebootState:
     context = get_context(info)
     with convert_api_errors():
         context.identity.authorise(VIEW_NODES)
-    return make_reboot_state(context.state, context.identity.reach(VIEW_CONTAINERS))
+    return make_reboot_state_view(context.state, context.identity.get_allowed_namespaces(VIEW_CONTAINERS))
 
 
 def _resolve_images(root: Any, info: Info, node: str | None = None) -> list[ImageItem]:
@@ -116,7 +120,7 @@ def _resolve_images(root: Any, info: Info, node: str | None = None) -> list[Imag
     context = get_context(info)
     with convert_api_errors():
         context.identity.authorise(VIEW_IMAGES)
-        node = node and resolve_node(context.state, context.identity, node)
+        node = node and resolve_node_id(context.state, context.identity, node)
         images = context.images.get(node)
         if isinstance(images, ApiError):
             raise images

@@ -18,13 +18,20 @@ from api.auth.identity import Identity
 from api.deps import Deps
 from api.events.feed import GAP, EventFeed, EventFilter
 from api.events.websocket import GOING_AWAY, NO_LEADER, TOO_SLOW, UNAUTHENTICATED, CloseReason, Socket
-from api.graphql.execution import PreparedRequest, Rejected, Request, execute, execute_event, parse_and_validate
+from api.graphql.execution import (
+    PreparedRequest,
+    Rejected,
+    Request,
+    execute,
+    execute_subscription_for_event,
+    parse_and_validate,
+)
 from api.graphql.schema import schema
 from api.graphql.singletons import VIEW_EVENTS
-from api.http.closing import ShutdownSignal
 from api.http.errors import ApiError
-from api.http.liveness import compute_next_check_s, is_cut_off_from_leader
+from api.http.leader_contact import compute_leader_check_delay_s, is_cut_off_from_leader
 from api.http.responses import encode
+from api.http.shutdown_signal import ShutdownSignal
 
 PROTOCOL = "graphql-transport-ws"
 INIT_TIMEOUT_S = 10.0
@@ -72,7 +79,7 @@ class GraphQLSession:
             try:
                 await self._handshake()
                 while True:
-                    await self._handle_message(await self._next(), nursery)
+                    await self._handle_message(await self._receive_message(), nursery)
             except _Closed as closed:
                 self._request_close(closed.reason, nursery.cancel_scope)
         if self._close_reason is not None:
@@ -96,7 +103,7 @@ class GraphQLSession:
     async def _send(self, message: _Message) -> None:
         await self._socket.send(encode(message).decode())
 
-    async def _next(self) -> _Message:
+    async def _receive_message(self) -> _Message:
         text = await self._socket.receive()
         try:
             return _decoder.decode(text)
@@ -105,7 +112,7 @@ class GraphQLSession:
 
     async def _handshake(self) -> None:
         with trio.move_on_after(INIT_TIMEOUT_S):
-            message = await self._next()
+            message = await self._receive_message()
             if message.type != "connection_init":
                 raise _Closed(4401, "Unauthorized")
             await self._send(_Message("connection_ack"))
@@ -161,8 +168,8 @@ class GraphQLSession:
             if isinstance(variables, list):
                 raise Rejected(variables)
             arguments = get_argument_values(definition.fields["events"], cast(FieldNode, node), variables)
-            reach = self._identity.reach(VIEW_EVENTS)
-            wanted = EventFilter.of(
+            reach = self._identity.get_allowed_namespaces(VIEW_EVENTS)
+            wanted = EventFilter.from_query_parameters(
                 self._deps.replica.state, reach, arguments.get("types") or (), arguments.get("resources") or ()
             )
             return EventFeed(self._deps.replica, since=arguments.get("since"), wanted=wanted)
@@ -193,14 +200,16 @@ class GraphQLSession:
     ) -> None:
         while not is_cut_off_from_leader(self._deps.cluster):
             was_live = feed.live
-            ready = feed.ready()
+            ready = feed.take_client_events()
             if was_live and ready and ready[0].type == GAP:
                 self._request_close(TOO_SLOW, whole)
             for event in ready:
-                await self._send_result(id, await execute_event(prepared, self._deps, self._identity, event))
+                await self._send_result(
+                    id, await execute_subscription_for_event(prepared, self._deps, self._identity, event)
+                )
             if not ready:
-                with trio.move_on_after(compute_next_check_s(self._deps.cluster)):
-                    await feed.more()
+                with trio.move_on_after(compute_leader_check_delay_s(self._deps.cluster)):
+                    await feed.wait_for_new_events()
         self._request_close(NO_LEADER, whole)
 
     async def _send_result(self, id: str, result: ExecutionResult) -> None:

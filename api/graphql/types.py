@@ -22,8 +22,8 @@ from graphql import (
 )
 from msgspec import Struct
 
+from consensus.model.container_resources import Resources
 from consensus.model.health_check import HealthCheck
-from consensus.model.resources import Resources
 
 Long = GraphQLScalarType("Long", description="An integer of up to 64 bits: sizes in bytes do not fit into Int.")
 Json = GraphQLScalarType(
@@ -46,7 +46,7 @@ class TypeRegistry:
     def __init__(self) -> None:
         self._known: dict[type[Struct], GraphQLObjectType] = {}
 
-    def of(self, annotation: Any) -> GraphQLOutputType:
+    def get_output_type(self, annotation: Any) -> GraphQLOutputType:
         """Return the GraphQL type for `annotation`. It is nullable only if `annotation` allows None."""
         inner = [arg for arg in typing.get_args(annotation) if arg is not types.NoneType]
         if typing.get_origin(annotation) in (typing.Union, types.UnionType):
@@ -59,14 +59,14 @@ class TypeRegistry:
             return _SCALARS[annotation]
         origin = typing.get_origin(annotation)
         if origin in (list, tuple):
-            return GraphQLList(self.of(typing.get_args(annotation)[0]))
+            return GraphQLList(self.get_output_type(typing.get_args(annotation)[0]))
         if isinstance(annotation, type) and issubclass(annotation, Struct):
-            return self.struct(annotation)
+            return self.get_struct_type(annotation)
         if isinstance(annotation, type) and issubclass(annotation, enum.Enum):
             return GraphQLString
         return Json
 
-    def struct(self, kind: type[Struct], name: str = "") -> GraphQLObjectType:
+    def get_struct_type(self, kind: type[Struct], name: str = "") -> GraphQLObjectType:
         if kind not in self._known:
             name = name or _NAMES.get(kind) or kind.__name__.removesuffix("View").removesuffix("Answer")
             self._known[kind] = GraphQLObjectType(name, lambda: self.fields(kind))
@@ -76,7 +76,9 @@ class TypeRegistry:
         self, kind: type[Struct], *, resolve: Callable[[str], Resolver] | None = None
     ) -> dict[str, GraphQLField]:
         return {
-            info.encode_name: GraphQLField(self.of(info.type), resolve=(resolve or _make_attribute_resolver)(info.name))
+            info.encode_name: GraphQLField(
+                self.get_output_type(info.type), resolve=(resolve or _make_attribute_resolver)(info.name)
+            )
             for info in msgspec.structs.fields(kind)
         }
 

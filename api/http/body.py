@@ -9,10 +9,10 @@ from typing import Any, TypeVar, cast
 import msgspec
 from msgspec import Struct, inspect, structs
 
-from api.http.body_values import Problems, find_nonstandard_json_values, find_value_problems
+from api.http.body_values import Problems, find_nonstandard_json_values, find_unusable_values
 from api.http.errors import InvalidRequest
-from consensus.model.expansion import MAX_DEPTH, TooLarge, check_nesting
-from consensus.model.pattern_errors import reword_regex_error
+from consensus.model.expansion_limits import MAX_DEPTH, TooLarge, check_json_nesting_depth
+from consensus.model.regex_error_messages import reword_regex_error
 
 T = TypeVar("T")
 _STEP = re.compile(r"[^.\[\]]+")
@@ -36,7 +36,7 @@ def decode(data: bytes, kind: type[T], *, answer: type[Struct] | None = None) ->
     try:
         value = msgspec.json.decode(data, type=kind)
     except msgspec.ValidationError as error:
-        if answer is not None and (body := _drop_response_fields(data, kind, answer)) is not None:
+        if answer is not None and (body := _drop_response_only_fields(data, kind, answer)) is not None:
             return decode(body, kind)
         raise InvalidRequest(reword_validation_error(str(error), kind)) from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
@@ -47,10 +47,10 @@ def decode(data: bytes, kind: type[T], *, answer: type[Struct] | None = None) ->
         raise InvalidRequest("the body is nested too deeply") from None
     if data.count(b"[") + data.count(b"{") > MAX_DEPTH and _has_untyped_field(cast("Any", kind)):
         try:
-            check_nesting(value)
+            check_json_nesting_depth(value)
         except TooLarge as error:
             raise InvalidRequest(f"the body is {error}") from None
-    if problem := _describe_first_problem(find_value_problems(data, value, kind)):
+    if problem := _describe_first_problem(find_unusable_values(data, value, kind)):
         raise InvalidRequest(problem)
     return value
 
@@ -76,13 +76,13 @@ def _describe_first_problem(problems: Problems) -> str:
     return next((f"{path}: {message}" if path else message for path, message in problems), "")
 
 
-def _drop_response_fields(data: bytes, kind: Any, answer: type[Struct]) -> bytes | None:
+def _drop_response_only_fields(data: bytes, kind: Any, answer: type[Struct]) -> bytes | None:
     """Remove from `data` the fields that only the response type `answer` has, or return None if there are none."""
     try:
         fields = msgspec.json.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return None  # The caller reports the original error.
-    only_answered = {field.encode_name for field in structs.fields(answer)} - set(list_fields_at(kind, ""))
+    only_answered = {field.encode_name for field in structs.fields(answer)} - set(list_field_names_at_path(kind, ""))
     if not isinstance(fields, dict) or only_answered.isdisjoint(fields):
         return None
     return msgspec.json.encode({name: value for name, value in fields.items() if name not in only_answered})
@@ -106,7 +106,7 @@ def reword_validation_error(complaint: str, kind: Any) -> str:
     path = path.removeprefix("key in ").removeprefix("$").removeprefix(".")
     about_field = _FIELD.fullmatch(what)
     if about_field:
-        known = list_fields_at(kind, path)
+        known = list_field_names_at_path(kind, path)
         path = f"{path}.{about_field['field']}" if path else about_field["field"]
         unknown = f"unknown field; there are: {', '.join(known)}" if known else "unknown field"
         what = "required, but missing" if "missing" in what else unknown
@@ -118,9 +118,9 @@ def reword_validation_error(complaint: str, kind: Any) -> str:
     return f"{path}: {what}" if path else what
 
 
-def list_fields_at(kind: Any, path: str) -> list[str]:
+def list_field_names_at_path(kind: Any, path: str) -> list[str]:
     """Return the field names of the Struct at a path such as ``ports[0]``, or [] if the Struct is ambiguous."""
-    structs = [each for each in _find_types_at(kind, path) if isinstance(each, inspect.StructType)]
+    structs = [each for each in _find_types_at_path(kind, path) if isinstance(each, inspect.StructType)]
     return sorted(field.encode_name for field in structs[0].fields) if len(structs) == 1 else []
 
 
@@ -129,16 +129,16 @@ def list_allowed_values_at(kind: Any, path: str) -> list[Any]:
     around, _, name = path.rpartition(".")
     tags = [
         each.tag
-        for each in _find_types_at(kind, around)
+        for each in _find_types_at_path(kind, around)
         if isinstance(each, inspect.StructType) and each.tag_field == name and each.tag is not None
     ]
     if tags:
         return tags
-    possible = [values for each in _find_types_at(kind, path) if (values := _list_enum_values(each))]
+    possible = [values for each in _find_types_at_path(kind, path) if (values := _list_enum_values(each))]
     return possible[0] if all(values == possible[0] for values in possible) and possible else []
 
 
-def _find_types_at(kind: Any, path: str) -> list[inspect.Type]:
+def _find_types_at_path(kind: Any, path: str) -> list[inspect.Type]:
     types = _split_union(inspect.type_info(kind))
     for step in _STEP.findall(path):
         types = [inner for each in types for inner in _list_child_types(each, step)]

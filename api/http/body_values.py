@@ -37,38 +37,38 @@ _INT64_RANGE = range(-(1 << 63), 1 << 63)
 """The integers that the Raft log can store, and that container engines and the Go client can read."""
 
 
-def find_value_problems(data: bytes, body: Any, kind: Any) -> Problems:
+def find_unusable_values(data: bytes, body: Any, kind: Any) -> Problems:
     """Yield (field path, message) for each unusable value in `body`, which was decoded from `data` as `kind`.
 
     Untyped fields, such as a chart's values, are skipped. They are checked in the objects that are built from them.
     """
     if _SUSPECT_JSON.search(data) or not data.isascii() or b"\\u" in data:
-        yield from _find_problems(body, inspect_type(kind), "", _CONTROL)
+        yield from _find_problems_in_value(body, get_cached_type_info(kind), "", _CONTROL)
 
 
 @cache
-def inspect_type(kind: Any) -> inspect.Type:
+def get_cached_type_info(kind: Any) -> inspect.Type:
     """Return a type's msgspec info. Cached, since this takes milliseconds and a file may have hundreds of objects."""
     return inspect.type_info(kind)
 
 
-def _find_problems(value: Any, kind: inspect.Type, path: str, forbidden: re.Pattern[str]) -> Problems:
+def _find_problems_in_value(value: Any, kind: inspect.Type, path: str, forbidden: re.Pattern[str]) -> Problems:
     match kind:
         case inspect.Metadata():
-            yield from _find_problems(value, kind.type, path, forbidden)
+            yield from _find_problems_in_value(value, kind.type, path, forbidden)
         case inspect.UnionType():
             for each in kind.types:
-                yield from _find_problems(value, each, path, forbidden)
+                yield from _find_problems_in_value(value, each, path, forbidden)
         case inspect.StructType() if type(value) is kind.cls:
             yield from _find_field_problems(value, kind, path)
         case inspect.CollectionType() if isinstance(value, list | tuple | set | frozenset):
             for i, item in enumerate(value):
-                yield from _find_problems(item, kind.item_type, f"{path}[{i}]", forbidden)
+                yield from _find_problems_in_value(item, kind.item_type, f"{path}[{i}]", forbidden)
         case inspect.DictType() if isinstance(value, dict):
             # Null removes an entry, which must be possible for every key that was stored.
             for key, item in ((key, item) for key, item in value.items() if item is not None):
-                yield from _find_problems(key, kind.key_type, path, _CONTROL)
-                yield from _find_problems(item, kind.value_type, _join_path(path, key), forbidden)
+                yield from _find_problems_in_value(key, kind.key_type, path, _CONTROL)
+                yield from _find_problems_in_value(item, kind.value_type, _join_path(path, key), forbidden)
         case inspect.StrType() if isinstance(value, str):
             if found := forbidden.search(value):
                 yield path, f"expected text without control characters, got {found[0]!r} at position {found.start()}"
@@ -87,7 +87,7 @@ def _find_field_problems(value: Struct, kind: inspect.StructType, path: str) -> 
         if field.name in _OPAQUE_FIELDS or (field.name in _DATA and hasattr(value, "encoding")):
             continue
         forbidden = _NUL if field.name in _VERBATIM_FIELDS else _CONTROL
-        yield from _find_problems(
+        yield from _find_problems_in_value(
             getattr(value, field.name), field.type, _join_path(path, field.encode_name), forbidden
         )
 

@@ -20,13 +20,13 @@ def choose_content_coding(accept_encoding: str | None) -> str | None:
     weights: dict[str, float] = {}
     for part in accept_encoding.lower().split(","):
         name, _, parameters = part.partition(";")
-        weights[name.strip()] = _parse_weight(parameters)
+        weights[name.strip()] = _parse_quality_value(parameters)
     offered = [(weights.get(name, weights.get("*", 0.0)), name) for name in _PREFERRED]
     weight, name = max(offered, key=lambda pair: (pair[0], pair[1] == "zstd"))
     return name if weight > 0 else None
 
 
-def _parse_weight(parameters: str) -> float:
+def _parse_quality_value(parameters: str) -> float:
     name, _, value = parameters.partition("=")
     if name.strip() != "q":
         return 1.0

@@ -32,7 +32,7 @@ def list_node_origins(state: State, scope: Mapping[str, Any]) -> frozenset[str]:
     """
     if came_via_api_domain(scope):
         return frozenset()
-    return frozenset(format_origin(_get_scheme(scope), node) for node in state.nodes.values())
+    return frozenset(format_node_api_origin(_get_scheme(scope), node) for node in state.nodes.values())
 
 
 def is_node_origin(origin: str, state: State, scope: Mapping[str, Any]) -> bool:
@@ -40,14 +40,14 @@ def is_node_origin(origin: str, state: State, scope: Mapping[str, Any]) -> bool:
     if came_via_api_domain(scope):
         return False
     scheme, addresses = _get_scheme(scope), (None, *state.addresses)
-    return any(origin == format_origin(scheme, node, at) for node in state.nodes.values() for at in addresses)
+    return any(origin == format_node_api_origin(scheme, node, at) for node in state.nodes.values() for at in addresses)
 
 
 def _get_scheme(scope: Mapping[str, Any]) -> str:
     return "https" if scope["scheme"] in ("https", "wss") else "http"
 
 
-def format_origin(scheme: str, node: Node, address: str | None = None) -> str:
+def format_node_api_origin(scheme: str, node: Node, address: str | None = None) -> str:
     """Return the URL of a node's API, by default at its own address."""
     address = address or node.facts.address
     return f"{scheme}://{f'[{address}]' if ':' in address else address}:{node.facts.api_port}"

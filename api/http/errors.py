@@ -37,11 +37,11 @@ from msgspec import Struct
 from werkzeug.exceptions import HTTPException
 
 from api.deps import KeyRoundIncomplete, KeyRoundRefused, KeyUnknown
-from api.interfaces.cloud_instance import CloudError, CloudMissing, CloudRefusal
+from api.interfaces.cloud_types import CloudError, CloudMissing, CloudRefusal
 from api.interfaces.maintenance import LeadershipKept, LeaveRefused
 from api.interfaces.upgrade import UpgradeRefused
 from consensus.log import errors as consensus_errors
-from consensus.model.expansion import TooLarge
+from consensus.model.expansion_limits import TooLarge
 from consensus.outcomes import Refusal, RefusalCode
 from runtime.container_access import ContainerGone, EngineRefusal, FileMissing, GatewayError
 from runtime.images.results import LoginRefused
@@ -259,13 +259,13 @@ _HTTP_MESSAGES: dict[int, tuple[type[ApiError], str]] = {
 }
 
 
-def translate_status(status: int) -> ApiError:
+def make_error_for_status(status: int) -> ApiError:
     """Return the error for a status code that the HTTP server or werkzeug chose."""
     kind, message = _HTTP_MESSAGES.get(status, (InvalidRequest, "the request was refused"))
     return kind(message)
 
 
-def translate(error: BaseException) -> ApiError:
+def to_api_error(error: BaseException) -> ApiError:
     """Convert any exception into the ApiError that the client receives.
 
     An unexpected exception is logged under an ID, and the client sees only that ID. If an exception group contains
@@ -275,14 +275,14 @@ def translate(error: BaseException) -> ApiError:
         cancelled, others = error.split(trio.Cancelled)
         if cancelled is not None:
             if others is not None:
-                translate(others)
+                to_api_error(others)
             raise cancelled from None
     if isinstance(error, ApiError):
         return error
     if isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
-        return translate(error.exceptions[0])
+        return to_api_error(error.exceptions[0])
     if isinstance(error, HTTPException):
-        answer = translate_status(error.code or 500)
+        answer = make_error_for_status(error.code or 500)
         valid_methods = getattr(error, "valid_methods", None)
         if valid_methods:
             answer.headers["Allow"] = ", ".join(sorted(valid_methods))
@@ -305,5 +305,5 @@ class ErrorEnvelope(Struct, frozen=True, kw_only=True):
     error: ErrorBody
 
 
-def make_envelope(error: ApiError) -> ErrorEnvelope:
+def make_error_envelope(error: ApiError) -> ErrorEnvelope:
     return ErrorEnvelope(error=ErrorBody(error.code, error.message))

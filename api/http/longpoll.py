@@ -10,11 +10,11 @@ from __future__ import annotations
 import trio
 
 from api.deps import ClusterView
-from api.http.closing import ShutdownSignal
 from api.http.errors import InvalidRequest
-from api.http.liveness import compute_next_check_s, is_cut_off_from_leader
+from api.http.leader_contact import compute_leader_check_delay_s, is_cut_off_from_leader
 from api.http.query import Query
-from consensus.model.quantity import duration_s
+from api.http.shutdown_signal import ShutdownSignal
+from consensus.model.sizes_and_durations import duration_s
 from consensus.replica.state_machine import StateMachine
 
 DEFAULT_TIMEOUT_S = 30.0
@@ -39,14 +39,14 @@ class LongPoll:
         self._deadline_s = trio.current_time() + _parse_timeout_s(query)
 
     @property
-    def waits(self) -> bool:
+    def is_requested(self) -> bool:
         """Whether the client asked to wait."""
         return self._after is not None
 
     async def wait_for_index(self) -> None:
         """Wait until this node has applied an entry after the requested index, or the timeout expires."""
         if self._after is not None:
-            await self._wait_past(self._after)
+            await self._wait_past_log_index(self._after)
         self.index = self._fsm.index
 
     async def wait_for_change(self) -> bool:
@@ -54,18 +54,18 @@ class LongPoll:
 
         Returns False if the timeout expired, or the client did not ask to wait.
         """
-        if self._after is None or not await self._wait_past(self.index):
+        if self._after is None or not await self._wait_past_log_index(self.index):
             return False
         with self._closing.wait_scope(SETTLE_S):
             await trio.sleep_forever()
         self.index = self._fsm.index
         return True
 
-    async def _wait_past(self, index: int) -> bool:
+    async def _wait_past_log_index(self, index: int) -> bool:
         while True:
-            left_s, check_s = self._deadline_s - trio.current_time(), compute_next_check_s(self._cluster)
+            left_s, check_s = self._deadline_s - trio.current_time(), compute_leader_check_delay_s(self._cluster)
             with self._closing.wait_scope(min(left_s, check_s)):
-                await self._fsm.watch.wait_past(index)
+                await self._fsm.watch.wait_past_index(index)
             if (
                 self._fsm.index > index
                 or self._closing.closed

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any
 
-from runtime.user_urls import Network
+from runtime.ssrf_protection import Network
 
 Address = IPv4Address | IPv6Address
 NO_ADDRESS = "<local>"
@@ -35,7 +35,7 @@ def rewrite_proxied_scope(scope: Mapping[str, Any]) -> dict[str, Any]:
     proxies in front of it, so those are dropped.
     """
     headers: Sequence[tuple[bytes, bytes]] = scope["headers"]
-    client = _parse_address(",".join(_read_header(headers, _X_REAL_IP)))
+    client = _parse_address(",".join(_list_header_values(headers, _X_REAL_IP)))
     return {
         **scope,
         "client": None if client is None else (str(client), 0),
@@ -138,12 +138,12 @@ def _parse_address(text: str) -> Address | None:
 
 
 def _split_header(headers: Iterable[tuple[bytes, bytes]], name: bytes) -> Iterator[str]:
-    for text in _read_header(headers, name):
+    for text in _list_header_values(headers, name):
         yield from (part.strip() for part in text.split(","))
 
 
 def _parse_forwarded(headers: Iterable[tuple[bytes, bytes]], parameter: str) -> Iterator[str]:
-    for text in _read_header(headers, _FORWARDED):
+    for text in _list_header_values(headers, _FORWARDED):
         # Quoted strings may contain separators, for example in the Host that the client sent.
         plain = _QUOTED.sub(lambda quoted: quoted[1].translate(_SEPARATORS), text)
         for element in plain.split(","):
@@ -151,6 +151,6 @@ def _parse_forwarded(headers: Iterable[tuple[bytes, bytes]], parameter: str) -> 
             yield next((value.strip() for name, _, value in pairs if name.strip().lower() == parameter), "")
 
 
-def _read_header(headers: Iterable[tuple[bytes, bytes]], name: bytes) -> Iterator[str]:
+def _list_header_values(headers: Iterable[tuple[bytes, bytes]], name: bytes) -> Iterator[str]:
     """Return the values of all headers called `name`, because a list may be split over several headers."""
     return (value.decode("latin1") for key, value in headers if key.lower() == name)

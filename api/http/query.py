@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from api.http.errors import InvalidRequest
 from api.http.parameter import Kind, Parameter
-from api.http.times import parse_time
+from api.http.timestamp_parsing import parse_time
 
 COMMON_GET_PARAMETERS = (
     Parameter("consistent", Kind.BOOLEAN, "first confirm with the leader that this node is up to date"),
@@ -27,7 +27,7 @@ class Query:
                 raise InvalidRequest(f"parameter {name!r} is given twice")
             self.values[name] = value
 
-    def refuse_unknown(self, known: Iterable[Parameter]) -> None:
+    def reject_unknown_parameters(self, known: Iterable[Parameter]) -> None:
         names = {parameter.name for parameter in known}
         for name in self.values:
             if name not in names:
@@ -39,7 +39,7 @@ class Query:
         names = {parameter.name for parameter in parameters}
         return Query(pair for pair in self.values.items() if pair[0] not in names)
 
-    def take(self, name: str) -> str | None:
+    def pop(self, name: str) -> str | None:
         """Remove the parameter `name` and return its text."""
         return self.values.pop(name, None)
 
@@ -78,7 +78,7 @@ class Query:
         except (ValueError, OverflowError) as error:
             raise InvalidRequest(f"parameter {name!r}: {error}") from None
 
-    def words(self, name: str) -> tuple[str, ...]:
+    def parse_comma_list(self, name: str) -> tuple[str, ...]:
         """Return the words of a comma-separated list; empty if the parameter is missing."""
         value = self.values.get(name)
         return tuple(word.strip() for word in value.split(",") if word.strip()) if value else ()

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from api.http.errors import ApiError, make_envelope
+from api.http.errors import ApiError, make_error_envelope
 
 JSON = "application/json"
 _encoder = msgspec.json.Encoder()
@@ -35,7 +35,7 @@ StreamedBody = AbstractAsyncContextManager[AsyncIterator[bytes]]
 """A body that is generated while it is sent. An exception on entering it still becomes an error response."""
 
 
-class Stream(Struct, frozen=True):
+class StreamedResponse(Struct, frozen=True):
     body: StreamedBody
     content_type: str
 
@@ -66,16 +66,16 @@ class _Envelope(Struct, frozen=True, kw_only=True):
     data: Any
 
 
-def encode_success(data: Any) -> bytes:
+def encode_success_envelope(data: Any) -> bytes:
     return _encoder.encode(_Envelope(data=data))
 
 
 def encode_response(answer: Response) -> RawResponse:
-    return RawResponse(encode_success(answer.data), JSON, answer.status)
+    return RawResponse(encode_success_envelope(answer.data), JSON, answer.status)
 
 
 def encode_error(error: ApiError) -> bytes:
-    return _encoder.encode(make_envelope(error))
+    return _encoder.encode(make_error_envelope(error))
 
 
 def make_reply(status: int, body: bytes, content_type: str, headers: Mapping[str, str]) -> Reply:

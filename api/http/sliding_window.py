@@ -36,7 +36,7 @@ class RateLimitBudget(Struct, frozen=True):
         return self.retry_after_s == 0
 
 
-class _Counter(Struct):
+class _WindowCounter(Struct):
     window: int
     count: int = 0
     before: int = 0
@@ -49,7 +49,7 @@ class SlidingWindowLimiter:
         self.limit = limit
         self._window_s = window_s
         self._max_keys = max_keys
-        self._counters: OrderedDict[str, _Counter] = OrderedDict()
+        self._counters: OrderedDict[str, _WindowCounter] = OrderedDict()
 
     def spend(self, key: str, now_s: float, *, cost: int = 1) -> RateLimitBudget:
         """Count a request for `key` with weight `cost`, and return the remaining budget.
@@ -70,11 +70,11 @@ class SlidingWindowLimiter:
         if (counter := self._counters.get(key)) is not None:
             counter.count = max(0, counter.count - cost)
 
-    def _get_counter(self, key: str, now_s: float) -> _Counter:
+    def _get_counter(self, key: str, now_s: float) -> _WindowCounter:
         window = math.floor(now_s / self._window_s)
         counter = self._counters.get(key)
         if counter is None:
-            counter = self._counters[key] = _Counter(window)
+            counter = self._counters[key] = _WindowCounter(window)
             if len(self._counters) > self._max_keys:
                 self._counters.popitem(last=False)
         elif counter.window != window:
@@ -83,7 +83,7 @@ class SlidingWindowLimiter:
         self._counters.move_to_end(key)
         return counter
 
-    def _compute_retry_after_s(self, counter: _Counter, passed: float, cost: int) -> float:
+    def _compute_retry_after_s(self, counter: _WindowCounter, passed: float, cost: int) -> float:
         if counter.count + cost > self.limit:
             # Wait for the next window, and then until enough of this window's count has slid out.
             expired = 1 - (self.limit - cost) / max(counter.count, 1)

@@ -1,7 +1,7 @@
 """Interfaces through which the API calls the daemon's services in `hivemind`.
 
 cloud.py      cloud provider operations, which run on the leader; `hivemind/cloud` implements them
-cloud_instance.py  cloud provider responses and errors
+cloud_types.py  cloud provider responses and errors
 exports.py    the status of each node's telemetry exports; `hivemind/exports` implements it
 installer.py  serves the install script and the Hivemind build to new machines
 reboots.py    the safety check before machines are rebooted; `hivemind/reboots` serves it

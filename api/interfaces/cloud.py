@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Literal, Protocol
 
-from api.interfaces.cloud_instance import CloudNetwork, FoundInstances, OfferedTypes, SshKey
-from consensus.model.address import FloatingAddress
+from api.interfaces.cloud_types import CloudNetwork, FoundInstances, OfferedTypes, SshKey
 from consensus.model.cloud_machine import MachineSpec
 from consensus.model.cloud_provider import CloudProvider
+from consensus.model.floating_address import FloatingAddress
 
 PowerChange = Literal["start", "stop"]
 
@@ -30,7 +30,7 @@ class CloudGateway(Protocol):
         """List the instances of one provider, or of all providers."""
         ...
 
-    async def perform_dry_run(self, name: str, spec: MachineSpec) -> None:
+    async def dry_run_machine_creation(self, name: str, spec: MachineSpec) -> None:
         """Do a dry run of creating the machine, and raise any error that the provider reports in advance."""
         ...
 

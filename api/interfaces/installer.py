@@ -27,7 +27,7 @@ class Installer(Protocol):
         """Return the install script for a machine that reaches this node as `host`, which may include a port."""
         ...
 
-    def script_for_own_address(self) -> bytes:
+    def render_script_for_own_address(self) -> bytes:
         """Return the install script for a machine that reaches this node at the address that other nodes use."""
         ...
 

@@ -30,14 +30,14 @@ class ClusterMaintenance(Protocol):
         """
         ...
 
-    async def request_leave(self, node_id: str) -> None:
+    async def ask_node_to_leave(self, node_id: str) -> None:
         """Ask a node to drain, leave the cluster and remove all of Hivemind. Returns once the node has agreed.
 
         Raises NodeUnreachable, LeaveRefused.
         """
         ...
 
-    def backup(self) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
+    def stream_state_backup(self) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
         """Stream a backup of the replicated state at one log index, as a file for `hivemind admin restore`.
 
         Raises:

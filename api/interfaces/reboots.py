@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from runtime.peers.nodes import Service
+from runtime.peers.rpc import Service
 
 
 class RebootBlockers(Struct, frozen=True):

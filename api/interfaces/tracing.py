@@ -13,11 +13,11 @@ class Tracer(Protocol):
     spans. It is "" if the request is not traced.
     """
 
-    def request(self, name: str, traceparent: str | None) -> AbstractContextManager[str]:
+    def open_request_span(self, name: str, traceparent: str | None) -> AbstractContextManager[str]:
         """Open the span of a request. `traceparent` is the client's W3C Trace Context header."""
         ...
 
-    def span(self, name: str, parent: str) -> AbstractContextManager[str]:
+    def open_child_span(self, name: str, parent: str) -> AbstractContextManager[str]:
         """Open a child span of `parent`."""
         ...
 
@@ -25,8 +25,8 @@ class Tracer(Protocol):
 class NoTracer:
     """A no-op tracer."""
 
-    def request(self, name: str, traceparent: str | None) -> AbstractContextManager[str]:
+    def open_request_span(self, name: str, traceparent: str | None) -> AbstractContextManager[str]:
         return nullcontext("")
 
-    def span(self, name: str, parent: str) -> AbstractContextManager[str]:
+    def open_child_span(self, name: str, parent: str) -> AbstractContextManager[str]:
         return nullcontext("")

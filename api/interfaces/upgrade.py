@@ -10,8 +10,8 @@ import enum
 from msgspec import Struct
 
 from runtime.container_access import NodeUnreachable
-from runtime.peers.nodes import NOTHING, Service
-from runtime.peers.responses import ErrorFamily
+from runtime.peers.responses import ErrorCodeMapping
+from runtime.peers.rpc import NOTHING, Service
 
 
 class UpgradeRefused(Exception):
@@ -111,7 +111,7 @@ class LastUpgrade(Struct, frozen=True):
     upgrade: Upgrade | None = None
 
 
-_ERRORS = ErrorFamily(UpgradeRefused, NodeUnreachable, {})
+_ERRORS = ErrorCodeMapping(UpgradeRefused, NodeUnreachable, {})
 START_UPGRADE = Service("upgrade.start", UpgradeRequest, Upgrade, 180.0, _ERRORS)
 """Starts an upgrade, and responds once the state is backed up. Raises UpgradeRefused and NodeUnreachable."""
 CANCEL_UPGRADE = Service("upgrade.cancel", NOTHING, Upgrade, 10.0, _ERRORS)

@@ -2,6 +2,6 @@
 
 document.py  builds the document
 examples.py  generates example values for the types
-page.py      renders the document as an HTML page
+html_page.py  renders the document as an HTML page
 schemas.py   generates the JSON schemas of the types, under stable names
 """

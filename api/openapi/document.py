@@ -10,17 +10,17 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.dispatch.sockets import TOKEN, SocketRoute
-from api.events.reference import EVENTS
+from api.dispatch.websocket_routes import TOKEN, SocketRoute
+from api.events.payload_schemas import EVENTS
 from api.http.errors import ErrorEnvelope
 from api.http.parameter import NAMESPACE, Kind, Parameter
 from api.http.query import COMMON_GET_PARAMETERS
 from api.http.responses import JSON
 from api.openapi.examples import make_example
 from api.openapi.schemas import build_schemas
-from api.resources.effects import RouteSideEffects, classify_effects
-from api.resources.listing import DEFAULT_LIMIT, FIELDS, MAX_LIMIT, Listing, Pagination, map_filterable_fields
+from api.resources.listing import DEFAULT_LIMIT, FIELDS, MAX_LIMIT, ListEndpointSpec, Pagination, map_filterable_fields
 from api.resources.route import Route
+from api.resources.route_side_effects import RouteSideEffects, classify_effects
 from consensus.authorization.access import Access
 
 _TYPES: Mapping[Kind, dict[str, Any]] = {
@@ -64,7 +64,9 @@ _RESPONSE_HEADERS = {
 }
 
 
-def build(routes: Iterable[Route[Any]], *, version: str, sockets: Iterable[SocketRoute] = ()) -> dict[str, Any]:
+def build_openapi_document(
+    routes: Iterable[Route[Any]], *, version: str, sockets: Iterable[SocketRoute] = ()
+) -> dict[str, Any]:
     """Build the complete OpenAPI document as JSON values.
 
     OpenAPI cannot describe WebSockets, so `sockets` are listed in an extension.
@@ -76,7 +78,7 @@ def build(routes: Iterable[Route[Any]], *, version: str, sockets: Iterable[Socke
         types += [kind for kind in (route.body, route.answer, item) if kind is not None]
         types += [kind for _, kind in route.other_answers]
     schema_of, components = build_schemas(types)
-    components |= _event_schemas(schema_of)
+    components |= _build_known_event_schema(schema_of)
     paths: dict[str, dict[str, Any]] = {}
     for route in table:
         paths.setdefault(route.path, {})[route.method.lower()] = _describe_operation(route, schema_of)
@@ -91,19 +93,19 @@ def build(routes: Iterable[Route[Any]], *, version: str, sockets: Iterable[Socke
         "servers": [{"url": "/api"}],
         "security": [{"bearer": []}, {"basic": []}],
         "paths": paths,
-        "x-websockets": {socket.path: _describe_socket(socket) for socket in sockets},
+        "x-websockets": {socket.path: _describe_websocket(socket) for socket in sockets},
         "components": {
             "schemas": components,
             "securitySchemes": {
                 "bearer": {"type": "http", "scheme": "bearer", "description": "a token (JWT) or an API key"},
                 "basic": {"type": "http", "scheme": "basic"},
             },
-            "responses": {f"Error{status}": _describe_error(status, schema_of) for status in _ERRORS},
+            "responses": {f"Error{status}": _describe_error_response(status, schema_of) for status in _ERRORS},
         },
     }
 
 
-def _event_schemas(schema_of: Mapping[Any, Any]) -> dict[str, Any]:
+def _build_known_event_schema(schema_of: Mapping[Any, Any]) -> dict[str, Any]:
     """Return the schema `KnownEvent`, a union of all event types in this version.
 
     Responses still use the open `EventItem`, so that generated clients accept events from newer servers.
@@ -121,16 +123,16 @@ def _event_schemas(schema_of: Mapping[Any, Any]) -> dict[str, Any]:
     return {"KnownEvent": {"description": "An EventItem of a type that this version has.", "oneOf": variants}}
 
 
-def _describe_socket(socket: SocketRoute) -> dict[str, Any]:
+def _describe_websocket(socket: SocketRoute) -> dict[str, Any]:
     handler = socket.handler.func if isinstance(socket.handler, partial) else socket.handler
     return {
-        "description": f"{inspect.getdoc(handler)} {_describe_access(socket)}",
+        "description": f"{inspect.getdoc(handler)} {_describe_required_permission(socket)}",
         "parameters": [*_path_parameters(socket), *map(_describe_parameter, (*socket.parameters, TOKEN))],
         "externalDocs": {"url": "/docs/websockets"},
     }
 
 
-def _describe_access(route: Route[Any] | SocketRoute) -> str:
+def _describe_required_permission(route: Route[Any] | SocketRoute) -> str:
     if route.access is Access.PUBLIC:
         return "Open to all."
     if route.permission:
@@ -138,7 +140,7 @@ def _describe_access(route: Route[Any] | SocketRoute) -> str:
     return "Needs a login, and permission for each object that it reads or changes, except the user's own account."
 
 
-def _describe_error(status: int, schema_of: Mapping[Any, Any]) -> dict[str, Any]:
+def _describe_error_response(status: int, schema_of: Mapping[Any, Any]) -> dict[str, Any]:
     return {
         "description": _ERRORS[status],
         "content": {JSON: {"schema": schema_of[ErrorEnvelope]}},
@@ -174,7 +176,7 @@ def _describe_operation(route: Route[Any], schema_of: Mapping[Any, Any]) -> dict
         operation["security"] = []
     elif route.permission:
         operation["x-permission"] = route.permission
-    operation["description"] = f"{inspect.getdoc(route.handler)} {_describe_access(route)}"
+    operation["description"] = f"{inspect.getdoc(route.handler)} {_describe_required_permission(route)}"
     if route.body is not None:
         content = {"schema": schema_of[route.body], "example": make_example(route.body)}
         operation["requestBody"] = {"required": True, "content": {JSON: content}}
@@ -205,9 +207,9 @@ def _query_parameters(route: Route[Any]) -> list[dict[str, Any]]:
         parameters += [_describe_parameter(parameter) for parameter in COMMON_GET_PARAMETERS]
     if route.listing is not None:
         parameters += _listing_parameters(route.listing)
-    if route.takes_namespace and all(parameter["name"] != NAMESPACE.name for parameter in parameters):
+    if route.takes_namespace_parameter and all(parameter["name"] != NAMESPACE.name for parameter in parameters):
         parameters.append(_describe_parameter(NAMESPACE))
-    if route.selects_fields:
+    if route.supports_field_selection:
         parameters.append(_describe_parameter(FIELDS))
     return parameters
 
@@ -217,7 +219,7 @@ def _describe_parameter(parameter: Parameter) -> dict[str, Any]:
     return {"name": parameter.name, "in": "query", "schema": _TYPES[parameter.kind], **described}
 
 
-def _listing_parameters(listing: Listing) -> list[dict[str, Any]]:
+def _listing_parameters(listing: ListEndpointSpec) -> list[dict[str, Any]]:
     scalars = {name: found for name, found in map_filterable_fields(listing.item).items() if not found.open}
     names = sorted({*scalars, *listing.aliases})
     own: list[dict[str, Any]] = [
@@ -260,7 +262,7 @@ def _describe_success_response(route: Route[Any], schema_of: Mapping[Any, Any]) 
             response["content"] |= _BYTES
         return response
     if route.listing is not None:
-        data, example = _describe_page(route.listing, schema_of), _page_example(route.listing)
+        data, example = _build_list_page_schema(route.listing, schema_of), _make_list_page_example(route.listing)
     elif route.answer is not None:
         data, example = schema_of[route.answer], make_example(route.answer)
     else:
@@ -283,7 +285,7 @@ def _wrap_in_envelope(data: Any) -> dict[str, Any]:
     }
 
 
-def _describe_page(listing: Listing, schema_of: Mapping[Any, Any]) -> dict[str, Any]:
+def _build_list_page_schema(listing: ListEndpointSpec, schema_of: Mapping[Any, Any]) -> dict[str, Any]:
     items = {"anyOf": [schema_of[listing.item], {"type": "object", "description": "the selected `fields`"}]}
     return {
         "type": "object",
@@ -297,6 +299,6 @@ def _describe_page(listing: Listing, schema_of: Mapping[Any, Any]) -> dict[str, 
     }
 
 
-def _page_example(listing: Listing) -> dict[str, Any]:
+def _make_list_page_example(listing: ListEndpointSpec) -> dict[str, Any]:
     pagination = {"total": 1, "limit": DEFAULT_LIMIT, "offset": 0, "next_offset": None, "prev_offset": None}
     return {listing.key: [make_example(listing.item)], "total": 1, "pagination": pagination}

@@ -16,8 +16,8 @@ from api.deploy_engine.settings_patch import StackSettingsChange
 from api.views.address import NewAddressBody
 from api.views.namespace import NamespaceItem
 from api.views.reboot import RebootBody
-from api.views.replication import ReplicationView, VolumeCopyView
-from api.views.stack_source import RepositoryInspectionBody, StackSourceBody
+from api.views.stack_git_source import RepositoryInspectionBody, StackSourceBody
+from api.views.volume_replication import ReplicationView, VolumeCopyView
 from consensus.model.alert_receiver import AlertReceiver, Silence
 from consensus.model.app_spec import AppSpec
 from consensus.model.cloud_provider import CloudProvider
@@ -257,7 +257,7 @@ def make_example(annotation: Any) -> Any:
 
 
 def _make_example(kind: inspect.Type, name: str) -> Any:
-    named = _find_named_example(kind, name)
+    named = _find_example_by_field_name(kind, name)
     if named is not None:
         return named
     if isinstance(kind, inspect.StructType):
@@ -300,7 +300,7 @@ def _make_string_example(kind: inspect.StrType, name: str) -> str:
     return name.replace("_", "-").ljust(kind.min_length or 0, "x")
 
 
-def _find_named_example(kind: inspect.Type, name: str) -> Any:
+def _find_example_by_field_name(kind: inspect.Type, name: str) -> Any:
     """Return the fixed example for a well-known field name if it matches the type, or else None."""
     if name.endswith(("_at", "last_check", "last_seen", "last_used", "updated", "_time")):
         value: Any = _TIME

@@ -30,7 +30,7 @@ def build_schemas(types: Sequence[Any]) -> tuple[dict[Any, Any], dict[str, Any]]
     names = {schema_of[kind]["$ref"]: name for name, kind in classes.items()}
     components = {names[_PREFIX + key]: _rename_references(schema, names) for key, schema in generated.items()}
     components |= {alias: components[name] for alias, name in _ALIASES.items() if name in components}
-    titled = {name: schema | {"title": _make_title(name)} for name, schema in components.items()}
+    titled = {name: schema | {"title": _make_schema_title(name)} for name, schema in components.items()}
     return _rename_references(schema_of, names), titled
 
 
@@ -65,7 +65,7 @@ def _rename_references(value: Any, names: Mapping[str, str]) -> Any:
     return _PREFIX + names[value] if isinstance(value, str) and value in names else value
 
 
-def _make_title(name: str) -> str:
+def _make_schema_title(name: str) -> str:
     """Return a schema's title. Some released names have dots: ``api.routes.auth.KeyItem`` is ``AuthKeyItem``."""
     prefix, _, last = name.rpartition(".")
     return prefix.rpartition(".")[2].title().replace("_", "") + last

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 
 from consensus.model.task import Task, TaskState
-from consensus.queries.namespaces import WORKLOADS
+from consensus.queries.namespace_authorization import WORKLOADS
 from consensus.store.state import State
 
 _NUMBERED = re.compile(r"(?P<name>.+)[.-](?P<slot>[0-9]{1,9})")
@@ -46,7 +46,7 @@ def _pick_preferred_container(tasks: list[Task]) -> str | None:
         tasks,
         key=lambda task: (
             task.status.state is not TaskState.RUNNING,
-            task.is_ended_attempt,
+            task.is_finished_job_attempt,
             task.slot,
             -task.created_at_s,
         ),

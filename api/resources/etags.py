@@ -15,8 +15,8 @@ from typing import Any
 
 from api.http.errors import InvalidRequest
 from api.resources.route import Route
-from consensus.encoding.digest import digest_row
-from consensus.model.origin import Guard
+from consensus.encoding.row_digest import digest_row
+from consensus.model.request_origin import Guard
 from consensus.store.state import State
 
 _TAG = re.compile(r'(?:W/)?"([^"]*)"')
@@ -46,7 +46,7 @@ def matches_if_none_match(if_none_match: str | None, tag: str) -> bool:
     return if_none_match.strip() == "*" or tag.strip('"') in _TAG.findall(if_none_match)
 
 
-def parse_if_match(if_match: str | None, table: str, key: str) -> Guard | None:
+def parse_if_match_guard(if_match: str | None, table: str, key: str) -> Guard | None:
     """Parse an If-Match header into a guard, which is checked when the command is applied.
 
     Raises:

@@ -18,7 +18,7 @@ from msgspec import Struct, field
 from api.http.errors import InvalidRequest
 from api.http.parameter import Kind, Parameter
 from api.http.query import COMMON_GET_PARAMETERS, Query
-from api.resources.names import REFERENCES, FilterNameResolver
+from api.resources.name_resolution import REFERENCES, FilterNameResolver
 from consensus.model.namespace import split
 
 S = TypeVar("S")
@@ -36,7 +36,7 @@ _NON_FILTER_PARAMETERS = (
 _SCALARS = (str, int, float, bool)
 
 
-class Listing(Struct, frozen=True):
+class ListEndpointSpec(Struct, frozen=True):
     """The declaration of a list endpoint: its `item` Struct, and the `key` of the items in the response.
 
     `aliases` maps alternative filter names to field names.
@@ -63,7 +63,7 @@ class Pagination(Struct, frozen=True):
     prev_offset: int | None
 
 
-class _Field(Struct, frozen=True):
+class _FilterableField(Struct, frozen=True):
     """A filterable field: a scalar, or a mapping with arbitrary keys (`open`). `path` leads through nested Structs."""
 
     path: tuple[str, ...]
@@ -84,38 +84,38 @@ def _unwrap_annotation(annotation: Any) -> Any:
 
 
 @cache
-def map_filterable_fields(item: type[Struct]) -> Mapping[str, _Field]:
+def map_filterable_fields(item: type[Struct]) -> Mapping[str, _FilterableField]:
     """Return the scalar fields of `item`, keyed by dotted name."""
 
-    def walk(struct: type[Struct], prefix: tuple[str, ...]) -> Iterator[tuple[str, _Field]]:
+    def walk(struct: type[Struct], prefix: tuple[str, ...]) -> Iterator[tuple[str, _FilterableField]]:
         for info in msgspec.structs.fields(struct):
             annotation = _unwrap_annotation(info.type)
             path = (*prefix, info.encode_name)
             name = ".".join(path)
             if annotation in _SCALARS:
-                yield name, _Field(path, annotation)
+                yield name, _FilterableField(path, annotation)
             elif isinstance(annotation, type) and issubclass(annotation, enum.Enum):
-                yield name, _Field(path, str)
+                yield name, _FilterableField(path, str)
             elif isinstance(annotation, type) and issubclass(annotation, Struct):
                 yield from walk(annotation, path)
             elif typing.get_origin(annotation) is dict:
-                yield name, _Field(path, str, open=True)
+                yield name, _FilterableField(path, str, open=True)
 
     return dict(walk(item, ()))
 
 
-def _find_filterable_field(item: type[Struct], name: str) -> _Field | None:
+def _find_filterable_field(item: type[Struct], name: str) -> _FilterableField | None:
     fields = map_filterable_fields(item)
     if name in fields and not fields[name].open:
         return fields[name]
     for prefix, mapping in fields.items():
         # The keys of mappings (labels, environment) may contain dots.
         if mapping.open and name.startswith(prefix + "."):
-            return _Field((*mapping.path, name.removeprefix(prefix + ".")), str)
+            return _FilterableField((*mapping.path, name.removeprefix(prefix + ".")), str)
     return None
 
 
-def _get_value(item: Any, path: Sequence[str]) -> Any:
+def _get_value_at_path(item: Any, path: Sequence[str]) -> Any:
     for step in path:
         if item is None:
             return None
@@ -123,7 +123,7 @@ def _get_value(item: Any, path: Sequence[str]) -> Any:
     return item.value if isinstance(item, enum.Enum) else item
 
 
-def _parse_value(name: str, text: str, kind: type) -> Any:
+def _parse_filter_value(name: str, text: str, kind: type) -> Any:
     try:
         if kind is bool:
             return {"true": True, "false": False}[text.lower()]
@@ -142,7 +142,7 @@ class EqualityFilter(Struct, frozen=True):
     expected: Any
 
     def __call__(self, item: Any) -> bool:
-        return bool(_get_value(item, self.path) == self.expected)
+        return bool(_get_value_at_path(item, self.path) == self.expected)
 
 
 class ListRequest(Struct, frozen=True):
@@ -184,11 +184,11 @@ class ListRequest(Struct, frozen=True):
         kept = (each for each in self.filters if not (isinstance(each, EqualityFilter) and each.path == (field,)))
         return msgspec.structs.replace(self, filters=tuple(kept))
 
-    def wants(self, item: Any) -> bool:
+    def matches_filters(self, item: Any) -> bool:
         return all(passes(item) for passes in self.filters)
 
 
-def read(query: Query, listing: Listing, selector: FilterNameResolver | None = None) -> ListRequest:
+def read(query: Query, listing: ListEndpointSpec, selector: FilterNameResolver | None = None) -> ListRequest:
     """Parse and validate the list parameters in `query` for `listing`.
 
     `selector` resolves the rows that filters name, as in ``?app=web``. Without it, a name matches in every namespace.
@@ -213,7 +213,7 @@ def read(query: Query, listing: Listing, selector: FilterNameResolver | None = N
     )
 
 
-def make_page(page: list[Any], total: int, request: ListRequest, listing: Listing) -> dict[str, Any]:
+def make_page(page: list[Any], total: int, request: ListRequest, listing: ListEndpointSpec) -> dict[str, Any]:
     """Return the response data for one `page` of a list, which starts at `request.offset` of `total` items."""
     limit, offset = request.limit, request.offset
     if request.fields is not None:
@@ -236,13 +236,13 @@ def sort_items(items: list[Any], request: ListRequest) -> list[Any]:
     path = request.sort_path
     if path is None:
         return items[::-1] if request.descending else items
-    keyed = [(_get_value(item, path), item) for item in items]
+    keyed = [(_get_value_at_path(item, path), item) for item in items]
     having = [(value if request.numeric else str(value), item) for value, item in keyed if value is not None]
     having.sort(key=lambda pair: pair[0], reverse=request.descending)
     return [item for _, item in having] + [item for value, item in keyed if value is None]
 
 
-def _parse_filters(query: Query, listing: Listing, selector: FilterNameResolver | None) -> Iterator[Predicate]:
+def _parse_filters(query: Query, listing: ListEndpointSpec, selector: FilterNameResolver | None) -> Iterator[Predicate]:
     namespaced = "namespace" in map_filterable_fields(listing.item)
     for name, text in query.values.items():
         if name in _NON_FILTER_PARAMETERS:
@@ -254,7 +254,7 @@ def _parse_filters(query: Query, listing: Listing, selector: FilterNameResolver 
             namespace, text = _split_namespace(target.path, text, selector)
             if namespace is not None:
                 yield EqualityFilter(("namespace",), namespace)
-        yield EqualityFilter(target.path, _parse_value(name, text, target.kind))
+        yield EqualityFilter(target.path, _parse_filter_value(name, text, target.kind))
 
 
 def _split_namespace(path: tuple[str, ...], text: str, selector: FilterNameResolver | None) -> tuple[str | None, str]:
@@ -262,10 +262,10 @@ def _split_namespace(path: tuple[str, ...], text: str, selector: FilterNameResol
     if path == ("name",):
         return split(text)
     tables = REFERENCES.get(path[0]) if len(path) == 1 else None
-    return (None, text) if tables is None or selector is None else selector.select(tables, text)
+    return (None, text) if tables is None or selector is None else selector.resolve_filter_name(tables, text)
 
 
-def _parse_sort_field(query: Query, listing: Listing) -> _Field | None:
+def _parse_sort_field(query: Query, listing: ListEndpointSpec) -> _FilterableField | None:
     name = query.text("sort")
     if name is None:
         return None
@@ -276,7 +276,7 @@ def _parse_sort_field(query: Query, listing: Listing) -> _Field | None:
     return target
 
 
-def _list_filter_names(listing: Listing) -> list[str]:
+def _list_filter_names(listing: ListEndpointSpec) -> list[str]:
     fields = map_filterable_fields(listing.item)
     return sorted({*listing.aliases, *(f"{name}.<key>" if each.open else name for name, each in fields.items())})
 
@@ -285,9 +285,9 @@ def parse_selected_fields(query: Query, item: type[Struct]) -> tuple[str, ...] |
     """Return the fields of `item` that `query` selects, or None for all fields. Raises InvalidRequest."""
     if FIELDS.name not in query.values:
         return None
-    if not (wanted := query.words(FIELDS.name)):
+    if not (wanted := query.parse_comma_list(FIELDS.name)):
         raise InvalidRequest("parameter 'fields': expected names, separated by commas")
-    known = _list_field_names(item)
+    known = _list_selectable_field_names(item)
     for name in wanted:
         if name not in known and _find_filterable_field(item, name) is None:
             raise InvalidRequest(f"parameter 'fields': unknown field {name!r}; there are: {', '.join(sorted(known))}")
@@ -301,7 +301,7 @@ def select_fields(page: list[Any], wanted: Sequence[str], item: type[Struct]) ->
 
 
 @cache
-def _list_field_names(item: type[Struct]) -> frozenset[str]:
+def _list_selectable_field_names(item: type[Struct]) -> frozenset[str]:
     """Return every name that the `fields` parameter accepts, including Structs, lists and fields inside lists."""
 
     def walk(annotation: Any, prefix: str) -> Iterator[str]:
@@ -317,7 +317,7 @@ def _list_field_names(item: type[Struct]) -> frozenset[str]:
 
 
 def _split_field_path(name: str, item: type[Struct]) -> tuple[str, ...]:
-    key = None if name in _list_field_names(item) else _find_filterable_field(item, name)
+    key = None if name in _list_selectable_field_names(item) else _find_filterable_field(item, name)
     return key.path if key else tuple(name.split("."))
 
 

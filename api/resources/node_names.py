@@ -20,12 +20,17 @@ NODE_FIELDS = ("node", "node_id", "nodes")
 _READ = RequiredPermission(Access.VIEW, "nodes:read")
 
 
-def resolve_node(state: State, identity: Identity, reference: str) -> str:
+def resolve_node_id(state: State, identity: Identity, reference: str) -> str:
     """Return the ID of the node that `reference` names, or `reference` if there is none.
 
     Raises InvalidRequest if it matches several nodes.
     """
-    if not reference or reference in state.nodes or reference in state.removed_nodes or identity.reach(_READ).nowhere:
+    if (
+        not reference
+        or reference in state.nodes
+        or reference in state.removed_nodes
+        or identity.get_allowed_namespaces(_READ).nowhere
+    ):
         return reference
     host = normalize_host_name(reference)
     found = [node_id for node_id in state.nodes if strip_id_suffix(node_id) == host]
@@ -41,19 +46,23 @@ def resolve_nodes_in_query(state: State, identity: Identity, query: Query) -> Qu
     if query.values.keys().isdisjoint(NODE_FIELDS):
         return query
     pairs = query.values.items()
-    return Query((name, resolve_node(state, identity, text) if name in NODE_FIELDS else text) for name, text in pairs)
+    return Query(
+        (name, resolve_node_id(state, identity, text) if name in NODE_FIELDS else text) for name, text in pairs
+    )
 
 
 def resolve_nodes_in_body(state: State, identity: Identity, body: T) -> T:
     if isinstance(body, Struct) and (names := [name for name in NODE_FIELDS if name in body.__struct_fields__]):
-        return replace(body, **{name: _resolve_value(state, identity, getattr(body, name)) for name in names})
+        return replace(
+            body, **{name: _resolve_node_ids_in_value(state, identity, getattr(body, name)) for name in names}
+        )
     return body
 
 
-def _resolve_value(state: State, identity: Identity, value: Any) -> Any:
+def _resolve_node_ids_in_value(state: State, identity: Identity, value: Any) -> Any:
     if isinstance(value, list):
-        return [_resolve_value(state, identity, each) for each in value]
-    return resolve_node(state, identity, value) if isinstance(value, str) else value
+        return [_resolve_node_ids_in_value(state, identity, each) for each in value]
+    return resolve_node_id(state, identity, value) if isinstance(value, str) else value
 
 
 def _is_node_id_prefix(reference: str, node_id: str) -> bool:

@@ -35,7 +35,7 @@ class OrderedKeys:
         returned.
         """
 
-    def select(self, state: State, namespaces: Collection[str] | None) -> Sequence[str]:
+    def list_sorted_keys(self, state: State, namespaces: Collection[str] | None) -> Sequence[str]:
         """Return the sorted keys of the rows in `namespaces`, or of all rows if that is None."""
         self._update_from(state)
         if namespaces is None:

@@ -14,14 +14,14 @@ from msgspec import Struct
 
 from api.auth.identity import Identity
 from api.deps import ClusterView, Deps, MemberView
-from api.resources.address_probes import AddressStatusFetcher
-from api.resources.database_probes import DatabaseStatusFetcher
-from api.resources.listing import Listing
-from api.resources.mirror_probes import MirrorStatusFetcher
-from api.resources.names import get_read_permission
+from api.resources.database_status import DatabaseStatusFetcher
+from api.resources.floating_address_status import AddressStatusFetcher
+from api.resources.listing import ListEndpointSpec
+from api.resources.mirror_status import MirrorStatusFetcher
+from api.resources.name_resolution import get_read_permission
 from api.resources.ordered_keys import Rank
 from api.views.domain import DomainRoutes, routes_by_domain
-from api.views.env import without_env_values
+from api.views.env_redaction import without_env_values
 from api.views.namespace import NamespaceItem, map_readable_namespaces
 from api.views.pipeline import map_latest_runs
 from api.views.stack import apps_by_stack
@@ -29,7 +29,7 @@ from api.views.volume import map_tasks_by_volume
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.model.app import App
 from consensus.model.pipeline_run import PipelineRun
-from consensus.queries.namespaces import NAMED_TABLES
+from consensus.queries.namespace_authorization import NAMED_TABLES
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
 
@@ -40,7 +40,7 @@ class ReadContext:
     """The context for building one read response: a single State snapshot, and the client that reads it."""
 
     def __init__(self, deps: Deps, identity: Identity, state: State | None = None) -> None:
-        self.state: State = deps.cluster.add_observations(state or deps.replica.state)
+        self.state: State = deps.cluster.add_uncommitted_observations(state or deps.replica.state)
         self.cluster: ClusterView = deps.cluster
         self.identity = identity
         self.now_s = deps.now_s()
@@ -50,7 +50,7 @@ class ReadContext:
         self.databases = DatabaseStatusFetcher()
         self._nodes = deps.nodes
 
-    async def ask_nodes(self, timeout_s: float = math.inf) -> bool:
+    async def fetch_live_statuses(self, timeout_s: float = math.inf) -> bool:
         """Fetch the live data that the items built so far need from nodes. Returns whether they must be rebuilt."""
         fetches = [survey.fetch for survey in (self.mirrors, self.addresses, self.databases) if survey.is_wanted]
         if not fetches:
@@ -61,21 +61,21 @@ class ReadContext:
         return True
 
     @cached_property
-    def sees_nodes(self) -> bool:
+    def may_read_nodes(self) -> bool:
         """Whether the client may read nodes. Users who are only members of namespaces may not."""
-        return self.identity.reach(RequiredPermission(Access.VIEW, "nodes:read")).everywhere
+        return self.identity.get_allowed_namespaces(RequiredPermission(Access.VIEW, "nodes:read")).everywhere
 
     @cached_property
     def members(self) -> Mapping[str, MemberView]:
         return self.cluster.members()
 
     @cached_property
-    def volume_users(self) -> Mapping[str, list[str]]:
+    def containers_by_volume(self) -> Mapping[str, list[str]]:
         """The IDs of the containers that mount each volume."""
         return map_tasks_by_volume(self.state)
 
     @cached_property
-    def stacks(self) -> Mapping[str, Sequence[App]]:
+    def apps_by_stack(self) -> Mapping[str, Sequence[App]]:
         """The apps of each stack."""
         return apps_by_stack(self.state)
 
@@ -85,14 +85,14 @@ class ReadContext:
         return map_latest_runs(self.state)
 
     @cached_property
-    def domains(self) -> Mapping[str, DomainRoutes]:
+    def routes_by_domain(self) -> Mapping[str, DomainRoutes]:
         """The routes of each domain that the client may see, by domain."""
-        return routes_by_domain(self.state, self.identity.reach(get_read_permission("apps")))
+        return routes_by_domain(self.state, self.identity.get_allowed_namespaces(get_read_permission("apps")))
 
     @cached_property
     def namespaces(self) -> Mapping[str, NamespaceItem]:
         """The namespaces that the client may see, by name."""
-        readable = {table: self.identity.reach(get_read_permission(table)) for table in NAMED_TABLES}
+        readable = {table: self.identity.get_allowed_namespaces(get_read_permission(table)) for table in NAMED_TABLES}
         return map_readable_namespaces(self.state, readable)
 
 
@@ -132,7 +132,7 @@ class ResourceType(Struct, frozen=True, kw_only=True):
     order: Callable[[State], Iterable[str]] | None = None
     item: Callable[[ReadContext, str], Any]
     detail: Callable[[ReadContext, str], Any] | None = None
-    listing: Listing
+    listing: ListEndpointSpec
     type: type[Struct] | None = None
     strings: Mapping[str, str] = {}
     hidden: frozenset[str] = frozenset()
@@ -142,18 +142,18 @@ class ResourceType(Struct, frozen=True, kw_only=True):
     env_need: RequiredPermission | None = None
 
     @property
-    def need(self) -> RequiredPermission:
+    def required_permission(self) -> RequiredPermission:
         return RequiredPermission(self.access, self.permission)
 
     @property
-    def single(self) -> str:
+    def snake_case_name(self) -> str:
         """The name in snake case, such as ``audit_record`` for an AuditRecord."""
         return re.sub(r"(?<=[a-z])(?=[A-Z])", "_", self.name).lower()
 
     @property
-    def words(self) -> str:
+    def display_name(self) -> str:
         """The name as words for use in sentences, such as "audit record"."""
-        return self.single.replace("_", " ")
+        return self.snake_case_name.replace("_", " ")
 
     @property
     def detail_type(self) -> builtins.type[Struct]:
@@ -168,17 +168,19 @@ class ResourceType(Struct, frozen=True, kw_only=True):
         rows = getattr(state, self.table)
         return sorted(keys, key=lambda key: (self.rank(rows[key]), key))
 
-    def details(self, context: ReadContext, key: str) -> Any:
+    def make_detail_view(self, context: ReadContext, key: str) -> Any:
         """Return a row's detail view, with anything that the client may not see removed."""
-        return self.hide_values(context, key, (self.detail or self.item)(context, key))
+        return self.hide_env_values(context, key, (self.detail or self.item)(context, key))
 
-    def hide_values(self, context: ReadContext, key: str, details: T) -> T:
+    def hide_env_values(self, context: ReadContext, key: str, details: T) -> T:
         """Return `details` without the values of environment variables.
 
         The values are kept if the client may view environment variables in the namespace of the row `key`.
         """
         need = self.env_need
-        if need is None or context.identity.reach(need).holds(find_namespace(context.state, self.table, key)):
+        if need is None or context.identity.get_allowed_namespaces(need).holds(
+            find_namespace(context.state, self.table, key)
+        ):
             return details
         return without_env_values(details)
 
@@ -190,10 +192,10 @@ class ResourceType(Struct, frozen=True, kw_only=True):
 
         Raises PermissionDenied if the client may not see any resource of this type.
         """
-        reach = context.identity.authorise(self.need)
+        reach = context.identity.authorise(self.required_permission)
         if reach.everywhere:
-            return [key for key in keys if self.shows(context, key)]
+            return [key for key in keys if self.is_row_visible(context, key)]
         return [key for key in keys if reach.holds(find_namespace(context.state, self.table, key))]
 
-    def shows(self, context: ReadContext, key: str) -> bool:
+    def is_row_visible(self, context: ReadContext, key: str) -> bool:
         return self.visible is None or self.visible(context, key)

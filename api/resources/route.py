@@ -10,9 +10,9 @@ from typing import Any, Generic, TypeVar
 from msgspec import Struct
 
 from api.http.parameter import Parameter
-from api.http.responses import RawResponse, Response, Stream
-from api.resources.listing import Listing
-from api.resources.subject import Subject
+from api.http.responses import RawResponse, Response, StreamedResponse
+from api.resources.listing import ListEndpointSpec
+from api.resources.subject import RouteTargetRow
 from consensus.authorization.access import NAMESPACED, RESOURCES, VERBS, Access, RequiredPermission
 from consensus.store.tables import NAMESPACED_TABLES
 
@@ -46,7 +46,7 @@ class Route(Struct, Generic[C], frozen=True, kw_only=True):
             caller's namespaces, and the caller's permission to view environment variables.
         counted: False if the request itself does not count toward the user's rate limit, because its operations do.
         probe: whether monitors and load balancers poll it, which exempts it from all rate limits.
-        upload: whether the body is streamed in chunks (`Call.pieces`) and may have any length.
+        upload: whether the body is streamed in chunks (`Call.upload_chunks`) and may have any length.
         body_limit_bytes: the maximum body size. Defaults to the limit in the settings.
         batchable: False if it cannot be part of a batch.
         replicated: whether a change consists of exactly one Raft command, so that it can be part of an atomic batch.
@@ -55,7 +55,7 @@ class Route(Struct, Generic[C], frozen=True, kw_only=True):
     method: str
     path: str
     access: Access
-    handler: Callable[[C], Awaitable[Response | RawResponse | Stream]]
+    handler: Callable[[C], Awaitable[Response | RawResponse | StreamedResponse]]
     permission: str = ""
     parameters: tuple[Parameter, ...] = ()
     body: Any = None
@@ -65,9 +65,9 @@ class Route(Struct, Generic[C], frozen=True, kw_only=True):
     media_type: str = "application/json"
     enveloped: bool = True
     streams: tuple[str, ...] = ()
-    listing: Listing | None = None
-    subject: Subject | None = None
-    owner: Subject | None = None
+    listing: ListEndpointSpec | None = None
+    subject: RouteTargetRow | None = None
+    owner: RouteTargetRow | None = None
     sifted: bool = False
     of_state: bool = False
     counted: bool = True
@@ -78,11 +78,11 @@ class Route(Struct, Generic[C], frozen=True, kw_only=True):
     replicated: bool = True
 
     @property
-    def need(self) -> RequiredPermission:
+    def required_permission(self) -> RequiredPermission:
         return RequiredPermission(self.access, self.permission)
 
     @property
-    def place(self) -> Subject | None:
+    def place(self) -> RouteTargetRow | None:
         """The row whose namespace determines the permission.
 
         If None, the permission is checked for each row of the list or command.
@@ -91,19 +91,19 @@ class Route(Struct, Generic[C], frozen=True, kw_only=True):
         return subject if subject is not None and subject.table in NAMESPACED_TABLES else None
 
     @property
-    def takes_namespace(self) -> bool:
+    def takes_namespace_parameter(self) -> bool:
         """Whether the `namespace` parameter qualifies the request's names.
 
         In lists, it is a filter instead, if the items have that field.
         """
-        return self.need.resource in NAMESPACED and (self.place is not None or self.listing is None)
+        return self.required_permission.resource in NAMESPACED and (self.place is not None or self.listing is None)
 
     @property
     def reads(self) -> bool:
         return self.method == "GET"
 
     @property
-    def selects_fields(self) -> bool:
+    def supports_field_selection(self) -> bool:
         """Whether the route reads a single object, so that the `fields` parameter can select parts of it."""
         is_object = isinstance(self.answer, type) and issubclass(self.answer, Struct)
         return self.reads and self.enveloped and self.listing is None and is_object
@@ -127,7 +127,9 @@ class RouteTable(Generic[C]):
 
     def __init__(self, routes: Iterable[Route[C]]) -> None:
         self.routes = check(routes)
-        self.needs = tuple(dict.fromkeys(route.need for route in self.routes if route.access > Access.SELF))
+        self.needs = tuple(
+            dict.fromkeys(route.required_permission for route in self.routes if route.access > Access.SELF)
+        )
         self._patterns = [(route, _compile_path(route.path)) for route in self.routes]
 
     def find(self, method: str, path: str) -> tuple[Route[C], dict[str, str]] | None:
@@ -180,7 +182,7 @@ def check(routes: Iterable[Route[C]]) -> tuple[Route[C], ...]:
             )
         if route.access is Access.PUBLIC and not route.reads and route.path not in SELF_AUTHENTICATING_PATHS:
             raise RouteTableError(f"{route.name} would allow changes without authentication")
-        if route.need.resource in NAMESPACED and not _enforces_namespace_scopes(route):
+        if route.required_permission.resource in NAMESPACED and not _enforces_namespace_scopes(route):
             raise RouteTableError(
                 f"{route.name} does not limit permissions to namespaces: declare `owner`, `sifted` or a list with"
                 " `namespace`"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 
-class Subject(Struct, frozen=True):
+class RouteTargetRow(Struct, frozen=True):
     """A reference to a row: `table` names its State table, and `variable` the path variable that holds its key."""
 
     table: str

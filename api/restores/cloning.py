@@ -8,18 +8,18 @@ from typing import TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from api.deploy_engine import clones
+from api.deploy_engine import clone_isolation
 from api.dispatch.call import Call
 from api.http.errors import Conflict, NotFound
 from api.restores.submission import collect_live_contents, load_recovery_point, make_restore
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.clone import Clone
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import format_node_ids
-from consensus.model.operation import Step
+from consensus.model.operation import OperationStep
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore
 from consensus.model.service import Service
-from consensus.model.stack_contents import SavedData, StackContents
+from consensus.model.stack_backup_contents import SavedData, StackContents
 from consensus.model.stack_rendering import Rendering, StoredSource
 from consensus.model.stack_settings import SETTINGS_SECRET, decode_settings, encode_settings
 from consensus.model.volume import Volume
@@ -28,7 +28,7 @@ from consensus.model.workload import WorkloadSpec
 from consensus.queries.backups import stack_backups
 from consensus.queries.backups.clones import is_namespace_in_use
 from consensus.queries.network.isolation_needs import UNGUARDED_LABEL, allows_unisolated_workloads
-from consensus.queries.stacks.operations import find_conflict
+from consensus.queries.stacks.operation_conflicts import find_conflicting_claim
 from consensus.queries.volumes.copy_records import list_tasks_using_volume
 from consensus.queries.volumes.volume_groups import is_in_pool
 from consensus.store.state import State
@@ -46,22 +46,24 @@ async def prepare_clone(call: Call, clone: Clone, point: str | None) -> Restore:
     exists = is_namespace_in_use(state, stack)
     if not exists and state.backup_policy is None:
         raise NotFound(f"there is no stack {stack!r}")
-    if point is not None or not exists or stack_backups.get_stack_backup(state, stack).last_good is not None:
+    if point is not None or not exists or stack_backups.get_stack_backup_state(state, stack).last_good is not None:
         found = await load_recovery_point(call, stack, point)
         source, contents, volumes, warnings = found.source, found.contents, found.volumes, found.warnings
     else:
         live = _list_live_volumes(state, stack)
         source, contents = RestoreSource(stack=stack, at_s=call.now_s), await collect_live_contents(call, stack)
-        volumes = tuple(VolumeRestore(name=short(each.name), source="snapshot", origin=each.name) for each in live)
+        volumes = tuple(
+            VolumeRestore(name=strip_namespace(each.name), source="snapshot", origin=each.name) for each in live
+        )
         warnings = tuple(_warn_about_live_copy(state, live))
-    contents, notes = isolate_contents(contents, clone.namespace)
-    notes += _check_isolation(state, clone.namespace)
+    contents, notes = rewrite_contents_for_clone(contents, clone.namespace)
+    notes += _check_clone_isolation(state, clone.namespace)
     return make_restore(
         call, kind="clone", source=source, contents=contents, volumes=volumes, warnings=[*warnings, *notes]
     )
 
 
-def isolate_contents(contents: StackContents, target: str) -> tuple[StackContents, list[str]]:
+def rewrite_contents_for_clone(contents: StackContents, target: str) -> tuple[StackContents, list[str]]:
     """Return `contents` rewritten for a clone in namespace `target`, and warnings about what was left out. Pure.
 
     Only the fields that are named here are copied, so a new field cannot silently connect a clone to production.
@@ -76,9 +78,11 @@ def isolate_contents(contents: StackContents, target: str) -> tuple[StackContent
         return replace(spec, namespace=target, labels=relabel(spec.labels), networks=networks)
 
     def isolate(saved: R) -> R:
-        apps = {name: move(clones.isolate_app(spec, production)) for name, spec in saved.apps.items()}
+        apps = {name: move(clone_isolation.isolate_cloned_app(spec, production)) for name, spec in saved.apps.items()}
         return replace(
-            saved, apps=apps, jobs={name: move(clones.isolate_job(spec)) for name, spec in saved.jobs.items()}
+            saved,
+            apps=apps,
+            jobs={name: move(clone_isolation.isolate_cloned_job(spec)) for name, spec in saved.jobs.items()},
         )
 
     rendering = contents.rendering
@@ -88,10 +92,10 @@ def isolate_contents(contents: StackContents, target: str) -> tuple[StackContent
         rendering = replace(isolate(rendering), source=source, unapplied=unapplied)
     workloads = isolate(contents)
     volumes = {
-        name: replace(clones.isolate_volume(volume), namespace=target, labels=relabel(volume.labels))
+        name: replace(clone_isolation.isolate_cloned_volume(volume), namespace=target, labels=relabel(volume.labels))
         for name, volume in contents.volumes.items()
     }
-    pooled = {name for name, policy in contents.volume_policies.items() if policy.needs_pool}
+    pooled = {name for name, policy in contents.volume_policies.items() if policy.needs_storage_pool}
     isolated = StackContents(
         namespace=target,
         apps=workloads.apps,
@@ -122,9 +126,11 @@ def isolate_contents(contents: StackContents, target: str) -> tuple[StackContent
     notes = [
         note
         for pair in zip(contents.workloads, isolated.workloads, strict=True)
-        for note in clones.describe_isolation_changes(*pair)
+        for note in clone_isolation.describe_isolation_changes(*pair)
     ]
-    notes += (note for volume in contents.volumes.values() for note in clones.describe_volume_isolation(volume))
+    notes += (
+        note for volume in contents.volumes.values() for note in clone_isolation.describe_volume_isolation(volume)
+    )
     omitted = [*contents.omitted, *(f"network policy {name}" for name in contents.policies)]
     omitted += (
         f"the external endpoints of service {name}" for name, each in contents.services.items() if each.endpoints
@@ -154,8 +160,8 @@ def _isolate_service(service: Service, target: str) -> Service:
 
 def _list_live_volumes(state: State, stack: str) -> list[Volume]:
     volumes = stack_backups.list_volumes_to_back_up(state, stack)
-    unreadable = (stack_backups.explain_unreadable(state, each) for each in volumes)
-    claim = find_conflict(state, Step.STACK_BACKUP, stack)
+    unreadable = (stack_backups.explain_unreadable_volume(state, each) for each in volumes)
+    claim = find_conflicting_claim(state, OperationStep.STACK_BACKUP, stack)
     if obstacle := ("" if claim is None else claim.explain_refusal()) or next(filter(None, unreadable), ""):
         raise Conflict(f"stack {stack!r} has no backup, and cannot be copied now: {obstacle}")
     return volumes
@@ -170,9 +176,9 @@ def _warn_about_live_copy(state: State, volumes: list[Volume]) -> Iterator[str]:
         )
 
 
-def _check_isolation(state: State, target: str) -> list[str]:
+def _check_clone_isolation(state: State, target: str) -> list[str]:
     """Return a warning if the clone may run without isolation. Raises Conflict if it could not run at all."""
-    nodes = [node for node in state.nodes.values() if node.has_live_tasks]
+    nodes = [node for node in state.nodes.values() if node.tasks_count_as_alive]
     if exempt := [node.id for node in nodes if not node.filters_packets and allows_unisolated_workloads(node, target)]:
         return [f"the clone is not isolated on {format_node_ids(exempt)}, because of the label {UNGUARDED_LABEL}"]
     if not any(node.filters_packets for node in nodes):

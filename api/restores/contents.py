@@ -9,19 +9,19 @@ from typing import Protocol, TypeVar
 from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
-from api.deps import CertificateUploads, SecretValues
-from api.restores.deploys import add_deploy_state, find_stable_objects
-from api.restores.objects import collect_objects, map_namespace_rows
-from api.restores.settings import save_git_variables
+from api.deps import CertificateUploads, SecretCipher
+from api.restores.objects import collect_namespace_objects, map_namespace_rows
+from api.restores.saved_deploy_state import add_deploy_state, find_stable_objects
+from api.restores.settings import add_legacy_git_variables
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.certificate import CertificateUnavailable
 from consensus.model.secret import Secret, SecretUnavailable
+from consensus.model.secret_and_config_versions import SecretOrConfigMetadata, make_version_row_key
+from consensus.model.stack_backup_contents import SavedData, SavedVersion, StackContents
 from consensus.model.stack_checkpoint import ReplacedObjects
-from consensus.model.stack_contents import SavedData, SavedVersion, StackContents
 from consensus.model.stack_settings import SETTINGS_SECRET
-from consensus.model.versions import Versioned, version_id
-from consensus.queries.apps.data_uses import list_data_mounts
-from consensus.queries.security.authors import find_author_permissions
+from consensus.queries.apps.secret_and_config_usage import list_secret_or_config_mounts
+from consensus.queries.security.version_authors import find_author_permission_level
 from consensus.store.state import State
 
 R = TypeVar("R")
@@ -32,7 +32,7 @@ class DecryptionDeps(Protocol):
     """The subset of `Deps` that is needed for decryption."""
 
     @property
-    def secret_values(self) -> SecretValues: ...
+    def secret_values(self) -> SecretCipher: ...
 
     @property
     def certificates(self) -> CertificateUploads: ...
@@ -41,7 +41,7 @@ class DecryptionDeps(Protocol):
     def unseal(self) -> Callable[[bytes], bytes]: ...
 
 
-def collect_contents(
+def collect_namespace_contents(
     keys: DecryptionDeps,
     state: State,
     namespace: str,
@@ -56,7 +56,7 @@ def collect_contents(
             instead.
     """
     objects = objects or find_stable_objects(state, namespace)
-    contents = add_deploy_state(state, collect_objects(state, namespace, objects), objects)
+    contents = add_deploy_state(state, collect_namespace_objects(state, namespace, objects), objects)
     omitted = list(contents.omitted)
     records = {STACK_LABEL: objects.files_version, SETTINGS_SECRET: objects.settings_version} if objects else {}
 
@@ -71,12 +71,12 @@ def collect_contents(
                 omitted.append(f"{noun} {name}")
         return saved
 
-    def save_data(table: str, name: str, row: Versioned) -> SavedData:
-        mounts = (mount for spec in contents.workloads for mount in list_data_mounts(spec, table))
+    def save_data(table: str, name: str, row: SecretOrConfigMetadata) -> SavedData:
+        mounts = (mount for spec in contents.workloads for mount in list_secret_or_config_mounts(spec, table))
         used = {mount.used_version for mount in mounts if mount.name == name}
         deployed = records.get(name, 0) if table == "secrets" else 0
         newest = deployed if deployed in row.versions else row.version
-        return _save_secret_or_config(keys, state, row, [*sorted(used.intersection(row.versions) - {newest}), newest])
+        return _export_secret_or_config(keys, state, row, [*sorted(used.intersection(row.versions) - {newest}), newest])
 
     rows = partial(map_namespace_rows, state, namespace=namespace)
     secrets = rows("secrets")
@@ -93,19 +93,21 @@ def collect_contents(
         mount_options=save_all("the password of volume", options, lambda _, each: keys.unseal(each).decode()),
         omitted=tuple(omitted),
     )
-    return save_git_variables(state, keys.secret_values.open, contents, records.get(SETTINGS_SECRET))
+    return add_legacy_git_variables(state, keys.secret_values.open, contents, records.get(SETTINGS_SECRET))
 
 
-def read_plaintext_version(keys: DecryptionDeps, state: State, row: Versioned, number: int) -> bytes:
+def read_plaintext_version(keys: DecryptionDeps, state: State, row: SecretOrConfigMetadata, number: int) -> bytes:
     """Return the plaintext of one version of a secret or config file. Raises SecretUnavailable."""
     if isinstance(row, Secret):
         return keys.secret_values.open(state, row.name, number)
-    return state.config_versions[version_id(row.name, number)].content
+    return state.config_versions[make_version_row_key(row.name, number)].content
 
 
-def _save_secret_or_config(keys: DecryptionDeps, state: State, row: Versioned, numbers: list[int]) -> SavedData:
+def _export_secret_or_config(
+    keys: DecryptionDeps, state: State, row: SecretOrConfigMetadata, numbers: list[int]
+) -> SavedData:
     versions = (
-        SavedVersion(n, read_plaintext_version(keys, state, row, n), find_author_permissions(state, row, n))
+        SavedVersion(n, read_plaintext_version(keys, state, row, n), find_author_permission_level(state, row, n))
         for n in numbers
     )
     saved = SavedData(versions=tuple(versions), description=row.description, labels=row.labels)

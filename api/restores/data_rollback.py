@@ -15,14 +15,18 @@ from api.http.errors import Conflict, NotFound
 from api.restores.host_paths import keep_excluded
 from api.restores.settings import replace_saved_settings
 from api.restores.submission import collect_live_contents, load_recovery_point, make_restore
-from api.stacks.rollbacks import limit_to_mounted_data_authors, mark_newer_objects_deleted
-from api.stacks.settings.rollback import restore_settings
+from api.stacks.rollbacks import cap_permissions_at_data_authors, mark_newer_objects_deleted
+from api.stacks.settings.rollback import plan_settings_rollback
 from consensus.encoding.timestamp import format_utc
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore, make_restore_id
-from consensus.model.stack_contents import StackContents
+from consensus.model.stack_backup_contents import StackContents
 from consensus.model.stack_deploy import StackDeploy, make_deploy_id
-from consensus.queries.backups.deploy_points import LocalPoint, find_local_point, list_undone_deploys
-from consensus.queries.backups.stack_backups import get_stack_backup, list_uncovered
+from consensus.queries.backups.deploy_recovery_points import (
+    LocalRecoveryPoint,
+    find_local_recovery_point,
+    list_deploys_undone_by_rollback,
+)
+from consensus.queries.backups.stack_backups import get_stack_backup_state, list_data_not_backed_up
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
@@ -35,14 +39,14 @@ async def prepare_data_rollback(call: Call, stack: str, to: int | None, *, is_pa
     state = call.state
     if to is not None and make_deploy_id(stack, to) not in state.stack_deploys:
         raise NotFound(f"to: stack {stack!r} has no deploy {to}; `hivemind stack history {stack}` lists them")
-    if not (undone := list_undone_deploys(state, stack, to)):
+    if not (undone := list_deploys_undone_by_rollback(state, stack, to)):
         raise Conflict(f"stack {stack!r} has no deploy to roll back{'' if to is None else f' after deploy {to}'}")
-    if to is None and (restore := _find_later_restore(state, undone)):
+    if to is None and (restore := _find_restore_undoing_deploys(state, undone)):
         raise Conflict(
             f"stack {stack!r} has no deploy to roll back, because restore {restore} has already replaced deploy"
             f" {undone[-1].number}; `hivemind backup undo {stack}` reverses that, and --to selects a deploy"
         )
-    local = find_local_point(state, undone)
+    local = find_local_recovery_point(state, undone)
     if local is not None and local.snapshots and (local.is_complete or is_partial):
         return await _prepare_snapshot_rollback(call, stack, local)
     gaps = (
@@ -61,7 +65,7 @@ async def prepare_data_rollback(call: Call, stack: str, to: int | None, *, is_pa
     return replace(row, warnings=(f"using a backup, because {lack}", *row.warnings))
 
 
-def _find_later_restore(state: State, undone: Sequence[StackDeploy]) -> int:
+def _find_restore_undoing_deploys(state: State, undone: Sequence[StackDeploy]) -> int:
     """Return the number of a restore that has already undone the `undone` deploys, or 0 if there is none.
 
     After such a restore, the data from just before these deploys would be newer than the current data.
@@ -88,13 +92,13 @@ async def prepare_rollback_from_backup(call: Call, stack: str, point: str) -> Re
     )
 
 
-async def _prepare_snapshot_rollback(call: Call, stack: str, local: LocalPoint) -> Restore:
+async def _prepare_snapshot_rollback(call: Call, stack: str, local: LocalRecoveryPoint) -> Restore:
     objects = mark_newer_objects_deleted(call.state, stack, local.objects)
-    limit_to_mounted_data_authors(call, stack, objects)
-    restored = await restore_settings(call, stack, objects)
+    cap_permissions_at_data_authors(call, stack, objects)
+    restored = await plan_settings_rollback(call, stack, objects)
     contents = await collect_live_contents(call, stack, restored.objects)
     if restored.settings is not None:
-        contents = replace_saved_settings(contents, restored.settings, call.author.rights)
+        contents = replace_saved_settings(contents, restored.settings, call.author.permission_level)
     # Other apps and jobs of the namespace keep running.
     apps = {name: spec for name, spec in contents.apps.items() if name in objects.apps}
     jobs = {name: spec for name, spec in contents.jobs.items() if name in objects.jobs}
@@ -109,12 +113,12 @@ async def _prepare_snapshot_rollback(call: Call, stack: str, local: LocalPoint) 
     )
 
 
-def _warn_about_partial_rollback(state: State, contents: StackContents, local: LocalPoint) -> Iterator[str]:
+def _warn_about_partial_rollback(state: State, contents: StackContents, local: LocalRecoveryPoint) -> Iterator[str]:
     yield from (f"volume {name} keeps its current data: {reason}" for name, reason in local.missing.items())
-    for name, _ in list_uncovered(state, contents.namespace):
+    for name, _ in list_data_not_backed_up(state, contents.namespace):
         if name not in local.missing:
             yield f"{name} keeps its current data: it is not a local volume"
-    for path in sorted(get_stack_backup(state, contents.namespace).settings.included):
+    for path in sorted(get_stack_backup_state(state, contents.namespace).settings.included_host_paths):
         yield f"host path {path} keeps its current data"
     if local.spread_s:
         yield f"the snapshots were taken up to {math.ceil(local.spread_s)} s apart, so their last writes may not match"

@@ -18,17 +18,17 @@ from consensus.model.mounts import normalize_path
 from consensus.model.path_patterns import PatternError
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.restore import PathRestore, VolumeRestore
-from consensus.model.stack_contents import StackContents
+from consensus.model.stack_backup_contents import StackContents
 from consensus.queries.backups.host_path_backups import NoHolder, find_host_path_node, map_host_paths_to_nodes
 from consensus.queries.backups.restores import find_volume, has_data
-from consensus.queries.backups.stack_backups import get_stack_backup, list_exclude_patterns
-from consensus.store import lookups
+from consensus.queries.backups.stack_backups import get_stack_backup_state, list_exclude_patterns
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 
-def authorise_host_paths(call: Call, field: str) -> None:
+def authorise_host_path_restore(call: Call, field: str) -> None:
     """Raise PermissionDenied unless the user has node access, since the daemon accesses host paths as root."""
-    if not call.author.may_change_nodes:
+    if not call.author.may_grant_node_access:
         raise PermissionDenied(f"{field}: host paths need permission {call.author.missing_permission_text}")
 
 
@@ -53,7 +53,7 @@ def plan_host_path_restores(
         except NoHolder as error:
             raise Conflict(f"host path {path}: {error}") from None
         keeps = _list_kept_file_patterns(
-            entry, list_exclusion_patterns(get_stack_backup(state, point.name).settings.exclude, path)
+            entry, list_exclusion_patterns(get_stack_backup_state(state, point.name).settings.exclude, path)
         )
         planned.append(
             PathRestore(
@@ -93,9 +93,11 @@ def warn_about_host_paths(state: State, point: RecoveryPoint, paths: Sequence[Pa
     for each in paths:
         sources = (
             path
-            for path in state.list_terms(lookups.SPECS_BY_HOST_PATH)
+            for path in state.list_terms(secondary_indexes.SPECS_BY_HOST_PATH)
             if paths_overlap(normalize_path(path), each.path)
         )
-        keys = state.find(lookups.SPECS_BY_HOST_PATH, *(path for path in sources if normalize_path(path) != "/"))
+        keys = state.find(
+            secondary_indexes.SPECS_BY_HOST_PATH, *(path for path in sources if normalize_path(path) != "/")
+        )
         if others := sorted({state.specs[key].namespace for key in keys} - {point.name}):
             yield f"host path {each.path} is also mounted by {', '.join(others[:10])}, which this restore does not stop"

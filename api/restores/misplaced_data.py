@@ -10,10 +10,14 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.misplaced_data import find_misplaced_directory, has_secret_in_data_directory, restore_original_path
+from consensus.model.misplaced_data_directory import (
+    find_misplaced_directory,
+    has_secret_in_data_directory,
+    restore_original_path,
+)
 from consensus.model.mounts import DataMount
 from consensus.model.side_container import SideContainer
-from consensus.model.stack_contents import StackContents
+from consensus.model.stack_backup_contents import StackContents
 
 C = TypeVar("C", AppSpec, SideContainer)
 
@@ -24,7 +28,7 @@ def repair_data_directories(contents: StackContents) -> tuple[StackContents, lis
 
     def read(mount: DataMount) -> bytes:
         saved = contents.secrets.get(mount.name)
-        return b"" if saved is None else saved.get_value(mount.used_version)
+        return b"" if saved is None else saved.get_version_value(mount.used_version)
 
     def repair(container: C) -> C:
         if (found := find_misplaced_directory(container, read)) is None:

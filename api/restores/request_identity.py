@@ -5,20 +5,20 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from api.auth.deploy_identity import build_author_identity, build_rollback_identity
-from api.dispatch.call import Call, Services
-from api.stacks.deploy_steps import make_stack_call
+from api.dispatch.call import Call, SharedApiServices
+from api.stacks.deploy_steps import make_synthetic_stack_request
 from consensus.model.restore import Restore
 from consensus.model.stack_deploy import StackDeploy
 from consensus.queries.backups.restore_progress import SYSTEM
 
 
-def make_system_call(services: Services, stack: str) -> Call:
+def make_system_call(services: SharedApiServices, stack: str) -> Call:
     """Return a request made by the cluster itself, which has all permissions."""
     identity = build_rollback_identity(services.deps.replica.state, StackDeploy(stack=stack, number=0, author=SYSTEM))
-    return make_stack_call(services, stack, "restores", replace(identity, login="restore"))
+    return make_synthetic_stack_request(services, stack, "restores", replace(identity, login="restore"))
 
 
-def make_author_call(services: Services, row: Restore) -> Call:
+def make_author_call(services: SharedApiServices, row: Restore) -> Call:
     """Return a request with the permissions that a deploy by the restore's author would have.
 
     Raises PermissionDenied.
@@ -30,6 +30,6 @@ def make_author_call(services: Services, row: Restore) -> Call:
         identity = build_rollback_identity(state, deploy)
     else:
         identity = build_author_identity(state, deploy, services.deps.now_s())
-    return make_stack_call(
+    return make_synthetic_stack_request(
         services, row.stack, f"restores/{row.number}", replace(identity, login=f"restore:{row.number}")
     )

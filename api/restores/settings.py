@@ -10,23 +10,23 @@ from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.settings_store import (
     DESCRIPTION,
     SettingsStore,
-    find_git_config,
-    open_store,
+    find_stack_pipeline_config,
+    open_settings_store,
     plan_pipeline_variable_sync,
 )
 from api.dispatch.call import Call
 from api.http.errors import Conflict, Unavailable
-from consensus.log.features import ONE_VARIABLE_STORE, STACK_SETTINGS
+from consensus.log.feature_levels import ONE_VARIABLE_STORE, STACK_SETTINGS
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.ownership import AuthorRights
-from consensus.model.stack_contents import SavedData, SavedVersion, StackContents
+from consensus.model.stack_backup_contents import SavedData, SavedVersion, StackContents
 from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings, encode_settings
-from consensus.queries.apps.unresolved_references import OpenSecret
+from consensus.queries.apps.unresolved_secret_references import OpenSecret
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store.state import State
 
 
-def save_git_variables(
+def add_legacy_git_variables(
     state: State, open_secret: OpenSecret, contents: StackContents, version: int | None
 ) -> StackContents:
     """Add a git-deployed stack's variables to `contents` if version 0.7.0 stored them in the pipeline, which is not
@@ -49,7 +49,7 @@ def save_git_variables(
     return contents
 
 
-def plan_saved_settings(call: Call, stack: str, contents: StackContents) -> tuple[StackContents, list[PlannedChange]]:
+def plan_settings_restore(call: Call, stack: str, contents: StackContents) -> tuple[StackContents, list[PlannedChange]]:
     """Return `contents` with the settings in the stack's current storage format, and any pipeline variable update.
 
     If no settings were saved, the current ones are removed, because the restored services lack them. Raises ApiError.
@@ -58,16 +58,16 @@ def plan_saved_settings(call: Call, stack: str, contents: StackContents) -> tupl
     if call.state.feature_level < STACK_SETTINGS or _are_settings_omitted(contents):
         return contents, []
     try:
-        store = open_store(call, stack)
+        store = open_settings_store(call, stack)
     except (Conflict, Unavailable):
         # A restore is the way to repair damaged settings, so it must not depend on reading them.
         store = SettingsStore(call.state, lambda *_: encode_settings(StackSettings()), stack)
-    if saved is None and store.row is None and find_git_config(call.state, stack) is None:
+    if saved is None and store.row is None and find_stack_pipeline_config(call.state, stack) is None:
         return contents, []
-    settings = store.read_from_backup(None if saved is None else saved.get_value())
+    settings = store.read_from_backup(None if saved is None else saved.get_version_value())
     view = plan_pipeline_variable_sync(call.state, stack, settings, contents.secrets)
     if saved is not None or store.row is not None or view:
-        contents = _set_settings_secret(contents, store.encode(settings), call.author.rights)
+        contents = _set_settings_secret(contents, store.encode(settings), call.author.permission_level)
     return contents, [PlannedChange("pipeline", stack, "update", operation) for operation in view.values()]
 
 

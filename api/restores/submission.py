@@ -14,34 +14,39 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.admission.data_placement import require_allowed_node
+from api.dispatch.backup_repository import use_repository
 from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call
-from api.dispatch.repositories import use_repository
 from api.http.errors import Conflict, NotFound, PermissionDenied, translate_refusal
-from api.resources.names import get_read_permission
-from api.restores.contents import collect_contents
-from api.restores.forecast import warn_about_blockers, warn_about_lost_nodes
-from api.restores.selection import explain_ambiguous_point, has_same_owner
-from api.restores.swap import SwapPlan, dry_run_swap
+from api.resources.name_resolution import get_read_permission
+from api.restores.advance_warnings import warn_about_lost_nodes, warn_if_stack_cannot_start
+from api.restores.contents import collect_namespace_contents
+from api.restores.default_point_checks import explain_unsafe_default_point, is_owned_by_same_tenant
+from api.restores.stack_replacement import SwapPlan, dry_run_swap
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import AnyCommand, BeginRestore
-from consensus.log.features import RESTORES
+from consensus.log.feature_levels import RESTORES
 from consensus.model.ownership import Person
 from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, RepositoryAccess, parse_selector_cutoff
 from consensus.model.restore import Restore, RestoreKind, RestoreSource, VolumeRestore
 from consensus.model.secret import SecretUnavailable
+from consensus.model.stack_backup_contents import StackContents, decode_contents, encrypt_confidential_fields
 from consensus.model.stack_checkpoint import ReplacedObjects
-from consensus.model.stack_contents import StackContents, decode_contents, seal_contents
 from consensus.model.stack_deploy import DeployAuthor
 from consensus.outcomes import refuse_feature_level
 from consensus.queries.backups.backup_images import describe_missing_contents, list_external_images
 from consensus.queries.backups.restore_progress import SYSTEM
-from consensus.queries.backups.restores import find_newest_restore, find_volume, has_data, list_point_volumes
+from consensus.queries.backups.restores import (
+    find_newest_restore,
+    find_volume,
+    has_data,
+    make_volume_restores_from_point,
+)
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.stack_history import describe_reverted_deploys
-from consensus.queries.volumes.architectures import find_architecture, warn_of_restore
+from consensus.queries.stacks.stack_history import describe_deploys_lost_by_restore
+from consensus.queries.volumes.architecture_warnings import find_architecture, warn_of_cross_architecture_restore
 from consensus.store.state import State
-from runtime.backups.clusters.choice import read_cluster_choice
+from runtime.backups.clusters.cluster_choice import read_cluster_choice
 
 _VOLUME_CHECK_TIMEOUT_S = 10.0
 _REPLACE_DATA = RequiredPermission(Access.OPERATE, "volumes:update")
@@ -70,7 +75,7 @@ def authorise_restore(call: Call, stack: str) -> None:
     A restore replaces the stack's data, and gives its containers secrets that may have been deleted since.
     """
     for need in (VIEW_ENV, _REPLACE_DATA, get_read_permission("secrets")):
-        call.identity.authorise_in(need, stack)
+        call.identity.authorise_in_namespace(need, stack)
     if call.state.feature_level < RESTORES:
         raise translate_refusal(refuse_feature_level(call.state.feature_level, RESTORES))
 
@@ -89,17 +94,17 @@ async def load_recovery_point(
     When selecting by time, points that contain all `host_paths` are preferred.
     """
     authorise_restore(call, stack)
-    call.identity.authorise_in(_READ_BACKUPS, stack)
+    call.identity.authorise_in_namespace(_READ_BACKUPS, stack)
     try:
         with use_repository(call, access) as repository:
             listing, is_by_time = await repository.list_points(stack), parse_selector_cutoff(wanted) is not None
             choice = await read_cluster_choice(
                 repository, listing.points, call.state.cluster if access is None else None
             )
-            points = choice.select(listing.points) if is_by_time else listing.points
+            points = choice.filter_points(listing.points) if is_by_time else listing.points
             if host_paths and is_by_time:
                 points = [p for p in points if {v.host_path for v in p.volumes}.issuperset(host_paths)] or points
-            point = replace(listing, points=points).select(wanted)
+            point = replace(listing, points=points).select_undamaged_point(wanted)
             skipped = list[str]()
             if (limit_s := parse_selector_cutoff(wanted)) is not None:
                 skipped = await repository.warn_of_absent(stack, point.incarnation, point.id, limit_s)
@@ -109,7 +114,7 @@ async def load_recovery_point(
             # data.
             with trio.move_on_after(_VOLUME_CHECK_TIMEOUT_S):
                 if not salvages:
-                    await repository.check_volumes(point)
+                    await repository.check_volume_blobs_exist(point)
             contents = await trio.to_thread.run_sync(
                 decode_contents, await repository.read_contents(point, salvages=salvages)
             )
@@ -118,22 +123,22 @@ async def load_recovery_point(
     except msgspec.DecodeError as error:
         raise Conflict(f"the recovery point is invalid, or from a newer version of Hivemind: {error}") from error
     _validate_contents_namespace(contents, stack)
-    is_admin = call.identity.reach(VIEW_ENV).everywhere
+    is_admin = call.identity.get_allowed_namespaces(VIEW_ENV).everywhere
     if contents.tenant != call.state.tenant_by_namespace.get(stack, "") and not is_admin:
         raise PermissionDenied(f"namespace {stack!r} had another owner at that time, so only an admin can restore it")
     local = {name for name, volume in contents.volumes.items() if volume.type == "local"}
-    volumes = list_point_volumes(point)
+    volumes = make_volume_restores_from_point(point)
     if len(local.intersection(each.name for each in volumes)) < len(volumes):
         raise Conflict("the recovery point is invalid: its data does not match its volumes")
     source = RestoreSource(
         stack=stack, point=point.id, incarnation=point.incarnation, at_s=point.at_s, access=access, salvages=salvages
     )
-    visible = [each for each in listing.points if is_admin or has_same_owner(call.state, each)]
+    visible = [each for each in listing.points if is_admin or is_owned_by_same_tenant(call.state, each)]
     warnings = [
         *_warn_about_missing_data(point, contents),
-        *warn_of_restore(point, partial(_list_architectures, call.state, stack)),
+        *warn_of_cross_architecture_restore(point, partial(_list_target_node_architectures, call.state, stack)),
     ]
-    if is_by_time and (alternatives := choice.describe_alternatives(point, visible)):
+    if is_by_time and (alternatives := choice.describe_diverging_clusters(point, visible)):
         warnings.append(alternatives)
     return LoadedRecoveryPoint(
         point,
@@ -141,7 +146,7 @@ async def load_recovery_point(
         source,
         volumes,
         (*warnings, *skipped),
-        explain_ambiguous_point(point, contents, visible),
+        explain_unsafe_default_point(point, contents, visible),
     )
 
 
@@ -149,12 +154,12 @@ async def collect_live_contents(call: Call, stack: str, objects: ReplacedObjects
     """Return the contents that a recovery point made now would hold. `objects` override the live objects."""
     authorise_restore(call, stack)
     try:
-        return await trio.to_thread.run_sync(collect_contents, call.deps, call.state, stack, objects)
+        return await trio.to_thread.run_sync(collect_namespace_contents, call.deps, call.state, stack, objects)
     except SecretUnavailable as error:
         raise Conflict(str(error)) from error
 
 
-def _list_architectures(state: State, stack: str, name: str) -> set[str]:
+def _list_target_node_architectures(state: State, stack: str, name: str) -> set[str]:
     """Return the CPU architectures of the nodes that may receive a volume's data."""
     volume = find_volume(state, stack, name)
     if volume is not None and has_data(state, volume):
@@ -182,7 +187,7 @@ def _validate_contents_namespace(contents: StackContents, stack: str) -> None:
         raise Conflict(f"the recovery point is invalid: it has the contents of namespace {contents.namespace!r}")
 
 
-def enable_wal_replay_for_lost(state: State, found: LoadedRecoveryPoint) -> tuple[VolumeRestore, ...]:
+def enable_wal_replay_for_lost_data(state: State, found: LoadedRecoveryPoint) -> tuple[VolumeRestore, ...]:
     """Return the volume restores, set to replay the WAL archive for databases whose data is lost.
 
     For data that still exists, replaying the archived commits would repeat the damage that the restore is meant to
@@ -195,7 +200,7 @@ def enable_wal_replay_for_lost(state: State, found: LoadedRecoveryPoint) -> tupl
 
 def make_restore_author(call: Call) -> DeployAuthor | None:
     person = Person(user_id=call.identity.user_id, key_id=call.identity.key_id or "")
-    author = DeployAuthor(person=person, username=call.identity.username, rights=call.author.rights)
+    author = DeployAuthor(person=person, username=call.identity.username, rights=call.author.permission_level)
     return None if person == SYSTEM.person else author
 
 
@@ -215,12 +220,12 @@ def make_restore(
         author=make_restore_author(call),
         source=source,
         volumes=tuple(volumes),
-        contents=seal_contents(contents, call.deps.seal),
+        contents=encrypt_confidential_fields(contents, call.deps.seal),
         warnings=tuple(warnings),
     )
 
 
-async def begin_restore(
+async def admit_and_commit_restore(
     call: Call, row: Restore, records: Sequence[AnyCommand] = (), *, dry_run: bool = False, stored: Collection[str] = ()
 ) -> tuple[Restore, SwapPlan]:
     """Run admission for the whole restore, then commit `records` and the restore's row.
@@ -236,17 +241,17 @@ async def begin_restore(
     newest = find_newest_restore(call.state, row.stack)
     row = replace(row, number=1 if newest is None else newest.number + 1, created_at_s=call.now_s)
     plan = await dry_run_swap(call, row, [*records, BeginRestore(row)])
-    warnings = (*_warn_about_deploys(call.state, row), *warn_about_lost_nodes(call.state, row), *plan.warnings)
+    warnings = (*_warn_about_reverted_deploys(call.state, row), *warn_about_lost_nodes(call.state, row), *plan.warnings)
     row = replace(row, warnings=(*row.warnings, *warnings))
     # These blockers may be resolved before the restore ends, so they are not stored.
-    obstacles = await warn_about_blockers(call, row, asks_registries=dry_run, stored=stored)
+    obstacles = await warn_if_stack_cannot_start(call, row, asks_registries=dry_run, stored=stored)
     if not dry_run:
         await run_atomically(call, [], titles=["restore"] * (len(records) + 1), last=[*records, BeginRestore(row)])
     return replace(row, warnings=(*row.warnings, *obstacles)), plan
 
 
-def _warn_about_deploys(state: State, row: Restore) -> Iterator[str]:
-    reverted = "" if row.contents is None else describe_reverted_deploys(state, row.stack, row.source.at_s)
+def _warn_about_reverted_deploys(state: State, row: Restore) -> Iterator[str]:
+    reverted = "" if row.contents is None else describe_deploys_lost_by_restore(state, row.stack, row.source.at_s)
     if reverted:
         yield f"this undoes {reverted}"
     if find_stack_pipeline(state, row.stack) is None:
@@ -269,4 +274,4 @@ async def submit_restore(
 ) -> Restore:
     """Begin a restore into the namespace of `contents`."""
     row = make_restore(call, kind=kind, source=source, contents=contents, volumes=volumes, warnings=warnings)
-    return (await begin_restore(call, row, records))[0]
+    return (await admit_and_commit_restore(call, row, records))[0]

@@ -1,10 +1,10 @@
 """The API's routes, with one file per resource type.
 
 resource_types.py    the route modules in the order of the OpenAPI document, and their resource types
-delegation.py        limits the permissions that a client may grant
-lock_out.py          locks out a removed machine by rotating the keys and tokens that it knows
+permission_granting.py  limits the permissions that a client may grant
+removed_node_lockout.py  locks out a removed machine by rotating the keys and tokens that it knows
 tenant_bodies.py     request bodies for creating and updating tenants
-tenant_contents.py   the operations that delete everything in a tenant's namespaces
+tenant_deletion.py   the operations that delete everything in a tenant's namespaces
 top_level_domains.py  detects namespace names that would shadow public or local domains in containers
 
 apps.py              apps; deployments.py: their changes and history; app_requests.py: their access logs
@@ -34,12 +34,12 @@ database_logins.py   connection details and the URL of a stack's managed databas
 databases.py         databases: replication, point-in-time recovery and major upgrades
 survival.py          failure impact: what stops if a node fails
 volume_undo.py       what replacing a volume's data would lose, and how to undo that
-earlier_backups.py   warns about other clusters' backups in a schedule's target
-stored_dumps.py      loads a backup schedule's dumps into an app
+foreign_backup_warning.py  warns about other clusters' backups in a schedule's target
+dump_restore.py      loads a backup schedule's dumps into an app
 wal_archive_hint.py  warns if the WAL archive is newer than the backup being restored
 kept_copies.py       retained data: replaced volume data that is kept for recovery
 domains.py           domains; certificates.py: their certificates
-addresses.py         floating addresses; address_checks.py: checks that a new address is free
+addresses.py         floating addresses; floating_address_checks.py: checks that a new address is free
 secrets.py           secrets; config_files.py: config files
 namespaces.py        namespaces; tenants.py: the teams that own them
 network_policies.py  network policies; security_policies.py: which images may run

@@ -9,26 +9,26 @@ from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, translate_refusal
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.routes.address_checks import check_address
+from api.resources.subject import RouteTargetRow
+from api.routes.floating_address_checks import check_address
 from api.views.address import FloatingAddressItem, NewAddressBody, make_address_item
 from consensus.authorization.access import Access
 from consensus.commands import CreateAddress, DeleteAddress
-from consensus.model.address import FloatingAddress, parse_address
+from consensus.model.floating_address import FloatingAddress, canonicalize_ip_address
 from consensus.outcomes import refuse_feature_level
 from consensus.store.tables import get_row_table
 
-_SUBJECT = Subject("addresses", "address")
+_SUBJECT = RouteTargetRow("addresses", "address")
 ADDRESS = ResourceType(
     name="FloatingAddress",
     plural="floating_addresses",
     permission="addresses:read",
     table="addresses",
     item=lambda context, key: make_address_item(context.state, context.state.addresses[key], context.addresses.read()),
-    listing=Listing("addresses", FloatingAddressItem),
+    listing=ListEndpointSpec("addresses", FloatingAddressItem),
 )
 
 
@@ -49,7 +49,7 @@ async def create_address(call: Call) -> Response:
     """Create a floating IP address. The nodes first check that no machine in their LAN uses it."""
     body = await call.decode_body(NewAddressBody)
     try:
-        row = FloatingAddress(**{**asdict(body), "address": parse_address(body.address)})
+        row = FloatingAddress(**{**asdict(body), "address": canonicalize_ip_address(body.address)})
     except ValueError as error:
         raise InvalidRequest(f"address: {error}") from None
     state = call.state

@@ -6,7 +6,7 @@ from api.dispatch.call import Call
 from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
 from api.http.responses import Response
 from api.resources.route import Route
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from api.routes.observability import ExportTest
 from consensus.authorization.access import Access
 from consensus.commands import CreateAlertReceiver, DeleteAlertReceiver, UpdateAlertReceiver
@@ -33,7 +33,9 @@ ALERT_RECEIVER = declare_crud_resource(
 
 async def test_receiver(call: Call) -> Response:
     """Send a test message to an alert receiver, and report whether it was accepted."""
-    receiver = call.require_row(call.state.alert_receivers, ALERT_RECEIVER.variable, ALERT_RECEIVER.words)
+    receiver = call.require_row_named_in_path(
+        call.state.alert_receivers, ALERT_RECEIVER.path_variable_name, ALERT_RECEIVER.display_name
+    )
     problem = await call.deps.exports.test_receiver(receiver)
     return Response(ExportTest(not problem, problem or "The receiver accepted a test message"))
 
@@ -49,7 +51,7 @@ ROUTES = (
         permission="alert-receivers:update",
         handler=test_receiver,
         answer=ExportTest,
-        subject=Subject("alert_receivers", ALERT_RECEIVER.variable),
+        subject=RouteTargetRow("alert_receivers", ALERT_RECEIVER.path_variable_name),
         replicated=False,
     ),
 )

@@ -7,12 +7,12 @@ from msgspec import Struct
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from api.views.container import format_optional_time
-from api.views.stack_cause import AlertCause, find_alert_cause
+from api.views.stack_failure_cause import AlertCause, find_failed_deploy_behind_alert
 from consensus.authorization.access import Access
 from consensus.commands import AcknowledgeAlert
 from consensus.encoding.timestamp import format_utc
@@ -63,7 +63,7 @@ def make_alert_item(state: State, alert: Alert) -> AlertItem:
         acknowledged_by=alert.acknowledged_by,
         acknowledged_at=format_optional_time(alert.acknowledged_at_s),
         title=make_title(alert),
-        cause=find_alert_cause(state, alert),
+        cause=find_failed_deploy_behind_alert(state, alert),
     )
 
 
@@ -74,7 +74,7 @@ ALERT = ResourceType(
     table="alerts",
     order=lambda state: sorted(state.alerts, key=lambda i: (-state.alerts[i].created_at_s, i)),
     item=lambda context, key: make_alert_item(context.state, context.state.alerts[key]),
-    listing=Listing("alerts", AlertItem),
+    listing=ListEndpointSpec("alerts", AlertItem),
 )
 
 
@@ -88,7 +88,7 @@ async def acknowledge(call: Call) -> Response:
     return Response(Message(id=alert_id, message="Alert acknowledged successfully"))
 
 
-_ALERT = Subject("alerts", "id")
+_ALERT = RouteTargetRow("alerts", "id")
 
 ROUTES = (
     make_list_route(ALERT, "/alerts", "alerts.list_alerts", "List the alerts whose cause persists."),

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.containers.fan_out import NodeProblem, call_nodes
+from api.containers.fan_out import NodeProblem, call_service_on_nodes
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Response
 from api.resources.route import Route
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from consensus.authorization.access import Access
 from consensus.encoding.timestamp import format_utc
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from runtime.proxy.access_log import READ_REQUESTS
-from runtime.proxy.handled_request import HandledRequest, RequestQuery
+from runtime.proxy.access_log_types import HandledRequest, RequestQuery
 
 DEFAULT_LIMIT, MAX_LIMIT = 100, 10_000
 
@@ -64,12 +64,14 @@ async def get_app_requests(call: Call) -> Response:
         raise NotFound(f"there is no app {name!r}")
     query = RequestQuery(
         namespace=app.spec.namespace,
-        app=short(name),
+        app=strip_namespace(name),
         limit=call.query.integer("limit", least=1, most=MAX_LIMIT) or DEFAULT_LIMIT,
         since_s=call.query.time_s("since") or 0.0,
         status=_parse_status_filter(call),
     )
-    answers, problems = await call_nodes(call.state, call.deps.nodes, call.query.text("node"), READ_REQUESTS, query)
+    answers, problems = await call_service_on_nodes(
+        call.state, call.deps.nodes, call.query.text("node"), READ_REQUESTS, query
+    )
     found = sorted(
         ((each, node_id) for node_id, rows in answers.items() for each in rows), key=lambda item: item[0].ended_at_s
     )
@@ -111,7 +113,7 @@ ROUTES = (
         access=Access.VIEW,
         permission="logs:read",
         handler=get_app_requests,
-        owner=Subject("apps", "app_name"),
+        owner=RouteTargetRow("apps", "app_name"),
         answer=AppRequests,
         parameters=(
             Parameter("limit", Kind.INTEGER, f"at most this many, the newest ones; by default {DEFAULT_LIMIT}"),

@@ -15,29 +15,29 @@ from api.events.feed import EventFilter, list_all_stored_events
 from api.http.errors import Conflict, InternalError, PermissionDenied, translate_refusal
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.specs import image_pins
-from api.specs.anonymous_data import warn_of_anonymous_volumes
-from api.specs.app_updates import pin_images, update
-from api.specs.data_access import authorise_data_access
+from api.resources.subject import RouteTargetRow
+from api.specs import image_digest_pinning
+from api.specs.anonymous_volume_warnings import warn_of_anonymous_volumes
+from api.specs.app_updates import pin_images_to_digests, update
 from api.specs.engine_warnings import list_engine_warnings
 from api.specs.identical_images import keep_digests_if_identical
-from api.specs.retained_digests import RunningImages, is_from_catalog
+from api.specs.retained_digests import RunningImageDigests, is_from_catalog
+from api.specs.secret_and_config_access import authorise_secret_and_config_use
 from api.views.app import AppDetail, AppItem, app_detail, make_app_item
-from api.views.stack import find_files_secret
+from api.views.stack import find_stack_files_secret
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import CreateDeployment, DeleteApp, DeployApp, RestartApp, ScaleApp, StartApp, StopApp
-from consensus.log.features import ENDING_APPS
+from consensus.log.feature_levels import ENDING_APPS
 from consensus.model.app import App
 from consensus.model.app_spec import MAX_REPLICAS, STACK_LABEL, AppSpec
 from consensus.model.deployment import Change
 from consensus.model.image import known_digest
-from consensus.model.namespace import qualified, short
+from consensus.model.namespace import qualify_name, strip_namespace
 from consensus.outcomes import Deployed, Refusal, Scaled
-from consensus.queries.apps.dependencies import count_replicas_before_stop, is_stopped
+from consensus.queries.apps.dependencies import count_replicas_before_stop, is_app_stopped
 from consensus.store.tables import find_namespace
 
 
@@ -101,7 +101,7 @@ APP = ResourceType(
     detail=lambda context, key: app_detail(
         context.state, context.state.apps[key], context.now_s, context.deploy_watch_s
     ),
-    listing=Listing("apps", AppItem),
+    listing=ListEndpointSpec("apps", AppItem),
     type=AppDetail,
     env_need=VIEW_ENV,
     strings={"service": "service_name"},
@@ -111,25 +111,29 @@ APP = ResourceType(
 
 async def deploy(call: Call) -> Response:
     """Deploy a new app or, with `update`, update an existing one."""
-    spec = await call.resolve_new_namespace(await call.decode_body(AppSpec))
-    await call.refuse(spec.problems())
+    spec = await call.with_resolved_namespace(await call.decode_body(AppSpec))
+    await call.raise_for_body_problems(spec.problems())
     updates = call.query.boolean(_UPDATE.name)
     looks = updates and call.reach.holds(spec.namespace)
-    name = call.resolve_key("apps", qualified(spec.namespace, spec.name)) if looks else ""
+    name = call.resolve_name_to_row_key("apps", qualify_name(spec.namespace, spec.name)) if looks else ""
     before = call.state.apps.get(name)
     if looks and before is None:
-        call.depend_on_name("apps", spec.namespace, spec.name)
+        call.require_named_row_unchanged("apps", spec.namespace, spec.name)
     if before is not None and not call.query.boolean(_DRY_RUN.name):
-        call.identity.authorise_in(_UPDATE_PERMISSION, spec.namespace)
+        call.identity.authorise_in_namespace(_UPDATE_PERMISSION, spec.namespace)
         done = await update(call, name, spec, before.spec)
-        message, service = "Application update started", short(before.service_name)
-        return Response(DeployAnswer(short(name), [], service, message, done.warnings, done.deployment_id), status=201)
-    authorise_data_access(call, spec)
+        message, service = "Application update started", strip_namespace(before.service_name)
+        return Response(
+            DeployAnswer(strip_namespace(name), [], service, message, done.warnings, done.deployment_id), status=201
+        )
+    authorise_secret_and_config_use(call, spec)
     if before is None:
-        pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace)
+        pins = await image_digest_pinning.resolve_digests(
+            call, image_digest_pinning.list_unresolved_images(spec), spec.namespace
+        )
         spec = pins.pin_spec(spec)
     else:
-        spec, pins = await pin_images(call, spec, before.spec)
+        spec, pins = await pin_images_to_digests(call, spec, before.spec)
     warnings = [*pins.warnings, *list_engine_warnings(call, spec)]
     warnings += await warn_of_anonymous_volumes(call, call.state, [spec])
     if call.reach.holds(spec.namespace):
@@ -140,17 +144,23 @@ async def deploy(call: Call) -> Response:
     if not isinstance(outcome, Deployed):
         raise InternalError(f"unexpected outcome of a deploy: {type(outcome).__name__}")
     message, warnings = "Application deployed successfully", [*warnings, *call.image_warnings]
-    answer = DeployAnswer(short(outcome.name), outcome.task_ids, short(outcome.service), message, warnings)
+    answer = DeployAnswer(
+        strip_namespace(outcome.name), outcome.task_ids, strip_namespace(outcome.service), message, warnings
+    )
     return Response(answer, status=201)
 
 
 async def _dry_run_deploy(call: Call, spec: AppSpec, warnings: list[str], *, updates: bool) -> Response:
-    call.require(spec.namespace)
-    before = call.state.apps.get(call.resolve_key("apps", qualified(spec.namespace, spec.name))) if updates else None
+    call.require_permission_in_namespace(spec.namespace)
+    before = (
+        call.state.apps.get(call.resolve_name_to_row_key("apps", qualify_name(spec.namespace, spec.name)))
+        if updates
+        else None
+    )
     if before is None:
         await call.perform_dry_run(DeployApp(spec))
     else:
-        call.identity.authorise_in(_UPDATE_PERMISSION, spec.namespace)
+        call.identity.authorise_in_namespace(_UPDATE_PERMISSION, spec.namespace)
         change = Change(spec=replace(spec, name=before.name))
         await call.perform_dry_run(CreateDeployment(app=before.name, change=change, execute=True))
     plan = call.deps.plan_deploy
@@ -171,7 +181,7 @@ async def _dry_run_deploy(call: Call, spec: AppSpec, warnings: list[str], *, upd
 async def scale(call: Call) -> Response:
     """Change the number of replicas of an app."""
     body = await call.decode_body(ScaleBody)
-    name = call.resolve_key("apps", body.name)
+    name = call.resolve_name_to_row_key("apps", body.name)
     return await _propose_replica_change(
         call, ScaleApp(name=name, replicas=body.replicas), "Application scaled successfully"
     )
@@ -190,20 +200,22 @@ async def stop_app(call: Call) -> Response:
 
 async def start_app(call: Call) -> Response:
     """Start a stopped app with its previous replica count, or replace replicas that have exited or failed."""
-    app = call.require_row(call.state.apps, "app_name", "app")
+    app = call.require_row_named_in_path(call.state.apps, "app_name", "app")
     replicas = app.spec.replicas
-    if is_stopped(call.state, app):
-        replicas = count_replicas_before_stop(call.state, app) or await _recover_replica_count(call, app)
+    if is_app_stopped(call.state, app):
+        replicas = count_replicas_before_stop(call.state, app) or await _infer_replica_count_before_stop(call, app)
     is_known = call.state.feature_level >= ENDING_APPS
     command = StartApp(app.name, max(1, replicas)) if is_known else ScaleApp(app.name, replicas)
     return await _propose_replica_change(call, command, "Application started successfully")
 
 
-async def _recover_replica_count(call: Call, app: App) -> int:
+async def _infer_replica_count_before_stop(call: Call, app: App) -> int:
     """Work out the replica count that an app had before it was stopped, if an earlier Hivemind version did not record
     that count.
     """
-    wanted = EventFilter.of(call.state, call.reach, ["app_scaled"], [f"app/{app.spec.namespace}/{short(app.name)}"])
+    wanted = EventFilter.from_query_parameters(
+        call.state, call.reach, ["app_scaled"], [f"app/{app.spec.namespace}/{strip_namespace(app.name)}"]
+    )
     events = await list_all_stored_events(call.deps.replica, wanted, since=None)
     numbers = [int(event.data["previous_replicas"]) for event in reversed(events) if event.type == "app_scaled"]
     # Old events are pruned, so fall back to the deployed revision.
@@ -215,7 +227,7 @@ async def _propose_replica_change(call: Call, command: ScaleApp | StopApp | Star
     outcome = await call.propose(command, about=("apps", name))
     if not isinstance(outcome, Scaled):
         raise InternalError(f"unexpected outcome of a scale: {type(outcome).__name__}")
-    return Response(ScaleAnswer(short(name), outcome.previous_replicas, outcome.new_replicas, message))
+    return Response(ScaleAnswer(strip_namespace(name), outcome.previous_replicas, outcome.new_replicas, message))
 
 
 async def restart(call: Call) -> Response:
@@ -225,13 +237,13 @@ async def restart(call: Call) -> Response:
     file.
     """
     body = await call.decode_body(NameBody)
-    name = call.resolve_key("apps", body.name)
-    if not await _deploy_newer_image(call, name):
+    name = call.resolve_name_to_row_key("apps", body.name)
+    if not await _deploy_if_image_tag_moved(call, name):
         await call.propose(RestartApp(name=name), about=("apps", name))
-    return Response(Message(name=short(name), message="Application restarted successfully"))
+    return Response(Message(name=strip_namespace(name), message="Application restarted successfully"))
 
 
-async def _deploy_newer_image(call: Call, name: str) -> bool:
+async def _deploy_if_image_tag_moved(call: Call, name: str) -> bool:
     """Start a deployment if the app's image tag has moved, and return whether one was started.
 
     This matches what `kubectl rollout restart` does after a tag has moved.
@@ -240,16 +252,16 @@ async def _deploy_newer_image(call: Call, name: str) -> bool:
     if app is None or app.spec.pull_policy != "always" or not app.spec.image_digest or call.depth:
         return False
     spec, namespace = replace(app.spec, image_digest=""), app.spec.namespace
-    is_of_compose = STACK_LABEL in spec.labels and find_files_secret(call.state, namespace) is not None
+    is_of_compose = STACK_LABEL in spec.labels and find_stack_files_secret(call.state, namespace) is not None
     if (
         is_of_compose
         or is_from_catalog(call.state, spec)
-        or not call.identity.reach(_UPDATE_PERMISSION).holds(namespace)
+        or not call.identity.get_allowed_namespaces(_UPDATE_PERMISSION).holds(namespace)
     ):
         return False
-    pins = await image_pins.refresh_digests(call, [spec], namespace, is_for_all=False)
-    running = RunningImages(call.state, [app.spec])
-    spec = await keep_digests_if_identical(call, spec, running.pin(spec, pins.resolved), app.spec)
+    pins = await image_digest_pinning.re_resolve_image_tags(call, [spec], namespace, is_for_all=False)
+    running = RunningImageDigests(call.state, [app.spec])
+    spec = await keep_digests_if_identical(call, spec, running.pin_to_resolved(spec, pins.resolved), app.spec)
     call.warnings += [*pins.warnings, *running.warnings]
     if spec.image_digest in ("", app.spec.image_digest):
         return False
@@ -266,10 +278,10 @@ async def delete_app(call: Call) -> Response:
     """Delete an app and its containers."""
     name = call.path["app_name"]
     await call.propose(DeleteApp(name=name))
-    return Response(Message(name=short(name), message="Application deleted successfully"))
+    return Response(Message(name=strip_namespace(name), message="Application deleted successfully"))
 
 
-_APP = Subject("apps", "app_name")
+_APP = RouteTargetRow("apps", "app_name")
 _DRY_RUN = Parameter("dry_run", Kind.BOOLEAN, "return the planned placement of each replica without deploying")
 _UPDATE = Parameter("update", Kind.BOOLEAN, "update the app if it exists, as `PUT /apps/{app_name}` does")
 _HAVE_DUMP = Parameter(

@@ -5,12 +5,12 @@ from __future__ import annotations
 from msgspec import Struct
 
 from api.dispatch.resource_routes import make_list_route
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from consensus.authorization.access import Access
 from consensus.encoding.timestamp import format_utc
 from consensus.model.audit import AuditRecord
-from consensus.model.quantity import is_unsigned_integer
+from consensus.model.sizes_and_durations import is_unsigned_integer
 
 
 class AuditItem(Struct, frozen=True, kw_only=True):
@@ -69,7 +69,7 @@ AUDIT_RECORD = ResourceType(
     has=lambda state, key: is_unsigned_integer(key) and int(key) in state.audit,
     order=lambda state: map(str, sorted(state.audit, reverse=True)),
     item=lambda context, key: make_audit_item(context.state.audit[int(key)]),
-    listing=Listing("records", AuditItem, {"user": "user_id"}),
+    listing=ListEndpointSpec("records", AuditItem, {"user": "user_id"}),
     access=Access.ADMIN,
 )
 

@@ -10,30 +10,30 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.auth import api_keys, tokens
+from api.auth import api_keys, login_tokens
 from api.auth.identity import Identity
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_list_route
-from api.http.cors import format_origin
+from api.http.cors import format_node_api_origin
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
 from api.http.responses import Message, Response
-from api.http.times import parse_time
-from api.resources.listing import Listing
+from api.http.timestamp_parsing import parse_time
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
-from api.routes import delegation
-from api.routes.second_factor_checks import Code, check_login_code
+from api.routes import permission_granting
+from api.routes.second_factor_checks import Code, verify_and_consume_login_code
 from api.views.container import format_optional_time
-from api.views.fields import extract_struct_fields
+from api.views.struct_fields import extract_struct_fields
 from consensus import clock
-from consensus.apply.user import add_descendant_keys
+from consensus.apply.user import with_descendant_key_ids
 from consensus.authorization import grants
 from consensus.authorization.access import NAMESPACED, ROLE_ACCESS, Access, RequiredPermission
 from consensus.commands import CreateApiKey, DeleteApiKey, RevokeToken, RotateTokenKey
 from consensus.encoding.timestamp import format_utc
-from consensus.log.features import BOUND_CREDENTIALS, CORRECTED_TIMES
+from consensus.log.feature_levels import BOUND_CREDENTIALS, CORRECTED_TIMES
 from consensus.model.node import NodeStatus
-from consensus.model.quantity import Duration, duration_s
+from consensus.model.sizes_and_durations import Duration, duration_s
 from consensus.model.user import ApiKey, Role, User, iter_key_and_ancestors
 from consensus.queries.security.two_factor import find_second_factor, must_enrol
 from consensus.store.state import State
@@ -152,7 +152,7 @@ API_KEY = ResourceType(
     table="api_keys",
     order=lambda state: sorted(state.api_keys, key=lambda i: (state.api_keys[i].name, i)),
     item=lambda context, key: make_api_key_item(context.state.api_keys[key]),
-    listing=Listing("api_keys", KeyItem),
+    listing=ListEndpointSpec("api_keys", KeyItem),
     visible=lambda context, key: may_view_key(context, context.state.api_keys[key]),
     access=Access.SELF,
 )
@@ -162,16 +162,16 @@ async def login(call: Call) -> Response:
     """Log in with a username, a password and, if two-factor authentication is enabled, a code."""
     body = await call.decode_body(LoginBody)
     user = await call.services.authenticator.check_password(body.username, body.password, call.address)
-    return Response(start_session(call, user, await check_login_code(call, user, body.code)))
+    return Response(issue_session_token(call, user, await verify_and_consume_login_code(call, user, body.code)))
 
 
-def start_session(call: Call, user: User, login: str, *, longest_s: float = math.inf) -> LoginAnswer:
+def issue_session_token(call: Call, user: User, login: str, *, longest_s: float = math.inf) -> LoginAnswer:
     """Issue a token for an authenticated user, and record that in the audit log.
 
     `login` is the login method, such as `password`.
     """
     session_id = secrets.token_hex(16)
-    call.services.journal.note(
+    call.services.journal.add_record(
         user_id=user.id,
         address=call.address,
         action=call.route.name,
@@ -180,7 +180,7 @@ def start_session(call: Call, user: User, login: str, *, longest_s: float = math
         login=login,
         session_id=session_id,
     )
-    token, expires_at_s = tokens.issue(
+    token, expires_at_s = login_tokens.issue(
         user,
         key=call.deps.token_key(),
         token_id=session_id,
@@ -203,7 +203,7 @@ def _list_failover_urls(state: State) -> list[str]:
     """Return the API URLs of the oldest nodes, which are less likely to be removed than autoscaled machines."""
     members = (node for node in state.nodes.values() if node.status is not NodeStatus.LEFT)
     oldest = sorted(members, key=lambda node: (node.joined_at_s, node.id))[:_MAX_SERVERS]
-    return [format_origin("https", node) for node in oldest]
+    return [format_node_api_origin("https", node) for node in oldest]
 
 
 async def get_identity(call: Call) -> Response:
@@ -284,12 +284,12 @@ async def create_key(call: Call) -> Response:
         role=role,
         created_by=identity.user_id,
         created_at_s=call.now_s,
-        expires_at_s=delegation.cap_expiry_at_client_key(call, _parse_key_expiry_s(body, call.now_s)),
+        expires_at_s=permission_granting.cap_expiry_at_client_key(call, _parse_key_expiry_s(body, call.now_s)),
         parent_id=(identity.key_id or "") if is_bound else "",
         # During an upgrade, this makes a user without a role get an error that the key needs the newer feature level.
         tenants=_find_tenant_roles(call) if not body.role and (is_bound or not role) else {},
     )
-    _authorise_key(call, key)
+    _authorise_new_key_permissions(call, key)
     await call.propose(CreateApiKey(key=key))
     created = call.state.api_keys.get(key_id)
     if created is None:
@@ -314,7 +314,7 @@ def _find_tenant_roles(call: Call) -> dict[str, str]:
     return identity.keys[0].tenants if identity.keys else grants.find_tenant_roles(call.state, identity.user_id)
 
 
-def _authorise_key(call: Call, key: ApiKey) -> None:
+def _authorise_new_key_permissions(call: Call, key: ApiKey) -> None:
     """Raise PermissionDenied if the new key would allow more than the client may do."""
     identity = call.identity
     of_user, grant = identity.grants[0], grants.compute_api_key_grant(call.state, key)
@@ -327,7 +327,7 @@ def _authorise_key(call: Call, key: ApiKey) -> None:
         raise PermissionDenied(
             f"an API key cannot allow more than its user: {identity.username} has {held}, not {key.role}"
         )
-    delegation.require_permissions(call, grant, of_user, what=f"a key of role {key.role}")
+    permission_granting.require_granted_permissions_held(call, grant, of_user, what=f"a key of role {key.role}")
 
 
 def _is_role_subset_of_grant(grant: grants.Grant, role: str) -> bool:
@@ -337,7 +337,7 @@ def _is_role_subset_of_grant(grant: grants.Grant, role: str) -> bool:
     """
     verb = "read" if role == Role.VIEWER else "update"
     needs = (RequiredPermission(ROLE_ACCESS[Role(role)], f"{resource}:{verb}") for resource in NAMESPACED)
-    return role != Role.ADMIN and any(not grant.reach(need).nowhere for need in needs)
+    return role != Role.ADMIN and any(not grant.find_allowed_namespaces(need).nowhere for need in needs)
 
 
 def derive_idempotent_seed(call: Call, kind: str) -> bytes | None:
@@ -376,13 +376,13 @@ async def delete_key(call: Call) -> Response:
     if key is None or not may_view_key(call.read_context, key):
         raise NotFound(f"there is no API key {key_id!r}")
     keys = call.state.api_keys
-    others = sorted(keys[each].name for each in add_descendant_keys(call.state, {key_id}) - {key_id})
+    others = sorted(keys[each].name for each in with_descendant_key_ids(call.state, {key_id}) - {key_id})
     await call.propose(DeleteApiKey(key_id=key_id))
     also = f", and so were the keys that it created: {', '.join(others)}" if others else ""
     return Response(Message(id=key_id, message=f"API key deleted successfully{also}"))
 
 
-async def replace_token_key(call: Call, *, previous_until_s: float) -> None:
+async def replace_token_signing_key(call: Call, *, previous_until_s: float) -> None:
     """Replace the key that signs tokens. The old key stays valid for verification until Unix time `previous_until_s`.
 
     Raises ApiError.
@@ -393,7 +393,7 @@ async def replace_token_key(call: Call, *, previous_until_s: float) -> None:
 
 async def rotate_keys(call: Call) -> Response:
     """Rotate the key that signs tokens."""
-    await replace_token_key(call, previous_until_s=call.now_s + call.deps.settings.token_lifetime_s)
+    await replace_token_signing_key(call, previous_until_s=call.now_s + call.deps.settings.token_lifetime_s)
     return Response(
         Message(message="New tokens are signed with a new key; existing tokens stay valid until they expire")
     )

@@ -10,18 +10,18 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from api.containers.fan_out import query_nodes
+from api.dispatch.backup_repository import request_backup_check, use_repository
 from api.dispatch.call import Call, raise_for_problems
-from api.dispatch.repositories import check_backups, use_repository
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Message, Response
 from api.resources.route import Route
-from api.views.backup import S3Body, describe_target
-from api.views.fields import extract_struct_fields
+from api.views.backup_schedule import S3Body, format_backup_target
 from api.views.stack_backup import BackupPolicyDetail, make_backup_policy_detail
+from api.views.struct_fields import extract_struct_fields
 from consensus.authorization.access import Access
 from consensus.commands import DeleteBackupPolicy, SetBackupPolicy, UpdateBackupPolicy
-from consensus.log.features import GUARDED_BACKUPS
-from consensus.model.backup import DirectoryTarget, S3Place, S3Target, Target
+from consensus.log.feature_levels import GUARDED_BACKUPS
+from consensus.model.backup import DirectoryTarget, S3Location, S3Target, Target
 from consensus.model.backup_policy import (
     NEW_KEEP_HOURS,
     NEW_VERIFY_BUDGET_BYTES,
@@ -37,15 +37,15 @@ from consensus.queries.backups.stack_backups import (
     APPEND_ONLY,
     NO_POLICY,
     explain_exposed_repository,
-    explain_suspension,
+    explain_suspended_backups,
 )
-from runtime.backups.capture.services import PROBE
+from runtime.backups.capture.rpcs import PROBE
 from runtime.backups.repository.errors import NoRepository, RepositoryExists, WrongPassphrase
 from runtime.backups.repository.key_file import KEY_FILE, read_key_file, unwrap_key
-from runtime.backups.repository.names import CLUSTERS
+from runtime.backups.repository.object_names import CLUSTERS
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.location import open_location
-from runtime.volumes.backups.retries import fail_fast
+from runtime.volumes.backups.retries import limit_retries_to_seconds
 from runtime.volumes.backups.s3_store import S3Store
 from runtime.volumes.backups.store import DeletionRefused, StoreError
 from runtime.volumes.results import VolumeError
@@ -88,13 +88,13 @@ class PassphraseBody(Struct, frozen=True, forbid_unknown_fields=True):
     passphrase: _Passphrase
 
 
-def _require_policy(call: Call) -> BackupPolicy:
+def _require_backup_policy(call: Call) -> BackupPolicy:
     if (policy := call.state.backup_policy) is None:
         raise NotFound(NO_POLICY)
     return policy
 
 
-def _merge_settings(call: Call, change: BackupPolicyChange) -> PolicySettings:
+def _merge_policy_settings(call: Call, change: BackupPolicyChange) -> PolicySettings:
     known = call.state.backup_policy
     given = {
         name: value for name, value in extract_struct_fields(BackupPolicyChange, change).items() if value is not None
@@ -113,14 +113,14 @@ def _require_all_permissions(call: Call) -> None:
     Also raises Conflict if this cluster is a disaster recovery rehearsal.
     """
     for need in call.services.table.needs:
-        call.identity.authorise_in(need, None)
-    if call.state.is_rehearsal:
-        raise Conflict(explain_suspension(call.state))
+        call.identity.authorise_in_namespace(need, None)
+    if call.state.is_restore_rehearsal:
+        raise Conflict(explain_suspended_backups(call.state))
 
 
 async def get_backup_policy(call: Call) -> Response:
     """Get the backup policy."""
-    return Response(make_backup_policy_detail(call.state, _require_policy(call), call.now_s))
+    return Response(make_backup_policy_detail(call.state, _require_backup_policy(call), call.now_s))
 
 
 async def init_backups(call: Call) -> Response:
@@ -131,10 +131,10 @@ async def init_backups(call: Call) -> Response:
     _require_all_permissions(call)
     body, known = await call.decode_body(BackupPolicyBody), call.state.backup_policy
     target, secret_key = parse_backup_target(call, body.target)
-    command = SetBackupPolicy(RepositoryAccess(target=target, key_sealed=b""), "", _merge_settings(call, body))
+    command = SetBackupPolicy(RepositoryAccess(target=target, key_sealed=b""), "", _merge_policy_settings(call, body))
     await call.perform_dry_run(command)
     try:
-        with fail_fast():
+        with limit_retries_to_seconds():
             if known is not None and known.exposed_to:
                 await _refuse_exposed_credentials(call, known, target, secret_key, body.passphrase)
             repository, warnings = await _create_or_open_repository(call, target, secret_key, body.passphrase)
@@ -146,22 +146,22 @@ async def init_backups(call: Call) -> Response:
     access = RepositoryAccess(
         target=target, key_sealed=call.deps.seal(repository.key), append_only=repository.is_append_only
     )
-    warnings += await _probe_nodes(call, access)
+    warnings += await _test_repository_from_nodes(call, access)
     await call.propose(replace(command, access=access, repository_id=repository.id))
     if known is not None and known.repository_id == repository.id:
         # The location may hold an outdated copy of the same repository.
-        warnings += await check_backups(call, sorted(call.state.stack_backups))
+        warnings += await request_backup_check(call, sorted(call.state.stack_backups))
     elif known is not None:
-        place = describe_target(known.access.target)
-        if place == describe_target(target):
+        place = format_backup_target(known.access.target)
+        if place == format_backup_target(target):
             warnings.append(f"{place} no longer has the earlier repository and its recovery points")
         else:
             warnings.append(f"the earlier recovery points stay in {place}; `hivemind backup restore --from` reads them")
     if known is not None and known.exposed_to:
-        warnings += _warn_about_exposure(call, known, target)
+        warnings += _warn_about_exposed_credentials(call, known, target)
     if isinstance(target, DirectoryTarget):
         warnings.append("a directory is lost with its machine, unless it is mounted from elsewhere or copied there")
-    return Response(make_backup_policy_detail(call.state, _require_policy(call), call.now_s, warnings))
+    return Response(make_backup_policy_detail(call.state, _require_backup_policy(call), call.now_s, warnings))
 
 
 async def _refuse_exposed_credentials(
@@ -190,7 +190,7 @@ async def _refuse_exposed_credentials(
                 raise InvalidRequest(f"passphrase: expected a new one, because node {node} may know this one")
 
 
-def _warn_about_exposure(call: Call, known: BackupPolicy, target: Target) -> Iterator[str]:
+def _warn_about_exposed_credentials(call: Call, known: BackupPolicy, target: Target) -> Iterator[str]:
     if exposure := explain_exposed_repository(call.state):
         yield exposure
     if isinstance(old := known.access.target, S3Target):
@@ -223,7 +223,7 @@ def parse_backup_target(
     else:
         secret_key = given.secret_access_key
         sealed = None if secret_key is None else call.deps.seal(secret_key.encode())
-        target = S3Target(**extract_struct_fields(S3Place, given), secret_key_sealed=sealed)
+        target = S3Target(**extract_struct_fields(S3Location, given), secret_key_sealed=sealed)
     raise_for_problems((f"{field}.{name}", text) for name, text in target.problems())
     return target, secret_key
 
@@ -252,7 +252,7 @@ async def _create_or_open_repository(
     ]
 
 
-async def _probe_nodes(call: Call, access: RepositoryAccess) -> list[str]:
+async def _test_repository_from_nodes(call: Call, access: RepositoryAccess) -> list[str]:
     """Test the repository from all nodes, and return a warning for each unreachable node.
 
     Raises InvalidRequest if a reachable node cannot use the repository.
@@ -275,16 +275,16 @@ async def _probe_nodes(call: Call, access: RepositoryAccess) -> list[str]:
 
 async def update_backup_policy(call: Call) -> Response:
     """Change the schedule or the retention of all backups."""
-    change, policy = await call.decode_body(BackupPolicyChange), _require_policy(call)
-    call.depend_on("backup_policies", POLICY_ID)
-    settings = _merge_settings(call, change)
+    change, policy = await call.decode_body(BackupPolicyChange), _require_backup_policy(call)
+    call.require_row_unchanged("backup_policies", POLICY_ID)
+    settings = _merge_policy_settings(call, change)
     await call.propose(UpdateBackupPolicy(settings))
     return Response(make_backup_policy_detail(call.state, replace(policy, settings=settings), call.now_s))
 
 
 async def delete_backup_policy(call: Call) -> Response:
     """Stop all backups and disconnect the repository. Its contents are kept."""
-    place = describe_target(_require_policy(call).access.target)
+    place = format_backup_target(_require_backup_policy(call).access.target)
     await call.propose(DeleteBackupPolicy())
     return Response(Message(name=place, message="Backups are disabled; the repository is kept"))
 

@@ -8,20 +8,20 @@ from msgspec import Struct
 from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
-from api.admission.host_access.dumps import authorise_dump_commands, compute_dump_approval
+from api.admission.host_access.backup_dump_commands import authorise_dump_commands, compute_dump_approval
 from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
-from api.http.byte_body import VolumeArchiveBody
 from api.http.errors import InternalError, InvalidRequest
 from api.http.parameter import Parameter
-from api.http.responses import Message, Response, Stream
-from api.resources.listing import Listing
+from api.http.responses import Message, Response, StreamedResponse
+from api.http.streamed_bodies import VolumeArchiveBody
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.routes.earlier_backups import warn_about_earlier_backups
-from api.routes.volume_data import MEDIA_TYPES, choose_data_node
-from api.views.backup import (
+from api.resources.subject import RouteTargetRow
+from api.routes.foreign_backup_warning import warn_about_earlier_backups
+from api.routes.volume_data import MEDIA_TYPES, choose_restore_node
+from api.views.backup_schedule import (
     BackupScheduleDetail,
     BackupScheduleItem,
     S3Body,
@@ -30,7 +30,7 @@ from api.views.backup import (
     make_backup_schedule_item,
     warn_of_missing_retention,
 )
-from api.views.fields import extract_struct_fields
+from api.views.struct_fields import extract_struct_fields
 from consensus.authorization.access import Access
 from consensus.commands import (
     BeginVerification,
@@ -39,23 +39,27 @@ from consensus.commands import (
     TriggerBackup,
     UpdateBackupSchedule,
 )
-from consensus.log.features import GUARDED_SERVERS
+from consensus.log.feature_levels import GUARDED_SERVERS
 from consensus.model.backup import (
     BackupSchedule,
+    BackupScheduleOptions,
     BackupSpec,
-    BackupTiming,
     DirectoryTarget,
-    S3Place,
+    S3Location,
     S3Target,
     Target,
 )
-from consensus.model.namespace import qualified, short, split
+from consensus.model.namespace import qualify_name, split, strip_namespace
 from consensus.outcomes import BackupStarted
-from consensus.queries.backups.dumps import map_apps_mounting_volume
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.queries.stacks.waits import find_backup_blocker
-from consensus.store.names import find_or_make_key
-from runtime.volumes.backups.names import explain_ambiguous_restore, list_restore_candidates, parse_name
+from consensus.queries.backups.database_dumps import map_apps_mounting_volume
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.queries.stacks.waiting_operations import find_backup_blocker
+from consensus.store.name_resolution import find_or_make_row_key
+from runtime.volumes.backups.naming_and_retention import (
+    explain_ambiguous_restore,
+    list_restore_candidates,
+    parse_backup_name,
+)
 from runtime.volumes.gateway import LIST_STORED_BACKUPS
 
 
@@ -81,14 +85,14 @@ class StartedAnswer(Struct, frozen=True):
 
 
 def _require_schedule(call: Call) -> BackupSchedule:
-    return call.require_row(call.state.backup_schedules, "name", "backup schedule")
+    return call.require_row_named_in_path(call.state.backup_schedules, "name", "backup schedule")
 
 
 def _get_encryptor(call: Call) -> Callable[[bytes], bytes]:
     return call.deps.seal
 
 
-def _target(call: Call, given: DirectoryTarget | S3Body, known: BackupSpec | None) -> Target:
+def _make_backup_target(call: Call, given: DirectoryTarget | S3Body, known: BackupSpec | None) -> Target:
     if isinstance(given, DirectoryTarget):
         return given
     sealed = None
@@ -96,18 +100,18 @@ def _target(call: Call, given: DirectoryTarget | S3Body, known: BackupSpec | Non
         sealed = _get_encryptor(call)(given.secret_access_key.encode())
     elif known is not None and isinstance(known.target, S3Target) and known.target.access_key_id == given.access_key_id:
         sealed = known.target.secret_key_sealed
-        moves = extract_struct_fields(S3Place, given) != extract_struct_fields(S3Place, known.target)
+        moves = extract_struct_fields(S3Location, given) != extract_struct_fields(S3Location, known.target)
         if sealed is not None and moves and not call.reach.everywhere:
             # The stored key may be an admin's, which also gives access to other namespaces' backups.
             raise InvalidRequest("target.secret_access_key: required with another endpoint, region, bucket or prefix")
     return S3Target(
-        **extract_struct_fields(S3Place, given),
+        **extract_struct_fields(S3Location, given),
         secret_key_sealed=sealed,
-        guarded=_needs_endpoint_check(call, given, known),
+        guarded=_needs_s3_endpoint_check(call, given, known),
     )
 
 
-def _needs_endpoint_check(call: Call, given: S3Body, known: BackupSpec | None) -> bool:
+def _needs_s3_endpoint_check(call: Call, given: S3Body, known: BackupSpec | None) -> bool:
     """Return whether nodes must verify the S3 endpoint's address, because a non-admin chose the location.
 
     What counts is who chose the location, not who last edited the schedule. An admin who only suspends a member's
@@ -117,12 +121,12 @@ def _needs_endpoint_check(call: Call, given: S3Body, known: BackupSpec | None) -
         return False
     before = None if known is None else known.target
     if not isinstance(before, S3Target) or before.endpoint != given.endpoint:
-        return not call.author.may_change_nodes
+        return not call.author.may_grant_node_access
     moves = (before.bucket, before.prefix) != (given.bucket, given.prefix)
-    return before.guarded or (moves and not call.author.may_change_nodes)
+    return before.guarded or (moves and not call.author.may_grant_node_access)
 
 
-def _differs_only_by_bom(call: Call, passphrase: str, sealed: bytes | None) -> bool:
+def _passphrase_differs_only_by_bom(call: Call, passphrase: str, sealed: bytes | None) -> bool:
     """Return whether `passphrase` equals the stored passphrase apart from a leading byte-order mark.
 
     Releases up to 0.6.0 sent a passphrase file's byte-order mark, and the schedule's WAL archive still needs it.
@@ -139,11 +143,11 @@ def _make_backup_spec(call: Call, body: ScheduleBody, known: BackupSpec | None =
     Raises InvalidRequest or PermissionDenied.
     """
     passphrase = None if known is None else known.passphrase_sealed
-    if body.passphrase is not None and not _differs_only_by_bom(call, body.passphrase, passphrase):
+    if body.passphrase is not None and not _passphrase_differs_only_by_bom(call, body.passphrase, passphrase):
         passphrase = _get_encryptor(call)(body.passphrase.encode()) if body.passphrase else None
     spec = BackupSpec(
-        **extract_struct_fields(BackupTiming, body),
-        target=_target(call, body.target, known),
+        **extract_struct_fields(BackupScheduleOptions, body),
+        target=_make_backup_target(call, body.target, known),
         passphrase_sealed=passphrase,
         dump=body.dump,
     )
@@ -161,14 +165,14 @@ def _fill_dump_app_and_approval(call: Call, spec: BackupSpec, known: BackupSpec 
         return spec
     if volume is None:
         raise InvalidRequest(f"volume: there is no volume {spec.volume!r}")
-    call.require(volume.namespace)
+    call.require_permission_in_namespace(volume.namespace)
     apps = list(map_apps_mounting_volume(call.state, volume.name))
     if dump.app is None and len(apps) == 1:
         dump = replace(dump, app=apps[0])
     # A schedule whose app no longer exists can still be changed.
     if dump.app not in apps and (known is None or (known.volume, known.dump) != (volume.name, dump)):
         raise InvalidRequest(
-            f"dump.app: expected the name of an app that mounts volume {short(volume.name)!r}"
+            f"dump.app: expected the name of an app that mounts volume {strip_namespace(volume.name)!r}"
             f" ({', '.join(apps[:5]) or 'there is none'}), got {dump.app or 'none'}"
         )
     spec = replace(spec, dump=dump)
@@ -182,7 +186,7 @@ BACKUP_SCHEDULE = ResourceType(
     table="backup_schedules",
     item=lambda context, key: make_backup_schedule_item(context.state, context.state.backup_schedules[key]),
     detail=lambda context, key: make_backup_schedule_detail(context.state, context.state.backup_schedules[key]),
-    listing=Listing("backup_schedules", BackupScheduleItem),
+    listing=ListEndpointSpec("backup_schedules", BackupScheduleItem),
     type=BackupScheduleDetail,
     strings={"volume": "volume_name"},
     as_json=frozenset({"spec"}),
@@ -194,51 +198,62 @@ async def create(call: Call) -> Response:
     body = await call.decode_body(ScheduleBody)
     namespace, volume = split(body.name)[0], body.volume
     if namespace is not None and "/" not in volume:
-        volume = qualified(namespace, volume)
-    spec = replace(_make_backup_spec(call, body), volume=call.resolve_key("volumes", volume))
+        volume = qualify_name(namespace, volume)
+    spec = replace(_make_backup_spec(call, body), volume=call.resolve_name_to_row_key("volumes", volume))
     await call.propose(CreateBackupSchedule(_fill_dump_app_and_approval(call, spec, None, approve=True), body.run_now))
     row = call.state.volumes.get(spec.volume)
     warnings = [] if row is None else warn_of_missing_retention(spec, row.namespace)
-    warnings += await _warn_about_target(call, spec)
+    warnings += await _warn_about_foreign_backups(call, spec)
     return Response(
-        Message(name=short(body.name), message="Backup schedule created successfully", warnings=warnings), status=201
+        Message(name=strip_namespace(body.name), message="Backup schedule created successfully", warnings=warnings),
+        status=201,
     )
 
 
 async def update(call: Call) -> Response:
     """Replace the spec of a backup schedule. Omitted secrets are unchanged."""
     # The command includes the stored passphrase and S3 key, unless the body replaces them.
-    call.depend_on("backup_schedules", call.path["name"])
+    call.require_row_unchanged("backup_schedules", call.path["name"])
     known, body = _require_schedule(call), await call.decode_body(ScheduleBody)
-    if short(body.name) != short(known.name):
-        raise InvalidRequest(f"name: expected {short(known.name)!r}, as in the path, got {body.name!r}")
+    if strip_namespace(body.name) != strip_namespace(known.name):
+        raise InvalidRequest(f"name: expected {strip_namespace(known.name)!r}, as in the path, got {body.name!r}")
     spec = replace(_make_backup_spec(call, body, known.spec), name=known.name)
     namespace = call.state.volumes[known.spec.volume].namespace
     if spec.dump is not None and split(spec.volume)[0] in (None, namespace):
         # Resolve the volume's key here. The cluster does so only when it applies the command, but the dump is checked
         # earlier.
-        volume = find_or_make_key(make_namespace_lookup(call.state, "volumes"), namespace, short(spec.volume))
+        volume = find_or_make_row_key(
+            make_namespace_lookup(call.state, "volumes"), namespace, strip_namespace(spec.volume)
+        )
         spec = _fill_dump_app_and_approval(call, replace(spec, volume=volume), known.spec, approve=body.approve)
     await call.propose(UpdateBackupSchedule(spec))
     warnings = warn_of_missing_retention(spec, namespace)
-    if _get_location_key(spec) != _get_location_key(known.spec):
-        warnings += await _warn_about_target(call, call.committed_state.backup_schedules.get(known.name, known).spec)
-    return Response(Message(name=short(known.name), message="Backup schedule updated successfully", warnings=warnings))
+    if _get_volume_and_target_key(spec) != _get_volume_and_target_key(known.spec):
+        warnings += await _warn_about_foreign_backups(
+            call, call.committed_state.backup_schedules.get(known.name, known).spec
+        )
+    return Response(
+        Message(name=strip_namespace(known.name), message="Backup schedule updated successfully", warnings=warnings)
+    )
 
 
-def _get_location_key(spec: BackupSpec) -> tuple[str | None, ...]:
+def _get_volume_and_target_key(spec: BackupSpec) -> tuple[str | None, ...]:
     """Return the values that determine which stored backups a schedule sees: its volume and its target location."""
     target = spec.target
     place = (target.endpoint, target.bucket, target.prefix) if isinstance(target, S3Target) else (target.path,)
-    return short(spec.volume), *place
+    return strip_namespace(spec.volume), *place
 
 
-async def _warn_about_target(call: Call, spec: BackupSpec) -> list[str]:
+async def _warn_about_foreign_backups(call: Call, spec: BackupSpec) -> list[str]:
     """Return warnings about other clusters' backups in the target of a schedule that was just written."""
     state = call.committed_state
     volume = state.volumes.get(spec.volume)
     found = [] if volume is None else state.list_backup_schedules(volume.name)
-    warnings = [await warn_about_earlier_backups(call, each) for each in found if short(each.name) == short(spec.name)]
+    warnings = [
+        await warn_about_earlier_backups(call, each)
+        for each in found
+        if strip_namespace(each.name) == strip_namespace(spec.name)
+    ]
     return list(filter(None, warnings))
 
 
@@ -246,7 +261,9 @@ async def delete(call: Call) -> Response:
     """Delete a backup schedule. Its stored backups are kept."""
     name = call.path["name"]
     await call.propose(DeleteBackupSchedule(name))
-    return Response(Message(name=short(name), message="Backup schedule deleted; the backups stay where they are"))
+    return Response(
+        Message(name=strip_namespace(name), message="Backup schedule deleted; the backups stay where they are")
+    )
 
 
 async def run(call: Call) -> Response:
@@ -258,7 +275,7 @@ async def run(call: Call) -> Response:
     schedule = call.state.backup_schedules.get(name)
     if schedule is not None and (claim := find_backup_blocker(call.state, schedule, call.now_s)) is not None:
         call.warnings.append(f"the backup is waiting for {claim.describe()}")
-    return Response(StartedAnswer(short(name), outcome.number, "Backup started successfully"), status=201)
+    return Response(StartedAnswer(strip_namespace(name), outcome.number, "Backup started successfully"), status=201)
 
 
 async def verify_backup(call: Call) -> Response:
@@ -267,16 +284,16 @@ async def verify_backup(call: Call) -> Response:
     outcome = await call.propose(BeginVerification(name))
     if not isinstance(outcome, BackupStarted):
         raise InternalError(f"unexpected outcome of a verification: {type(outcome).__name__}")
-    return Response(StartedAnswer(short(name), outcome.number, "Verification started"), status=201)
+    return Response(StartedAnswer(strip_namespace(name), outcome.number, "Verification started"), status=201)
 
 
 async def list_backups(call: Call) -> Response:
     """List the stored backups of a schedule, newest first."""
     schedule = _require_schedule(call)
     volume = call.state.volumes[schedule.spec.volume]
-    node_id = choose_data_node(call, volume, call.query.text("node"))
+    node_id = choose_restore_node(call, volume, call.query.text("node"))
     backups = await call.deps.nodes.call(node_id, LIST_STORED_BACKUPS, schedule.name)
-    newest = parse_name(backups[0].name) if backups else None
+    newest = parse_backup_name(backups[0].name) if backups else None
     doubt = (
         ""
         if newest is None
@@ -287,20 +304,20 @@ async def list_backups(call: Call) -> Response:
     )
 
 
-async def download(call: Call) -> Stream:
+async def download(call: Call) -> StreamedResponse:
     """Download a backup as a compressed tar archive or dump. An encrypted backup is decrypted."""
-    spec, name = _require_schedule(call).spec, parse_name(call.path["backup"])
+    spec, name = _require_schedule(call).spec, parse_backup_name(call.path["backup"])
     if name is None:
         raise InvalidRequest(f"backup: expected the name of a stored backup, got {call.path['backup'][:200]!r}")
     if name.dump:
         authorise_dump_commands(call.state, call.identity, spec.volume, None if spec.dump is None else spec.dump.app)
-    node_id = choose_data_node(call, call.state.volumes[spec.volume], call.query.text("node"))
+    node_id = choose_restore_node(call, call.state.volumes[spec.volume], call.query.text("node"))
     pieces = call.deps.volumes.read_stored(node_id, spec.name, name.text)
     call.note()
-    return Stream(VolumeArchiveBody(pieces, call.services.closing), MEDIA_TYPES[name.compression])
+    return StreamedResponse(VolumeArchiveBody(pieces, call.services.closing), MEDIA_TYPES[name.compression])
 
 
-_SCHEDULE = Subject("backup_schedules", "name")
+_SCHEDULE = RouteTargetRow("backup_schedules", "name")
 _PATH = "/backup-schedules"
 _NODE = Parameter("node", description="the node that reads the target if the volume's own node is gone")
 ROUTES = (
@@ -368,7 +385,7 @@ ROUTES = (
         permission="volumes:read",
         handler=list_backups,
         parameters=(_NODE,),
-        listing=Listing("backups", StoredItem),
+        listing=ListEndpointSpec("backups", StoredItem),
         owner=_SCHEDULE,
     ),
     Route(

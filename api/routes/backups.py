@@ -10,37 +10,37 @@ import trio
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from api.dispatch.backup_repository import request_backup_check, use_repository
 from api.dispatch.call import Call, raise_for_problems
-from api.dispatch.repositories import check_backups, use_repository
 from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
-from api.resources.names import get_read_permission
+from api.resources.listing import ListEndpointSpec
+from api.resources.name_resolution import get_read_permission
 from api.resources.route import Route
-from api.restores.host_paths import authorise_host_paths
-from api.restores.selection import has_same_owner
+from api.restores.default_point_checks import is_owned_by_same_tenant
+from api.restores.host_paths import authorise_host_path_restore
 from api.views.stack_backup import RecoveryPointItem, StackBackupItem, make_recovery_point_item, make_stack_backup_item
 from consensus.authorization.access import Access
 from consensus.commands import ForgetRecoveryPoint, RequestStackBackups, SetStackBackupSettings
-from consensus.log.features import GUARDED_BACKUPS, SELECTED_FILES
+from consensus.log.feature_levels import GUARDED_BACKUPS, SELECTED_FILES
 from consensus.model.backup_policy import OFF, StackBackupSettings
 from consensus.model.backup_selection import list_exclusion_patterns
-from consensus.model.namespace import NAME_PATTERN, Name, short
+from consensus.model.namespace import NAME_PATTERN, Name, strip_namespace
 from consensus.model.ownership import Person
 from consensus.model.recovery_point import NoSuchPoint, PointRetention, RecoveryPoint
 from consensus.outcomes import refuse_feature_level
 from consensus.queries.backups import stack_backups
-from consensus.queries.backups.host_path_backups import map_host_paths_to_nodes, plan_host_paths
+from consensus.queries.backups.host_path_backups import locate_included_host_paths, map_host_paths_to_nodes
 from consensus.queries.backups.restores import find_volume
-from consensus.queries.backups.stack_backups import get_stack_backup
-from consensus.store import lookups
+from consensus.queries.backups.stack_backups import get_stack_backup_state
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import list_keys
-from runtime.backups.capture.services import PROGRESS, Progress, Step
+from runtime.backups.capture.rpcs import PROGRESS, Progress, Step
 from runtime.backups.repository.errors import PointPinned
 from runtime.backups.repository.repository import OrphanOrDamagedPoint, Repository
-from runtime.backups.repository.wal import remove_stack_wal
+from runtime.backups.repository.wal_base_backups import remove_stack_wal
 from runtime.volumes.results import VolumeError
 
 _CHECK = Parameter("check", Kind.BOOLEAN, "check the recovery points again first, waiting up to 5 seconds")
@@ -68,25 +68,27 @@ class RequestedBackups(Struct, frozen=True):
 def _check_stack_name_and_access(call: Call, name: str) -> str:
     if not re.fullmatch(NAME_PATTERN, name):
         raise InvalidRequest(f"stack: expected the name of a stack, got {name[:80]!r}")
-    call.require(name)
+    call.require_permission_in_namespace(name)
     return name
 
 
 def _may_see_stack(call: Call, stack: str) -> bool:
-    return call.reach.holds(stack) or call.identity.reach(get_read_permission("stack_backups")).holds(stack)
+    return call.reach.holds(stack) or call.identity.get_allowed_namespaces(get_read_permission("stack_backups")).holds(
+        stack
+    )
 
 
-def _require_stack(call: Call) -> str:
+def _require_stack_covered_by_policy(call: Call) -> str:
     stack = call.path["stack_name"]
     if not (_may_see_stack(call, stack) and stack_backups.is_covered_by_policy(call.state, stack)):
         raise NotFound(f"there is no stack {stack[:80]!r} that can be backed up")
-    call.require(stack)
+    call.require_permission_in_namespace(stack)
     return stack
 
 
 def list_permitted_stacks(call: Call) -> list[str]:
     if call.reach.namespaces is None:
-        return stack_backups.list_covered_stacks(call.state)
+        return stack_backups.list_stacks_covered_by_policy(call.state)
     return sorted(name for name in call.reach.namespaces if stack_backups.is_covered_by_policy(call.state, name))
 
 
@@ -107,8 +109,8 @@ async def _fetch_backup_progress(call: Call, stacks: list[str]) -> dict[str, Pro
 
     async with trio.open_nursery() as nursery:
         for stack in stacks:
-            if (run := get_stack_backup(call.state, stack).running) is not None:
-                paths, _ = plan_host_paths(call.state, get_stack_backup(call.state, stack), call.now_s)
+            if (run := get_stack_backup_state(call.state, stack).running) is not None:
+                paths, _ = locate_included_host_paths(call.state, get_stack_backup_state(call.state, stack), call.now_s)
                 volumes = stack_backups.list_volumes_to_back_up(call.state, stack)
                 for node_id in {*paths.values(), *(each.node_id or "" for each in volumes)}:
                     nursery.start_soon(ask, node_id, Step(stack=stack, point=run.point))
@@ -122,46 +124,48 @@ def _make_stack_backup_item(call: Call, stack: str, progress: Progress | None) -
 
 async def list_stack_backups(call: Call) -> Response:
     """List each stack's last successful backup, and any data that is not backed up."""
-    running = list(filter(call.reach.holds, call.state.find(lookups.RUNNING_BACKUPS, True)))
+    running = list(filter(call.reach.holds, call.state.find(secondary_indexes.RUNNING_BACKUPS, True)))
     progress = await _fetch_backup_progress(call, running)
     stacks = list_permitted_stacks(call)
     if call.query.boolean(_CHECK.name):
         name = call.query.text("name")
-        call.warnings += await check_backups(call, [each for each in stacks if each == name] or stacks)
+        call.warnings += await request_backup_check(call, [each for each in stacks if each == name] or stacks)
     return await call.paginate(stacks, lambda stack: _make_stack_backup_item(call, stack, progress.get(stack)))
 
 
 async def get_backup_status(call: Call) -> Response:
     """Get the backup status and settings of a stack."""
-    stack = _require_stack(call)
+    stack = _require_stack_covered_by_policy(call)
     progress = await _fetch_backup_progress(call, [stack])
     return Response(_make_stack_backup_item(call, stack, progress.get(stack)))
 
 
 async def set_backup_settings(call: Call) -> Response:
     """Replace the backup settings of a stack."""
-    stack, settings = _require_stack(call), await call.decode_body(StackBackupSettings)
-    call.depend_on("stack_backups", stack)
-    present = get_stack_backup(call.state, stack).settings
+    stack, settings = _require_stack_covered_by_policy(call), await call.decode_body(StackBackupSettings)
+    call.require_row_unchanged("stack_backups", stack)
+    present = get_stack_backup_state(call.state, stack).settings
     # Version 0.6.0 rejects settings with these fields.
     settings = replace(settings, include=(present.include if settings.include is UNSET else settings.include) or UNSET)
     has_images = (present if settings.images is UNSET else settings).images is not False
     settings = replace(settings, images=UNSET if has_images else False)
     if not set(settings.include or ()).issubset(present.include or ()):
-        authorise_host_paths(call, "include")
+        authorise_host_path_restore(call, "include")
     # A deploy has checked the names, and may create their volumes later.
     allowed = (settings if settings.from_file else present).excluded_volume_names
-    raise_for_problems(settings.list_size_problems(present))
-    await call.refuse(settings.list_problems({*allowed, *map(short, list_keys(call.state, "volumes", stack))}))
-    raise_for_problems(_list_selection_problems(call.state, stack, settings, present))
-    approves = settings.include and call.author.may_change_nodes
+    raise_for_problems(settings.list_exclusion_size_problems(present))
+    await call.raise_for_body_problems(
+        settings.list_problems({*allowed, *map(strip_namespace, list_keys(call.state, "volumes", stack))})
+    )
+    raise_for_problems(_list_exclusion_and_path_problems(call.state, stack, settings, present))
+    approves = settings.include and call.author.may_grant_node_access
     await call.propose(
         SetStackBackupSettings(stack, settings, Person(user_id=call.identity.user_id) if approves else None)
     )
     return Response(Message(name=stack, message="Backup settings updated"))
 
 
-def _list_selection_problems(
+def _list_exclusion_and_path_problems(
     state: State, stack: str, settings: StackBackupSettings, present: StackBackupSettings
 ) -> Iterator[tuple[str, str]]:
     """Validate new exclusion patterns and host paths against the stack.
@@ -177,7 +181,7 @@ def _list_selection_problems(
             yield "exclude", f"expected no pattern for volume {name}, because its managed database needs all files"
         elif volume is not None and volume.type == "hostpath":
             yield "exclude", f"expected {volume.path}:PATTERN, because volume {name} is that host path"
-    added = settings.included - present.included
+    added = settings.included_host_paths - present.included_host_paths
     if (
         added
         and not settings.from_file
@@ -194,12 +198,12 @@ async def run_backups(call: Call) -> Response:
     stacks = sorted(set(body.stacks)) or [
         stack
         for stack in list_permitted_stacks(call)
-        if get_stack_backup(state, stack).settings.schedule != OFF and not stack_backups.is_removed(state, stack)
+        if get_stack_backup_state(state, stack).settings.schedule != OFF and not stack_backups.is_removed(state, stack)
     ]
     command = RequestStackBackups(tuple(stacks), with_state=call.reach.everywhere and not body.stacks)
     await call.propose(command)
     # A backup that starts after this state snapshot includes everything that was written before this request.
-    numbers = {stack: get_stack_backup(state, stack).next_number for stack in stacks}
+    numbers = {stack: get_stack_backup_state(state, stack).next_number for stack in stacks}
     return Response(RequestedBackups(numbers, command.with_state), status=202)
 
 
@@ -213,35 +217,37 @@ async def list_recovery_points(call: Call) -> Response:
     with use_repository(call) as repository:
         for name in [None] if names is None else sorted(names):
             listing = await repository.list_points(name)
-            points += [each for each in listing.points if call.reach.everywhere or has_same_owner(call.state, each)]
-            call.warnings += listing.problems
+            points += [
+                each for each in listing.points if call.reach.everywhere or is_owned_by_same_tenant(call.state, each)
+            ]
+            call.warnings += listing.manifest_errors
             pinned |= listing.pinned
     return await call.paginate(points, lambda point: make_recovery_point_item(call.state, point, pinned))
 
 
 async def pin_recovery_point(call: Call) -> Response:
     """Pin a recovery point, so that it is kept regardless of the retention policy."""
-    return await _set_pinned(call, is_pinned=True)
+    return await _set_recovery_point_pinned(call, is_pinned=True)
 
 
 async def unpin_recovery_point(call: Call) -> Response:
     """Unpin a recovery point, so that the retention policy applies to it again."""
-    return await _set_pinned(call, is_pinned=False)
+    return await _set_recovery_point_pinned(call, is_pinned=False)
 
 
-async def _set_pinned(call: Call, *, is_pinned: bool) -> Response:
+async def _set_recovery_point_pinned(call: Call, *, is_pinned: bool) -> Response:
     stack, wanted = call.path["stack_name"], call.path["point_id"]
     if not _may_see_stack(call, stack):
         raise NotFound(f"there is no stack {stack[:80]!r}")
     stack = _check_stack_name_and_access(call, stack)
-    if reason := stack_backups.explain_suspension(call.state):
+    if reason := stack_backups.explain_suspended_backups(call.state):
         raise Conflict(reason)
     # A leader of an earlier version would prune the point.
     if call.state.feature_level < GUARDED_BACKUPS:
         raise translate_refusal(refuse_feature_level(call.state.feature_level, GUARDED_BACKUPS))
     with use_repository(call) as repository:
         points = (await repository.list_points(stack)).points
-        own = (each for each in points if call.reach.everywhere or has_same_owner(call.state, each))
+        own = (each for each in points if call.reach.everywhere or is_owned_by_same_tenant(call.state, each))
         # A recovery point without a manifest has no known owner.
         point = await _require_recovery_point(
             repository, own, stack, wanted, or_unlisted=call.reach.everywhere and not is_pinned
@@ -269,12 +275,12 @@ async def _require_recovery_point(
 async def delete_recovery_point(call: Call) -> Response:
     """Permanently delete a recovery point."""
     stack, wanted = _check_stack_name_and_access(call, call.path["stack_name"]), call.path["point_id"]
-    if reason := stack_backups.explain_suspension(call.state):
+    if reason := stack_backups.explain_suspended_backups(call.state):
         raise Conflict(reason)
     with use_repository(call) as repository:
         listing = await repository.list_points(stack)
         point = await _require_recovery_point(repository, listing.points, stack, wanted, or_unlisted=True)
-        running = get_stack_backup(call.state, stack).running
+        running = get_stack_backup_state(call.state, stack).running
         if isinstance(point, OrphanOrDamagedPoint) and running is not None and running.point == point.id:
             raise Conflict(f"backup {point.id} is still running")
         if point.id in listing.pinned:
@@ -283,23 +289,23 @@ async def delete_recovery_point(call: Call) -> Response:
             raise Conflict(
                 f"the S3 key cannot delete: use `hivemind backup prune --delete {wanted[:80]}` with one that can"
             )
-        if point.id in stack_backups.list_points_in_use(call.state):
+        if point.id in stack_backups.list_points_being_restored(call.state):
             raise Conflict(f"recovery point {point.id} is being restored")
         await call.propose(ForgetRecoveryPoint(stack, point.id))
         await repository.remove_point(point)
-        orphans = await _free_deleted_stack(call, repository, stack)
+        orphans = await _prune_deleted_stack(call, repository, stack)
     note = f"; data without a manifest remains until `hivemind backup rm {stack} {orphans[0].id}`" if orphans else ""
     return Response(Message(name=point.id, message=f"Recovery point deleted{note}"))
 
 
-async def _free_deleted_stack(call: Call, repository: Repository, stack: str) -> list[OrphanOrDamagedPoint]:
+async def _prune_deleted_stack(call: Call, repository: Repository, stack: str) -> list[OrphanOrDamagedPoint]:
     """Prune a deleted stack's data from the repository, and return its points that lack a manifest.
 
     For any other stack, the next backup does the pruning and reports such points.
     """
-    if stack_backups.list_workloads(call.state, stack) or get_stack_backup(call.state, stack).running is not None:
+    if stack_backups.list_workloads(call.state, stack) or get_stack_backup_state(call.state, stack).running is not None:
         return []
-    keep, failed = PointRetention(last=sys.maxsize), get_stack_backup(call.state, stack).failed_points
+    keep, failed = PointRetention(last=sys.maxsize), get_stack_backup_state(call.state, stack).failed_recovery_point_ids
     await repository.prune(stack, keep, before_s=call.now_s, failed=failed, resumes=False)
     if not (await repository.list_points(stack, repository.incarnation)).points:
         await remove_stack_wal(repository, stack)
@@ -317,7 +323,7 @@ ROUTES = (
         permission="backups:read",
         handler=list_stack_backups,
         parameters=(_CHECK,),
-        listing=Listing("stacks", StackBackupItem),
+        listing=ListEndpointSpec("stacks", StackBackupItem),
         sifted=True,
     ),
     Route(
@@ -355,7 +361,7 @@ ROUTES = (
         access=Access.VIEW,
         permission="backups:read",
         handler=list_recovery_points,
-        listing=Listing("points", RecoveryPointItem),
+        listing=ListEndpointSpec("points", RecoveryPointItem),
         sifted=True,
     ),
     Route(

@@ -43,7 +43,7 @@ async def search_templates(call: Call) -> Response:
     from api.stacks.catalog import sources, templates
 
     catalog, only, category = (
-        call.services.get_shared(sources.Catalog),
+        call.services.get_or_create_singleton(sources.TemplateCache),
         _read_source_parameter(call),
         call.query.text("category"),
     )
@@ -53,7 +53,7 @@ async def search_templates(call: Call) -> Response:
         TemplatesAnswer(
             templates=[each for each in found if not category or category.lower() in (each.category, *each.tags)],
             categories=dict(Counter(each.item.category for each in offered if each.item.category).most_common()),
-            warnings=catalog.list_warnings(call),
+            warnings=catalog.list_fetch_warnings(call),
         )
     )
 
@@ -66,7 +66,7 @@ async def get_template(call: Call) -> Response:
     from api.stacks.catalog import installing, sources
 
     reference = "/".join(filter(None, (_read_source_parameter(call), call.path["template_name"])))
-    template = await call.services.get_shared(sources.Catalog).find_template(call, reference)
+    template = await call.services.get_or_create_singleton(sources.TemplateCache).find_template(call, reference)
     return Response(await installing.describe_template(call, template))
 
 
@@ -98,9 +98,9 @@ async def list_template_stacks(call: Call) -> Response:
 
 async def upgrade_template_stack(call: Call) -> Response:
     """Upgrade a stack installed from a template to the newest images of its tags. Its settings are unchanged."""
-    from api.stacks.catalog import upgrading
+    from api.stacks.catalog import image_upgrade
 
-    return Response(await upgrading.upgrade(call, await call.decode_body(TemplateUpgradeBody)))
+    return Response(await image_upgrade.upgrade(call, await call.decode_body(TemplateUpgradeBody)))
 
 
 async def list_catalog_sources(call: Call) -> Response:
@@ -119,7 +119,7 @@ async def set_catalog_source(call: Call) -> Response:
         msgspec.convert(name, Name)
     except msgspec.ValidationError:
         raise InvalidRequest(f"expected a name of lowercase letters, digits and dashes, got {name!r}") from None
-    source, templates = await sources.read_source(
+    source, templates = await sources.read_source_templates(
         call, sources.apply_source_settings(call, name, body), body.template_files
     )
     await call.propose(SetCatalogSource(source))

@@ -11,15 +11,15 @@ from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, PermissionDenied
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from api.views.certificate import CertificateDetail, CertificateItem, make_certificate_detail, make_certificate_item
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import CreateCertificate, DeleteCertificate, RenewCertificate, ReplaceCertificate
 from consensus.model.certificate import Certificate, IssuedCertificate
-from consensus.model.namespace import DEFAULT, Name, Reference, short
+from consensus.model.namespace import DEFAULT, Name, Reference, strip_namespace
 from consensus.model.secret import DataKey
 from consensus.queries.network.domains import get_api_domain
 
@@ -53,16 +53,16 @@ CERTIFICATE = ResourceType(
     table="certificates",
     item=lambda context, key: make_certificate_item(context.state.certificates[key], context.now_s),
     detail=lambda context, key: make_certificate_detail(context.state.certificates[key], context.now_s),
-    listing=Listing("certificates", CertificateItem),
+    listing=ListEndpointSpec("certificates", CertificateItem),
     type=CertificateDetail,
 )
 
 
 async def create(call: Call) -> Response:
     """Upload a certificate. Its private key is encrypted before it is stored."""
-    body = await call.resolve_new_namespace(await call.decode_body(CertificateBody))
+    body = await call.with_resolved_namespace(await call.decode_body(CertificateBody))
     _require_admin_for_api_domain(call, body.name)
-    issued, data_key = await _read(call, body)
+    issued, data_key = await _parse_certificate(call, body)
     row = Certificate(
         name=body.name, namespace=body.namespace, issued=issued, created_at_s=call.now_s, updated_at_s=call.now_s
     )
@@ -72,13 +72,16 @@ async def create(call: Call) -> Response:
 
 def _require_admin_for_api_domain(call: Call, key: str) -> None:
     """Raise PermissionDenied if `key` names the API domain's certificate and the client is not a cluster admin."""
-    if short(key) == get_api_domain(call.state) and not call.identity.reach(_CHANGE_SETTINGS).everywhere:
+    if (
+        strip_namespace(key) == get_api_domain(call.state)
+        and not call.identity.get_allowed_namespaces(_CHANGE_SETTINGS).everywhere
+    ):
         raise PermissionDenied(
-            f"certificate {short(key)!r} serves the dashboard and the API: only admins of the cluster may change it"
+            f"certificate {strip_namespace(key)!r} serves the dashboard and the API: only admins of the cluster may change it"
         )
 
 
-async def _read(call: Call, body: CertificateContents) -> tuple[IssuedCertificate, DataKey]:
+async def _parse_certificate(call: Call, body: CertificateContents) -> tuple[IssuedCertificate, DataKey]:
     """Parse and validate an uploaded certificate, and encrypt its key. Raises InvalidRequest."""
     try:
         return await call.deps.certificates.read(body.certificate, body.key)
@@ -88,11 +91,13 @@ async def _read(call: Call, body: CertificateContents) -> tuple[IssuedCertificat
 
 async def update(call: Call) -> Response:
     """Replace an uploaded certificate, for example before it expires. Its routes serve the new one immediately."""
-    row = call.require_row(call.state.certificates, "certificate_name", "certificate")
+    row = call.require_row_named_in_path(call.state.certificates, "certificate_name", "certificate")
     _require_admin_for_api_domain(call, row.name)
-    issued, data_key = await _read(call, await call.decode_body(CertificateContents, answer=CertificateDetail))
+    issued, data_key = await _parse_certificate(
+        call, await call.decode_body(CertificateContents, answer=CertificateDetail)
+    )
     await call.propose(ReplaceCertificate(name=row.name, issued=issued, data_key=data_key))
-    return Response(Message(name=short(row.name), message="Certificate updated successfully"))
+    return Response(Message(name=strip_namespace(row.name), message="Certificate updated successfully"))
 
 
 async def renew(call: Call) -> Response:
@@ -100,7 +105,7 @@ async def renew(call: Call) -> Response:
     key = call.path["certificate_name"]
     _require_admin_for_api_domain(call, key)
     await call.propose(RenewCertificate(key))
-    return Response(Message(name=short(key), message="Certificate is being renewed"), status=202)
+    return Response(Message(name=strip_namespace(key), message="Certificate is being renewed"), status=202)
 
 
 async def delete(call: Call) -> Response:
@@ -108,10 +113,10 @@ async def delete(call: Call) -> Response:
     key = call.path["certificate_name"]
     _require_admin_for_api_domain(call, key)
     await call.propose(DeleteCertificate(key))
-    return Response(Message(name=short(key), message="Certificate deleted successfully"))
+    return Response(Message(name=strip_namespace(key), message="Certificate deleted successfully"))
 
 
-_CERTIFICATE = Subject("certificates", "certificate_name")
+_CERTIFICATE = RouteTargetRow("certificates", "certificate_name")
 _PATH = "/certificates"
 ROUTES = (
     make_list_route(CERTIFICATE, _PATH, "certificates.list_certificates", "List the certificates of domains."),

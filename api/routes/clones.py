@@ -12,16 +12,22 @@ from api.http.responses import Response
 from api.resources.route import Route
 from api.restores.cloning import prepare_clone
 from api.restores.data_rollback import prepare_data_rollback, prepare_rollback_from_backup
-from api.restores.submission import authorise_restore, begin_restore
+from api.restores.submission import admit_and_commit_restore, authorise_restore
 from api.routes.backups import list_permitted_stacks
-from api.routes.restores import PointChoice, RestoreStarted, check_point, make_restore_response, read_stack_name
-from api.routes.stacks import require_visible_apps
+from api.routes.restores import (
+    PointChoice,
+    RestoreStarted,
+    make_restore_response,
+    parse_stack_name_from_path,
+    validate_point_selector,
+)
+from api.routes.stacks import require_visible_stack_apps
 from consensus.authorization.access import Access
 from consensus.commands import CreateClone, RequestRestoreTests
 from consensus.model.clone import Clone
 from consensus.model.namespace import DEFAULT, Name
 from consensus.queries.backups.backup_checks import has_testable_backup
-from consensus.queries.backups.stack_backups import explain_suspension
+from consensus.queries.backups.stack_backups import explain_suspended_backups
 
 
 class DataRollbackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -80,18 +86,18 @@ async def roll_back_stack_data(call: Call) -> Response:
 
     Later writes are removed, but retained so that the rollback can be undone.
     """
-    require_visible_apps(call)
-    stack = read_stack_name(call)
+    require_visible_stack_apps(call)
+    stack = parse_stack_name_from_path(call)
     authorise_restore(call, stack)
     body = await call.decode_body(DataRollbackBody) if await call.has_body() else DataRollbackBody()
-    check_point(body.point)
+    validate_point_selector(body.point)
     if body.point is None:
         row = await prepare_data_rollback(call, stack, body.to, is_partial=body.partial)
     elif body.to is not None or body.partial:
         raise InvalidRequest("point: expected none with `to` or `partial`")
     else:
         row = await prepare_rollback_from_backup(call, stack, body.point)
-    return make_restore_response(call, *await begin_restore(call, row, dry_run=body.dry_run))
+    return make_restore_response(call, *await admit_and_commit_restore(call, row, dry_run=body.dry_run))
 
 
 async def clone_stack(call: Call) -> Response:
@@ -99,16 +105,18 @@ async def clone_stack(call: Call) -> Response:
 
     The response describes the restore that creates the new stack.
     """
-    stack = read_stack_name(call)
+    stack = parse_stack_name_from_path(call)
     body = await call.decode_body(StackCloneBody)
-    check_point(body.point)
+    validate_point_selector(body.point)
     if body.target in (stack, DEFAULT):
         raise InvalidRequest(f"target: expected a new namespace, got {body.target!r}")
     authorise_restore(call, stack)
     authorise_restore(call, body.target)
     clone = Clone(namespace=body.target, source=stack, outbound=body.allow_outbound)
     row = await prepare_clone(call, clone, body.point)
-    return make_restore_response(call, *await begin_restore(call, row, [CreateClone(clone)], dry_run=body.dry_run))
+    return make_restore_response(
+        call, *await admit_and_commit_restore(call, row, [CreateClone(clone)], dry_run=body.dry_run)
+    )
 
 
 async def verify_backups(call: Call) -> Response:
@@ -117,13 +125,13 @@ async def verify_backups(call: Call) -> Response:
     Each stack is restored as an isolated clone, started, checked and deleted.
     """
     body = await call.decode_body(BackupVerifyBody) if await call.has_body() else BackupVerifyBody()
-    check_point(body.point)
+    validate_point_selector(body.point)
     state = call.state
     stacks = sorted(set(body.stacks)) or [
         each for each in list_permitted_stacks(call) if has_testable_backup(state, each)
     ]
     if not stacks:
-        raise Conflict(explain_suspension(state) or "no stack has a backup yet: run `hivemind backup run`")
+        raise Conflict(explain_suspended_backups(state) or "no stack has a backup yet: run `hivemind backup run`")
     await call.propose(RequestRestoreTests(tuple(stacks), body.point))
     return Response(RequestedRestoreTests(stacks), status=202)
 

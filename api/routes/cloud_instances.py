@@ -14,22 +14,22 @@ from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.interfaces.cloud import PowerChange
-from api.interfaces.cloud_instance import CloudRefusal, FoundInstances
-from api.resources.listing import Listing
+from api.interfaces.cloud_types import CloudRefusal, FoundInstances
+from api.resources.listing import ListEndpointSpec
 from api.resources.route import Route
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from api.views.cloud_instance import (
     CloudInstanceItem,
     list_instance_items,
     make_instance_item,
-    make_item_from_machine_record,
+    make_instance_item_from_record,
 )
 from consensus.authorization.access import Access
 from consensus.commands import DeleteCloudMachine
 from consensus.model.cloud_machine import CloudMachine, MachineName, MachinePhase, MachineSpec
 from consensus.model.cloud_provider import Place, Word
 from consensus.model.namespace import Name
-from consensus.queries.nodes.machine_request import UnreachableCluster, make_machine_request
+from consensus.queries.nodes.machine_request import UnreachableCluster, make_create_machine_command
 
 CREATE_WAIT_S = 25.0
 """How long a create request waits for the provider. After that, the machine is reported as pending."""
@@ -105,7 +105,7 @@ async def create_cloud_instance(call: Call) -> Response:
         labels=body.labels,
     )
     try:
-        command = make_machine_request(
+        command = make_create_machine_command(
             call.state,
             body.name,
             spec,
@@ -121,24 +121,24 @@ async def create_cloud_instance(call: Call) -> Response:
     if body.dry_run:
         await call.perform_dry_run(command)
         try:
-            await call.deps.cloud.perform_dry_run(body.name, spec)
+            await call.deps.cloud.dry_run_machine_creation(body.name, spec)
         except CloudRefusal as error:
             raise InvalidRequest(str(error)) from error
         return Response(
             replace(
-                make_item_from_machine_record(call.state, command.machine), message="Dry run: no machine was created"
+                make_instance_item_from_record(call.state, command.machine), message="Dry run: no machine was created"
             )
         )
     await call.propose(command)
-    return Response(await _wait_for_creation(call, body.name), status=201)
+    return Response(await _wait_for_machine_creation(call, body.name), status=201)
 
 
-async def _wait_for_creation(call: Call, name: str) -> CloudInstanceItem:
+async def _wait_for_machine_creation(call: Call, name: str) -> CloudInstanceItem:
     """Wait for the provider's response, and return the new machine. Raises Conflict with the provider's error."""
     replica = call.deps.replica
     with trio.move_on_after(CREATE_WAIT_S):
         while (row := replica.state.cloud_machines.get(name)) is not None and row.phase is MachinePhase.PENDING:
-            await replica.watch.wait_past(replica.watch.index)
+            await replica.watch.wait_past_index(replica.watch.index)
     if row is None:
         raise Conflict(f"machine {name!r} was deleted meanwhile")
     if row.phase is MachinePhase.FAILED:
@@ -146,12 +146,12 @@ async def _wait_for_creation(call: Call, name: str) -> CloudInstanceItem:
         raise Conflict(row.message)
     if row.failed:
         raise Conflict(f"{row.message.rstrip('.')}. The provider has kept the machine, which is being deleted")
-    item = make_item_from_machine_record(replica.state, row)
+    item = make_instance_item_from_record(replica.state, row)
     return replace(item, state="pending") if row.phase is MachinePhase.CREATED else item
 
 
 def _require_machine(call: Call) -> CloudMachine:
-    return call.require_row(call.state.cloud_machines, _INSTANCE, "machine of this cluster")
+    return call.require_row_named_in_path(call.state.cloud_machines, _INSTANCE, "machine of this cluster")
 
 
 async def get_cloud_instance(call: Call) -> Response:
@@ -160,7 +160,7 @@ async def get_cloud_instance(call: Call) -> Response:
     found = (await call.deps.cloud.instances(row.spec.provider)).instances.get(row.spec.provider, [])
     instance = next((each for each in found if each.operation == row.operation), None)
     if instance is None:
-        return Response(make_item_from_machine_record(call.state, row))
+        return Response(make_instance_item_from_record(call.state, row))
     return Response(make_instance_item(call.state, row.spec.provider, row, instance))
 
 
@@ -193,7 +193,7 @@ async def _change_power(call: Call, change: PowerChange) -> Response:
 
 _SINGLE_INSTANCE_ROUTE: dict[str, Any] = {
     "path": f"/cloud/instances/{{{_INSTANCE}}}",
-    "subject": Subject("cloud_machines", _INSTANCE),
+    "subject": RouteTargetRow("cloud_machines", _INSTANCE),
 }
 ROUTES = (
     Route(
@@ -202,7 +202,7 @@ ROUTES = (
         access=Access.VIEW,
         permission="cloud-instances:read",
         handler=list_cloud_instances,
-        listing=Listing("instances", CloudInstanceItem),
+        listing=ListEndpointSpec("instances", CloudInstanceItem),
     ),
     Route(
         method="POST",

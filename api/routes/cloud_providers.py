@@ -8,8 +8,8 @@ from api.dispatch.call import Call
 from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
 from api.http.errors import InvalidRequest, NotFound
 from api.http.responses import Response
-from api.interfaces.cloud_instance import CloudNetwork, CloudRefusal, InstanceType, ProviderProblem, SshKey
-from api.resources.listing import Listing
+from api.interfaces.cloud_types import CloudNetwork, CloudRefusal, InstanceType, ProviderProblem, SshKey
+from api.resources.listing import ListEndpointSpec
 from api.resources.route import Route
 from consensus.authorization.access import Access
 from consensus.commands import CreateCloudProvider, DeleteCloudProvider, UpdateCloudProvider
@@ -20,7 +20,7 @@ CLOUD_PROVIDER = declare_crud_resource(
     about="Configure cloud providers, where the cluster creates machines.",
     columns={"NAME": "name", "TYPE": "provider_type", "REGION": "region", "SECRET": "secret", "PROJECT": "project"},
     path="/cloud/providers",
-    listing=Listing("providers", CloudProvider),
+    listing=ListEndpointSpec("providers", CloudProvider),
 )
 
 
@@ -84,7 +84,7 @@ ROUTES = (
             access=Access.VIEW,
             permission="cloud-providers:read",
             handler=handler,
-            listing=Listing(key, item),
+            listing=ListEndpointSpec(key, item),
         )
         for path, key, item, handler in (
             ("types", "types", InstanceType, list_instance_types),

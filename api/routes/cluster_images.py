@@ -10,27 +10,27 @@ import msgspec
 from msgspec import Struct
 
 from api.admission.host_access.admission import authorise_restricted_values
-from api.admission.host_access.delegates import authorise_image_change
 from api.admission.host_access.privileged_containers import RequestAuthor
-from api.deploy_engine.variable_access import select_secret_values
+from api.admission.host_access.privileged_inputs import authorise_image_change
+from api.deploy_engine.secret_variable_access import authorize_and_select_secret_values
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_list_route
 from api.formats.compose.stored.stored_variables import list_secret_variables
 from api.http.body import reword_validation_error
-from api.http.byte_body import LongRunningBody
 from api.http.errors import InvalidRequest
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Message, Response, Stream, encode
-from api.resources.listing import Listing
+from api.http.responses import Message, Response, StreamedResponse, encode
+from api.http.streamed_bodies import LongRunningBody
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.stacks.build_references import list_substitutable_fields, substitute_build_secrets
+from api.stacks.build_secret_substitution import list_substitutable_fields, substitute_build_secrets
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import RemoveImageName
 from consensus.encoding.timestamp import format_utc
 from consensus.model.cluster_image import ClusterImage, tagged
 from consensus.model.container_settings import ContainerSettings
-from consensus.model.container_values import host_address, host_name
+from consensus.model.container_value_parsers import host_address, host_name
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.node import NodeStatus
 from consensus.model.secret_references import PREFIX, mask_secret_values
@@ -77,7 +77,11 @@ def _make_image_item(state: State, image: ClusterImage) -> ClusterImageItem:
         size=version.size_bytes,
         architectures=version.architectures,
         nodes=[node.id for node in holders],
-        status="available" if any(node.has_live_tasks for node in holders) else "unavailable" if holders else "lost",
+        status="available"
+        if any(node.tasks_count_as_alive for node in holders)
+        else "unavailable"
+        if holders
+        else "lost",
         made_from=version.made_from,
         older=len(image.versions) - 1,
         pushed_at=format_utc(version.pushed_at_s),
@@ -92,7 +96,7 @@ IMAGE = ResourceType(
     has=lambda state, key: key in state.cluster_images and state.cluster_images[key].current is not None,
     order=lambda state: sorted(key for key, image in state.cluster_images.items() if image.current is not None),
     item=lambda context, key: _make_image_item(context.state, context.state.cluster_images[key]),
-    listing=Listing("images", ClusterImageItem),
+    listing=ListEndpointSpec("images", ClusterImageItem),
 )
 
 
@@ -110,7 +114,7 @@ async def remove(call: Call) -> Response:
     return Response(Message(name=tagged(body.image), message="Image removed successfully"))
 
 
-async def build(call: Call) -> Stream:
+async def build(call: Call) -> StreamedResponse:
     """Build an image from a tar archive with a Dockerfile, and store it in the cluster.
 
     Each line of the response is a JSON document: `log`, a line of the build's output, or at the end `digest` or
@@ -126,10 +130,10 @@ async def build(call: Call) -> Stream:
     """
     from api.stacks.build_secret_values import add_secrets_digest
 
-    builder, pieces = call.deps.builder, _BuildBodyReader(call.pieces)
+    builder, pieces = call.deps.builder, _BuildBodyReader(call.upload_chunks)
     fields = {
         "namespace": call.query.text("namespace") or DEFAULT,
-        "images": call.query.words("image"),
+        "images": call.query.parse_comma_list("image"),
         "options": _parse_build_options(call.query.text("options") or "{}"),
     }
     try:
@@ -139,34 +143,36 @@ async def build(call: Call) -> Stream:
     if not request.images:
         raise InvalidRequest("parameter 'image': expected the name of the image, got none")
     need = RequiredPermission(Access.OPERATE, "apps:create")
-    call.identity.authorise_in(need, request.namespace)
+    call.identity.authorise_in_namespace(need, request.namespace)
     if call.query.boolean("options_in_body"):
         request = msgspec.structs.replace(request, options=_parse_build_options(await pieces.read_line("options")))
     if request.options.has_credentials:
         request = msgspec.structs.replace(request, credentials=await pieces.read_credentials())
     request, warnings = _substitute_secret_variables(call, request)
     request = add_secrets_digest(request, call.deps.fingerprint_key())
-    author = RequestAuthor(call.identity, call.identity.without_run.reach(need))
+    author = RequestAuthor(call.identity, call.identity.without_pipeline_run.get_allowed_namespaces(need))
     authorise_restricted_values(call.state, author, request.namespace, request.options, prefix="options.")
     for image in request.images:
         authorise_image_change(call.state, author, request.namespace, image)
     request = msgspec.structs.replace(request, confined=not author.reach.everywhere)
     call.note(f"build of {', '.join(request.images)}")
     events = _prepend_warnings(warnings, builder.build(request, pieces))
-    return Stream(LongRunningBody(events, _encode_event_line, call.services.closing), BUILD_EVENTS_MEDIA_TYPE)
+    return StreamedResponse(LongRunningBody(events, _encode_event_line, call.services.closing), BUILD_EVENTS_MEDIA_TYPE)
 
 
 def _substitute_secret_variables(call: Call, request: BuildRequest) -> tuple[BuildRequest, list[str]]:
     """Substitute the values of secret variables into the request, and return it with warnings. Raises ApiError."""
-    from api.stacks.build_secret_values import list_build_passwords
+    from api.stacks.build_secret_values import list_build_database_passwords
 
     texts, namespace = list_substitutable_fields(request), request.namespace
     # Builds without references must not depend on the stack's settings being readable.
     has_references = PREFIX.encode() in encode(texts)
     variables = (
-        [*list_build_passwords(call, namespace), *list_secret_variables(call, namespace)] if has_references else []
+        [*list_build_database_passwords(call, namespace), *list_secret_variables(call, namespace)]
+        if has_references
+        else []
     )
-    values = select_secret_values(call, namespace, texts, variables)
+    values = authorize_and_select_secret_values(call, namespace, texts, variables)
     request, warnings = substitute_build_secrets(request, values)
     if problem := next(_list_build_option_problems(request.options), None):
         raise InvalidRequest(f"parameter 'options': {mask_secret_values(problem, values)}")
@@ -178,10 +184,10 @@ async def _prepend_warnings(
     warnings: list[str], running: AbstractAsyncContextManager[AsyncIterator[BuildEvent]]
 ) -> AsyncIterator[AsyncIterator[BuildEvent]]:
     async with running as events:
-        yield _EventsWithWarnings(warnings, events) if warnings else events
+        yield _BuildEventsWithWarnings(warnings, events) if warnings else events
 
 
-class _EventsWithWarnings(AsyncIterator[BuildEvent]):
+class _BuildEventsWithWarnings(AsyncIterator[BuildEvent]):
     """Wraps a build's event stream, inserting warnings as log lines after the first event, which names the node."""
 
     def __init__(self, warnings: list[str], events: AsyncIterator[BuildEvent]) -> None:

@@ -10,11 +10,11 @@ import secrets
 
 from msgspec import Struct
 
-from api.deps import KeyRound
+from api.deps import MemberKeyrings
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest
 from api.http.responses import Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.route import Route
 from consensus.authorization.access import Access
 
@@ -53,7 +53,7 @@ class KeyAnswer(Struct, frozen=True, kw_only=True):
     message: str
 
 
-def list_key_items(round_: KeyRound) -> list[KeyItem]:
+def list_gossip_key_items(round_: MemberKeyrings) -> list[KeyItem]:
     """Return the gossip keys that the members hold, with the keys in use first."""
     held: dict[str, list[str]] = {}
     used: dict[str, list[str]] = {}
@@ -74,7 +74,7 @@ def list_key_items(round_: KeyRound) -> list[KeyItem]:
     ]
 
 
-def _parse_key(body: InstallBody) -> bytes:
+def _parse_or_generate_gossip_key(body: InstallBody) -> bytes:
     if body.key is None:
         return secrets.token_bytes(KEY_BYTES)
     try:
@@ -93,7 +93,7 @@ def _audit_and_respond(call: Call, fingerprint: str, message: str, *, status: in
 
 async def list_keys(call: Call) -> Response:
     """List the gossip keys, with the keys in use first."""
-    return await call.paginate(list_key_items(await call.deps.gossip_keys.list()), lambda item: item)
+    return await call.paginate(list_gossip_key_items(await call.deps.gossip_keys.list()), lambda item: item)
 
 
 async def install_key(call: Call) -> Response:
@@ -102,7 +102,7 @@ async def install_key(call: Call) -> Response:
     The key is 32 bytes in base64. By default, a new key is generated.
     """
     body = await call.decode_body(InstallBody) if await call.has_body() else InstallBody()
-    fingerprint = await call.deps.gossip_keys.install(_parse_key(body))
+    fingerprint = await call.deps.gossip_keys.install(_parse_or_generate_gossip_key(body))
     return _audit_and_respond(call, fingerprint, "Key installed at every member", status=201)
 
 
@@ -146,7 +146,7 @@ ROUTES = (
         access=Access.ADMIN,
         permission="cluster:read",
         handler=list_keys,
-        listing=Listing("keys", KeyItem),
+        listing=ListEndpointSpec("keys", KeyItem),
     ),
     Route(
         method="POST",

@@ -8,17 +8,17 @@ from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_list_route
 from api.http.errors import InvalidRequest, NotFound, translate_refusal
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from consensus.authorization.access import Access
 from consensus.commands import SetSetting, UnsetSetting
 from consensus.encoding.timestamp import format_utc
-from consensus.model.setting import SettingDefinition, Value, kinds
-from consensus.model.tls_settings import TRUSTED_CA
+from consensus.model.setting import SettingDefinition, Value, get_setting_definitions
+from consensus.model.trusted_ca_settings import TRUSTED_CA
 from consensus.outcomes import refuse_feature_level
 from consensus.store.state import State
-from runtime.outgoing_tls import check_private_cas
+from runtime.outgoing_tls import validate_private_ca_pem
 
 
 class SettingItem(Struct, frozen=True):
@@ -58,10 +58,10 @@ SETTING = ResourceType(
     name="Setting",
     plural="settings",
     permission="cluster:read",
-    has=lambda state, key: key in kinds(),
-    order=lambda state: list(kinds()),
-    item=lambda context, key: make_setting_item(context.state, kinds()[key]),
-    listing=Listing("settings", SettingItem),
+    has=lambda state, key: key in get_setting_definitions(),
+    order=lambda state: list(get_setting_definitions()),
+    item=lambda context, key: make_setting_item(context.state, get_setting_definitions()[key]),
+    listing=ListEndpointSpec("settings", SettingItem),
 )
 
 
@@ -77,11 +77,11 @@ async def set_setting(call: Call) -> Response:
     try:
         value = kind.checked(body.value)
         if kind.key == TRUSTED_CA and value:
-            check_private_cas(str(value))
+            validate_private_ca_pem(str(value))
     except ValueError as error:
         # Validate before proposing, since a URL with credentials must not enter the Raft log.
         raise InvalidRequest(str(error)) from None
-    _require_feature_level(call, kind.key)
+    _require_setting_feature_level(call, kind.key)
     await call.propose(SetSetting(kind.key, body.value))
     return Response(Message(name=kind.key, message="Setting changed successfully"))
 
@@ -89,25 +89,25 @@ async def set_setting(call: Call) -> Response:
 async def unset_setting(call: Call) -> Response:
     """Reset a cluster setting to its default."""
     key = call.path["key"]
-    _require_feature_level(call, key)
+    _require_setting_feature_level(call, key)
     await call.propose(UnsetSetting(key))
     return Response(Message(name=key, message="Setting restored to its default"))
 
 
-def _require_feature_level(call: Call, key: str) -> None:
+def _require_setting_feature_level(call: Call, key: str) -> None:
     """Refuse a setting that needs a higher feature level than the cluster has, with a message that says so.
 
     The state machine would only say that there is no such setting, because it must respond exactly as older versions
     do.
     """
-    kind = kinds().get(key)
+    kind = get_setting_definitions().get(key)
     if kind is not None and kind.level > call.state.feature_level:
         raise translate_refusal(refuse_feature_level(call.state.feature_level, kind.level))
 
 
 def _require_setting_definition(call: Call) -> SettingDefinition:
     key = call.path["key"]
-    kind = kinds().get(key)
+    kind = get_setting_definitions().get(key)
     if kind is None:
         raise NotFound(f"there is no setting {key!r}; GET /api/config lists them")
     return kind

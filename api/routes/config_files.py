@@ -6,20 +6,20 @@ from typing import Annotated
 
 from msgspec import Meta, Struct, field
 
-from api.admission.secret_references import check_content_references
+from api.admission.secret_references import reject_references_in_content
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from api.routes.secrets import NewestVersionAnswer
-from api.specs import data_body
-from api.specs.stored_inputs import find_permissions_to_record
-from api.views.versions import (
+from api.specs import secret_and_config_decoding
+from api.specs.stored_input_guard import find_author_permissions_to_record
+from api.views.secrets_and_configs import (
     ConfigFileDetail,
     ConfigFileItem,
     VersionItem,
@@ -30,8 +30,8 @@ from api.views.versions import (
 from consensus.authorization.access import Access
 from consensus.commands import CreateConfigFile, DeleteConfigFile, UpdateConfigFile
 from consensus.model.config_file import ConfigFile
-from consensus.model.namespace import DEFAULT, Name, Reference, short
-from consensus.model.versions import Encoding, encode_as_text, version_id
+from consensus.model.namespace import DEFAULT, Name, Reference, strip_namespace
+from consensus.model.secret_and_config_versions import Encoding, encode_as_text, make_version_row_key
 from consensus.store.state import State
 
 
@@ -92,35 +92,37 @@ CONFIG_FILE = ResourceType(
     table="config_files",
     item=lambda context, key: make_config_file_item(context.state.config_files[key]),
     detail=lambda context, key: make_config_file_detail(context.state, context.state.config_files[key]),
-    listing=Listing("config_files", ConfigFileItem),
+    listing=ListEndpointSpec("config_files", ConfigFileItem),
     type=ConfigFileDetail,
 )
 
 
-def get_content(state: State, row: ConfigFile, version: int | None) -> ContentAnswer:
+def get_version_content(state: State, row: ConfigFile, version: int | None) -> ContentAnswer:
     """Return the contents of a config file's version, by default the newest. Raises NotFound."""
     version = row.version if version is None else version
-    stored = state.config_versions.get(version_id(row.name, version))
+    stored = state.config_versions.get(make_version_row_key(row.name, version))
     if stored is None:
         known = ", ".join(map(str, row.versions))
         raise NotFound(f"config file {row.name!r} has no version {version}; there are: {known}")
     content, encoding = encode_as_text(stored.content)
-    return ContentAnswer(name=short(row.name), version=version, content=content, encoding=encoding)
+    return ContentAnswer(name=strip_namespace(row.name), version=version, content=content, encoding=encoding)
 
 
-def _file(call: Call) -> ConfigFile:
-    return call.require_row(call.state.config_files, "config_file_name", "config file")
+def _require_config_file(call: Call) -> ConfigFile:
+    return call.require_row_named_in_path(call.state.config_files, "config_file_name", "config file")
 
 
 async def get_config_file_content(call: Call) -> Response:
     """Get the contents of a config file."""
-    return Response(get_content(call.state, _file(call), call.query.integer("version", least=1)))
+    return Response(get_version_content(call.state, _require_config_file(call), call.query.integer("version", least=1)))
 
 
 async def create(call: Call) -> Response:
     """Create a config file."""
-    body = await call.resolve_new_namespace(await call.decode_body(ConfigFileBody))
-    content = await data_body.read("content", body.content, body.encoding, allow_empty=body.allow_empty)
+    body = await call.with_resolved_namespace(await call.decode_body(ConfigFileBody))
+    content = await secret_and_config_decoding.read(
+        "content", body.content, body.encoding, allow_empty=body.allow_empty
+    )
     by = call.identity.username
     row = ConfigFile(
         name=body.name,
@@ -132,7 +134,9 @@ async def create(call: Call) -> Response:
         updated_at_s=call.now_s,
         updated_by=by,
     )
-    await call.propose(CreateConfigFile(row=row, content=content, author_rights=find_permissions_to_record(call)))
+    await call.propose(
+        CreateConfigFile(row=row, content=content, author_rights=find_author_permissions_to_record(call))
+    )
     return Response(Message(id=body.name, name=body.name, message="Config file created successfully"), status=201)
 
 
@@ -146,10 +150,12 @@ async def update(call: Call) -> Response:
     body = await call.decode_body(ConfigFileChange, answer=ConfigFileDetail)
     content = None
     if body.content is not None:
-        content = await data_body.read("content", body.content, body.encoding, allow_empty=body.allow_empty)
-        check_content_references(call.state, "config_files", key, "content", content)
+        content = await secret_and_config_decoding.read(
+            "content", body.content, body.encoding, allow_empty=body.allow_empty
+        )
+        reject_references_in_content(call.state, "config_files", key, "content", content)
     # Predict the version in a batch, since the state after an atomic batch also includes its later operations.
-    version = _predict_version(call, key, content) if call.is_batched else None
+    version = _predict_version_after_update(call, key, content) if call.is_in_atomic_batch_or_dry_run else None
     await call.propose(
         UpdateConfigFile(
             name=key,
@@ -157,35 +163,41 @@ async def update(call: Call) -> Response:
             content=content,
             description=body.description,
             labels=body.labels,
-            author_rights=find_permissions_to_record(call),
+            author_rights=find_author_permissions_to_record(call),
             approve=body.approve,
         )
     )
-    version = version or _file(call).version
-    return Response(NewestVersionAnswer(name=short(key), version=version, message="Config file updated successfully"))
+    version = version or _require_config_file(call).version
+    return Response(
+        NewestVersionAnswer(name=strip_namespace(key), version=version, message="Config file updated successfully")
+    )
 
 
-def _predict_version(call: Call, key: str, content: bytes | None) -> int | None:
+def _predict_version_after_update(call: Call, key: str, content: bytes | None) -> int | None:
     """Return the version that a config file will have after an update to `content`, or None if it does not exist."""
-    call.depend_on("config_files", key)
+    call.require_row_unchanged("config_files", key)
     if (row := call.state.config_files.get(key)) is None:
         return None
-    return row.version + (content not in (None, call.state.config_versions[version_id(key, row.version)].content))
+    return row.version + (
+        content not in (None, call.state.config_versions[make_version_row_key(key, row.version)].content)
+    )
 
 
 async def delete(call: Call) -> Response:
     """Delete a config file that no app or job uses."""
     key = call.path["config_file_name"]
     await call.propose(DeleteConfigFile(key))
-    return Response(Message(name=short(key), message="Config file deleted successfully"))
+    return Response(Message(name=strip_namespace(key), message="Config file deleted successfully"))
 
 
 async def list_config_versions(call: Call) -> Response:
     """List the versions of a config file, newest first."""
-    return await call.paginate(list_version_items(call.state, "config_files", _file(call)), lambda item: item)
+    return await call.paginate(
+        list_version_items(call.state, "config_files", _require_config_file(call)), lambda item: item
+    )
 
 
-_FILE = Subject("config_files", "config_file_name")
+_FILE = RouteTargetRow("config_files", "config_file_name")
 _PATH = "/config-files"
 ROUTES = (
     make_list_route(CONFIG_FILE, _PATH, "config_files.list_config_files", "List the config files."),
@@ -241,7 +253,7 @@ ROUTES = (
         access=Access.VIEW,
         permission="config-files:read",
         handler=list_config_versions,
-        listing=Listing("versions", VersionItem),
+        listing=ListEndpointSpec("versions", VersionItem),
         owner=_FILE,
     ),
 )

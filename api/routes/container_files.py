@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from api.admission.host_access.privileged_containers import authorise_container_access
-from api.containers.replica_containers import CONTAINER, choose_container
+from api.containers.replica_containers import CONTAINER, resolve_container_name
 from api.dispatch.call import Call
-from api.http.byte_body import VolumeArchiveBody
 from api.http.errors import InvalidRequest
 from api.http.parameter import Parameter
-from api.http.responses import Message, Response, Stream
+from api.http.responses import Message, Response, StreamedResponse
+from api.http.streamed_bodies import VolumeArchiveBody
 from api.resources.route import Route
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from api.routes.containers import require_placed_task
 from consensus.authorization.access import Access
 from consensus.model.task import Task
@@ -18,20 +18,20 @@ from consensus.model.task import Task
 _TAR = "application/x-tar"
 
 
-async def read(call: Call) -> Stream:
+async def read(call: Call) -> StreamedResponse:
     """Download a file or directory of a container as a tar archive."""
     task, path = _require_accessible_task(call), _parse_path_parameter(call)
-    container = choose_container(call.state.resolve_spec(task), call.query.text("container"))
+    container = resolve_container_name(call.state.resolve_task_spec(task), call.query.text("container"))
     pieces = call.deps.containers.read_files(task, path, container=container)
     call.note(f"files copied from {path}")
-    return Stream(VolumeArchiveBody(pieces, call.services.closing), _TAR)
+    return StreamedResponse(VolumeArchiveBody(pieces, call.services.closing), _TAR)
 
 
 async def write(call: Call) -> Response:
     """Extract a tar archive into an existing directory of a container."""
     task, path = _require_accessible_task(call), _parse_path_parameter(call)
-    container = choose_container(call.state.resolve_spec(task), call.query.text("container"))
-    await call.deps.containers.write_files(task, path, call.pieces, container=container)
+    container = resolve_container_name(call.state.resolve_task_spec(task), call.query.text("container"))
+    await call.deps.containers.write_files(task, path, call.upload_chunks, container=container)
     call.note(f"files copied to {path}")
     return Response(Message(name=task.id, message=f"Files copied to {path}"))
 
@@ -54,7 +54,7 @@ def _parse_path_parameter(call: Call) -> str:
     return path if path.startswith("/") else f"/{path}"
 
 
-_CONTAINER = Subject("tasks", "container_id")
+_CONTAINER = RouteTargetRow("tasks", "container_id")
 ROUTES = (
     Route(
         method="GET",

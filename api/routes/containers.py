@@ -10,7 +10,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.containers import former_containers
+from api.containers import removed_containers
 from api.containers.app_logs import LogQuery, LogSource, make_app_log_source, merge_logs
 from api.containers.log_cursor import HEADER, LogCursor
 from api.containers.log_stream import (
@@ -18,30 +18,30 @@ from api.containers.log_stream import (
     FRAMES,
     MULTIPLEXED,
     TEXT,
-    LogBody,
     LogFormat,
-    encode_frames,
+    LogStreamBody,
+    encode_multiplexed_frames,
     format_text,
+    make_timestamped_format,
     prefix_timestamps,
-    with_timestamps,
 )
 from api.containers.replica_containers import CONTAINER as CONTAINER_NAME
-from api.containers.replica_containers import choose_container
+from api.containers.replica_containers import resolve_container_name
 from api.dispatch.call import Call
-from api.dispatch.resource_routes import list_page
+from api.dispatch.resource_routes import make_resource_list_page
 from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
-from api.http.responses import RawResponse, Response, Stream
-from api.resources.listing import Listing
+from api.http.responses import RawResponse, Response, StreamedResponse
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from api.views.container import (
     ContainerDetail,
     ContainerItem,
     find_revision_number,
     is_engine_down,
-    is_node_restarting,
+    is_node_daemon_restarting,
     is_state_unknown,
     make_container_detail,
     make_container_item,
@@ -49,10 +49,10 @@ from api.views.container import (
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import STACK_LABEL
-from consensus.model.namespace import short, split
+from consensus.model.namespace import split, strip_namespace
 from consensus.model.task import Task, TaskState
 from consensus.model.workload import WorkloadSpec
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from runtime.container_access import GatewayError, LogLine, LogSearch
 
 MAX_LOG_BYTES = 8 * 1024 * 1024
@@ -88,9 +88,9 @@ class StatsAnswer(Struct, frozen=True, kw_only=True):
     timestamp: str
 
 
-def find(call: Call) -> Task:
+def require_task(call: Call) -> Task:
     """Return the task (container) that the request's path names. Raises NotFound."""
-    return call.require_row(call.state.tasks, "container_id", "container")
+    return call.require_row_named_in_path(call.state.tasks, "container_id", "container")
 
 
 def require_placed_task(call: Call) -> Task:
@@ -98,7 +98,7 @@ def require_placed_task(call: Call) -> Task:
 
     Raises NotFound if the task does not exist, or is not placed on a node.
     """
-    task = find(call)
+    task = require_task(call)
     if task.node_id is None and task.has_completed:
         raise NotFound(f"container {task.id!r} has completed on a node that was removed since")
     if task.node_id is None:
@@ -120,7 +120,7 @@ CONTAINER = ResourceType(
     },
     item=lambda context, key: make_container_item(context.state, context.state.tasks[key]),
     detail=lambda context, key: make_container_detail(context.state, context.state.tasks[key], last_check_s=None),
-    listing=Listing("containers", ContainerItem, {"node": "node_id", "health": "health.status"}),
+    listing=ListEndpointSpec("containers", ContainerItem, {"node": "node_id", "health": "health.status"}),
     type=ContainerDetail,
     strings={"app": "app_name"},
     env_need=RequiredPermission(Access.OPERATE, "containers:exec"),
@@ -139,23 +139,23 @@ async def list_containers(call: Call) -> Response:
         # An item depends on its task and on these values, which come from other rows.
         derived = (
             is_state_unknown(state, task),
-            is_node_restarting(state, task),
+            is_node_daemon_restarting(state, task),
             is_engine_down(state, task),
             find_revision_number(state, task),
         )
         return items.get((task.id, *derived), task, lambda: make_container_item(state, task))
 
-    return await list_page(call, CONTAINER, context, item)
+    return await make_resource_list_page(call, CONTAINER, context, item)
 
 
 async def get_container(call: Call) -> Response:
     """Get a container with its settings."""
-    task, context = find(call), call.read_context
-    detail = make_container_detail(context.state, task, last_check_s=await _fetch_last_health_check_s(call, task))
-    return Response(CONTAINER.hide_values(context, task.id, detail))
+    task, context = require_task(call), call.read_context
+    detail = make_container_detail(context.state, task, last_check_s=await _fetch_last_health_check_time_s(call, task))
+    return Response(CONTAINER.hide_env_values(context, task.id, detail))
 
 
-async def _fetch_last_health_check_s(call: Call, task: Task) -> float | None:
+async def _fetch_last_health_check_time_s(call: Call, task: Task) -> float | None:
     """Return the time of the last health check, or None if the node does not report it within `LAST_CHECK_WAIT_S`."""
     if task.node_id is None or task.status.state is not TaskState.RUNNING:
         return None
@@ -179,14 +179,14 @@ def parse_log_query(call: Call) -> LogQuery:
     )
     if selection.since_s is not None and selection.until_s is not None and selection.until_s < selection.since_s:
         raise InvalidRequest("parameter 'until': expected a time after 'since'")
-    cursor = _read_cursor(call)
+    cursor = _parse_log_cursor(call)
     if cursor is None or cursor.resumes_at_s is None:
         return selection
     # Container engines round timestamps, so start slightly before the cursor.
     return replace(selection, tail=None, since_s=max(selection.since_s or 0.0, cursor.resumes_at_s - 1.0) or None)
 
 
-def _read_cursor(call: Call) -> LogCursor | None:
+def _parse_log_cursor(call: Call) -> LogCursor | None:
     """Return the cursor of a client that can resume a followed log, or None. Raises InvalidRequest."""
     header = call.headers.get(HEADER)
     if header is None or _choose_log_format(call) is not FRAMES or not call.query.boolean("follow"):
@@ -211,23 +211,23 @@ def _choose_log_format(call: Call) -> LogFormat | None:
     return FRAMES if MULTIPLEXED in accepted else EVENTS if "text/event-stream" in accepted else None
 
 
-def make_log_stream(call: Call, lines: AbstractAsyncContextManager[AsyncIterator[list[LogLine]]]) -> Stream:
+def make_log_stream(call: Call, lines: AbstractAsyncContextManager[AsyncIterator[list[LogLine]]]) -> StreamedResponse:
     form = _choose_log_format(call) or TEXT
     if call.query.boolean("timestamps"):
-        form = with_timestamps(form)
-    body = LogBody(
+        form = make_timestamped_format(form)
+    body = LogStreamBody(
         lines,
         form,
         call.services.closing,
         call.deps.cluster,
         check_s=call.deps.settings.heartbeat_s,
         still_allowed=call.still_allowed,
-        cursor=_read_cursor(call),
+        cursor=_parse_log_cursor(call),
     )
-    return Stream(body, form.content_type)
+    return StreamedResponse(body, form.content_type)
 
 
-async def collect_log_lines(
+async def collect_newest_log_lines(
     lines: AbstractAsyncContextManager[AsyncIterator[list[LogLine]]],
 ) -> tuple[list[LogLine], int]:
     """Collect the newest log lines, up to `MAX_LOG_BYTES`, and also return the number of older lines dropped."""
@@ -251,14 +251,14 @@ def _format_logs_response(call: Call, lines: list[LogLine], left_out: int) -> Re
     if left_out:
         words = f"[hivemind: {left_out} older lines are left out: --tail or --since show fewer, and --follow all]"
         lines = [LogLine("stderr", lines[0].timestamp_s, words.encode()), *lines]
-    return RawResponse(encode_frames(lines), MULTIPLEXED)
+    return RawResponse(encode_multiplexed_frames(lines), MULTIPLEXED)
 
 
 async def _find_task_with_logs(call: Call) -> Task:
     """Return the task (container) that the path names, including a removed task whose log a node still has."""
     container_id = call.path["container_id"]
     if container_id not in call.state.tasks:
-        for key in call.state.find(lookups.DEPLOYMENTS_BY_FAILED_REPLICA, container_id):
+        for key in call.state.find(secondary_indexes.DEPLOYMENTS_BY_FAILED_REPLICA, container_id):
             deployment = call.state.deployments[key]
             for replica in deployment.failed_replicas:
                 if replica.container_id == container_id and call.reach.holds(deployment.namespace):
@@ -271,12 +271,12 @@ async def _find_task_with_logs(call: Call) -> Task:
                         created_at_s=deployment.created_at_s,
                         node_id=replica.node_id,
                     )
-        if (former := await former_containers.find_removed_by_id(call, container_id)) is not None:
+        if (former := await removed_containers.find_removed_container(call, container_id)) is not None:
             return former
     return require_placed_task(call)
 
 
-async def get_logs(call: Call) -> Response | RawResponse | Stream:
+async def get_logs(call: Call) -> Response | RawResponse | StreamedResponse:
     """Get the logs of a container."""
     query = parse_log_query(call)
     task = await _find_task_with_logs(call)
@@ -288,31 +288,31 @@ async def get_logs(call: Call) -> Response | RawResponse | Stream:
         until_s=query.until_s,
         follow=query.follow,
         search=query.search,
-        container="" if spec is None else choose_container(spec, call.query.text("container")),
+        container="" if spec is None else resolve_container_name(spec, call.query.text("container")),
     )
     if query.follow:
         return make_log_stream(call, lines)
-    return _format_logs_response(call, *await collect_log_lines(lines))
+    return _format_logs_response(call, *await collect_newest_log_lines(lines))
 
 
-async def get_app_logs(call: Call) -> Response | RawResponse | Stream:
+async def get_app_logs(call: Call) -> Response | RawResponse | StreamedResponse:
     """Get the logs of all replicas of an app, or of the retained runs of a stack's scheduled service."""
     name = call.path["app_name"]
     app = call.state.apps.get(name)
     if app is not None:
         return await respond_with_logs(
-            call, make_app_log_source(name), app.spec, apps=[(app.spec.namespace, short(name))]
+            call, make_app_log_source(name), app.spec, apps=[(app.spec.namespace, strip_namespace(name))]
         )
     job = call.state.jobs.get(name)
     if job is not None and STACK_LABEL in job.spec.labels and call.reach.holds(job.spec.namespace):
         return await respond_with_logs(call, make_app_log_source(name), job.spec)
     namespace = split(name)[0] or call.default_namespace
     if call.query.boolean("previous") and call.reach.holds(namespace):
-        apps, stopping = [(namespace, short(name))], call.state.list_app_tasks(name)
-        former, notices = await former_containers.find_removed_by_apps(call, apps)
+        apps, stopping = [(namespace, strip_namespace(name))], call.state.list_app_tasks(name)
+        former, notices = await removed_containers.find_removed_app_containers(call, apps)
         if stopping and not call.state.list_app_tasks(name):
             # The app's last containers were removed while the nodes were being queried.
-            former, notices = await former_containers.find_removed_by_apps(call, apps)
+            former, notices = await removed_containers.find_removed_app_containers(call, apps)
         if former or call.state.list_app_tasks(name):
             return await _respond_with_merged_logs(
                 call, make_app_log_source(name), parse_log_query(call), former, notices
@@ -322,7 +322,7 @@ async def get_app_logs(call: Call) -> Response | RawResponse | Stream:
 
 async def respond_with_logs(
     call: Call, source: LogSource, spec: WorkloadSpec | None = None, *, apps: Iterable[tuple[str, str]] = ()
-) -> Response | RawResponse | Stream:
+) -> Response | RawResponse | StreamedResponse:
     """Respond with the logs of all containers of `source` that the query selects. Raises InvalidRequest.
 
     `spec` supplies the container names that the query may choose from. Without it, the main containers are read. `apps`
@@ -330,22 +330,22 @@ async def respond_with_logs(
     """
     query = parse_log_query(call)
     if spec is not None:
-        query = replace(query, container=choose_container(spec, call.query.text("container")))
+        query = replace(query, container=resolve_container_name(spec, call.query.text("container")))
     former, notices = (
-        await former_containers.find_removed_by_apps(call, apps) if call.query.boolean("previous") else ([], [])
+        await removed_containers.find_removed_app_containers(call, apps) if call.query.boolean("previous") else ([], [])
     )
     return await _respond_with_merged_logs(call, source, query, former, notices)
 
 
 async def _respond_with_merged_logs(
     call: Call, source: LogSource, query: LogQuery, former: Sequence[Task], notices: Sequence[LogLine]
-) -> Response | RawResponse | Stream:
+) -> Response | RawResponse | StreamedResponse:
     lines = merge_logs(
         call.deps.replica, call.deps.containers, source, query, now_s=call.now_s, former=former, notices=notices
     )
     if query.follow:
         return make_log_stream(call, lines)
-    kept, left_out = await collect_log_lines(lines)
+    kept, left_out = await collect_newest_log_lines(lines)
     # The sort is stable, so each container's lines keep their order.
     kept.sort(key=lambda line: line.timestamp_s)
     return _format_logs_response(call, kept, left_out)
@@ -354,7 +354,7 @@ async def _respond_with_merged_logs(
 async def get_stats(call: Call) -> Response:
     """Get the resource usage of a container."""
     task = require_placed_task(call)
-    container = choose_container(call.state.resolve_spec(task), call.query.text("container"))
+    container = resolve_container_name(call.state.resolve_task_spec(task), call.query.text("container"))
     stats = await call.deps.containers.stats(task, container=container)
     return Response(
         StatsAnswer(
@@ -393,7 +393,7 @@ LOG_PARAMETERS = (
     ),
 )
 
-_CONTAINER = Subject("tasks", "container_id")
+_CONTAINER = RouteTargetRow("tasks", "container_id")
 ROUTES = (
     Route(
         method="GET",
@@ -401,7 +401,7 @@ ROUTES = (
         access=Access.VIEW,
         permission="containers:read",
         handler=list_containers,
-        listing=Listing("containers", ContainerItem, {"node": "node_id", "health": "health.status"}),
+        listing=ListEndpointSpec("containers", ContainerItem, {"node": "node_id", "health": "health.status"}),
         of_state=True,
     ),
     Route(
@@ -430,7 +430,7 @@ ROUTES = (
         access=Access.VIEW,
         permission="logs:read",
         handler=get_app_logs,
-        owner=Subject("apps", "app_name"),
+        owner=RouteTargetRow("apps", "app_name"),
         parameters=LOG_PARAMETERS,
         answer=LogsAnswer,
         streams=LOG_STREAMS,

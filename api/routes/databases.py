@@ -13,39 +13,39 @@ from api.dispatch.operation_lock import lock_volume
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Message, Response
-from api.http.times import parse_time
-from api.resources.listing import Listing
+from api.http.timestamp_parsing import parse_time
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.routes.volume_data import choose_data_node, require_backup_schedule
-from api.specs import image_pins
-from api.specs.data_access import authorise_data_access
+from api.resources.subject import RouteTargetRow
+from api.routes.volume_data import choose_restore_node, require_backup_schedule
+from api.specs import image_digest_pinning
+from api.specs.secret_and_config_access import authorise_secret_and_config_use
 from api.views.database import DatabaseItem, make_database_item
 from consensus.apply import legacy_conflicts
-from consensus.apply.naming import to_user_facing_spec
+from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import AbortMajorUpgrade, BeginMajorUpgrade, CreateVolume, DeployApp, RestoreDatabase
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup_policy import POLICY_ARCHIVE
-from consensus.model.container import image_problems
 from consensus.model.database import ARCHIVE_PERIOD_S, Database, DataFacts, ServerImage, guess_postgres_major
 from consensus.model.health_check import HealthCheck
 from consensus.model.image import image_fields
+from consensus.model.image_and_env_validation import image_problems
 from consensus.model.mounts import VolumeMount
-from consensus.model.namespace import Name, format_for_command, short
-from consensus.model.operation import Activity, Step
+from consensus.model.namespace import Name, format_for_command, strip_namespace
+from consensus.model.operation import OperationStage, OperationStep
 from consensus.model.volume import Volume
-from consensus.queries.backups.undo import describe_retention
-from consensus.queries.namespaces import WORKLOADS, make_namespace_lookup
-from consensus.queries.nodes.resumption import explain_restart_blocker
-from consensus.queries.stacks.operations import explain_upgrade_refusal
+from consensus.queries.backups.undo_copies import describe_retention
+from consensus.queries.namespace_authorization import WORKLOADS, make_namespace_lookup
+from consensus.queries.nodes.restart_during_drain import explain_restart_blocker
+from consensus.queries.stacks.operation_conflicts import explain_database_change_refusal
 from consensus.queries.volumes.copy_records import describe_unreachable_data, find_live_copy
-from consensus.queries.volumes.databases import apply_server_image, list_readable_archives
-from consensus.store.names import find_or_make_key
-from runtime.databases.services import RANGES, RESTORE, Restored, RestoreRequest
-from runtime.volumes.backups.names import parse_name
+from consensus.queries.volumes.databases import apply_server_image, list_readable_wal_archives
+from consensus.store.name_resolution import find_or_make_row_key
+from runtime.databases.peer_calls import RANGES, RESTORE, Restored, RestoreRequest
+from runtime.volumes.backups.naming_and_retention import parse_backup_name
 
 _RESTORED_PATH = "/restored"
 _MAX_NAME_LENGTH = 63
@@ -168,42 +168,42 @@ DATABASE = ResourceType(
     permission="apps:read",
     table="databases",
     item=lambda context, key: make_database_item(context.state, context.state.databases[key], context.databases.read),
-    listing=Listing("databases", DatabaseItem),
+    listing=ListEndpointSpec("databases", DatabaseItem),
     strings={"volume": "volume_name"},
 )
 
 
 def _require_database(call: Call) -> tuple[Database, DataFacts]:
     """Return the managed database that the path names, and the facts about its data. Raises NotFound, Conflict."""
-    app = call.require_row(call.state.apps, "app_name", "app")
+    app = call.require_row_named_in_path(call.state.apps, "app_name", "app")
     database = call.state.databases.get(app.name)
     if database is None or app.spec.database is None:
-        raise NotFound(f"app {short(app.name)!r} is not a database: give it `database: postgres` first")
+        raise NotFound(f"app {strip_namespace(app.name)!r} is not a database: give it `database: postgres` first")
     if database.data is None:
-        raise Conflict(f"database {short(app.name)!r} has not run yet, so its volume is not known")
+        raise Conflict(f"database {strip_namespace(app.name)!r} has not run yet, so its volume is not known")
     return database, database.data
 
 
 def _choose_archive_reader_node(call: Call, database: Database, data: DataFacts, requested: str | None = None) -> str:
     """Choose the node that reads the WAL archives. Raises Conflict if the database has no archive."""
-    if not list_readable_archives(call.state, data):
+    if not list_readable_wal_archives(call.state, data):
         raise Conflict(
-            f"database {short(database.app)!r} has no archive, because volume {short(data.volume)!r} has no backup"
+            f"database {strip_namespace(database.app)!r} has no archive, because volume {strip_namespace(data.volume)!r} has no backup"
             " schedule of its files, and `hivemind backup init` has not run: see `hivemind help postgres-recovery`"
         )
-    return choose_data_node(call, call.state.volumes[data.volume], requested)
+    return choose_restore_node(call, call.state.volumes[data.volume], requested)
 
 
 async def list_restore_ranges(call: Call) -> Response:
     """List the time ranges available for point-in-time recovery of a database."""
     database, data = _require_database(call)
     ranges, problems = [], []
-    if list_readable_archives(call.state, data):
+    if list_readable_wal_archives(call.state, data):
         found = await call.deps.nodes.call(_choose_archive_reader_node(call, database, data), RANGES, database.app)
-        problems = [f"schedule {short(name)}: {problem}" for name, problem in found.problems.items()]
+        problems = [f"schedule {strip_namespace(name)}: {problem}" for name, problem in found.problems.items()]
         ranges = [
             RestoreRangeView(
-                schedule=short(each.schedule),
+                schedule=strip_namespace(each.schedule),
                 first=format_utc(each.first_s),
                 last=format_utc(each.last_s),
                 is_present=each.is_present,
@@ -215,7 +215,7 @@ async def list_restore_ranges(call: Call) -> Response:
             )
             for each in found.ranges
         ]
-    name = short(database.app)
+    name = strip_namespace(database.app)
     return Response(RestoreRangesAnswer(name=name, namespace=database.namespace, ranges=ranges, problems=problems))
 
 
@@ -232,16 +232,22 @@ async def restore_database(call: Call) -> Response:
     if body.replace and body.new_name is not None:
         raise InvalidRequest("new_name: expected none with replace: the database keeps its name")
     if body.replace and (
-        upgrading := explain_upgrade_refusal(call.state, database.app)
+        upgrading := explain_database_change_refusal(call.state, database.app)
         or legacy_conflicts.explain_upgrade_conflict(call.state, database.app)
     ):
         raise Conflict(upgrading)
     if body.dry_run:
         return await _restore_database(call, body, at_s)
     node_id = _choose_archive_reader_node(call, database, data, body.node)
-    title = f"the point-in-time restore of database {short(database.app)}"
+    title = f"the point-in-time restore of database {strip_namespace(database.app)}"
     async with lock_volume(
-        call, data.volume, node_id, title, step=Step.UNDO, activity=Activity.POINT_RESTORE, replaces=body.replace
+        call,
+        data.volume,
+        node_id,
+        title,
+        step=OperationStep.UNDO,
+        activity=OperationStage.POINT_RESTORE,
+        replaces=body.replace,
     ):
         await _wait_for_server_start(call, database.app)
         return await _restore_database(call, body, at_s)
@@ -261,16 +267,16 @@ async def _restore_database(call: Call, body: DatabaseRestoreBody, at_s: float |
     if body.replace and (problem := explain_restart_blocker(call.state, data.volume, node_id)):
         raise Conflict(problem)
     name = (
-        short(database.app)
+        strip_namespace(database.app)
         if body.replace
-        else body.new_name or f"{short(database.app)[: _MAX_NAME_LENGTH - 9]}-restored"
+        else body.new_name or f"{strip_namespace(database.app)[: _MAX_NAME_LENGTH - 9]}-restored"
     )
     volume = data.volume if body.replace else await _check_can_create_restored_app(call, spec, name)
     schedule = ""
     if body.schedule is not None:
         schedule = (
             POLICY_ARCHIVE
-            if short(body.schedule) == POLICY_ARCHIVE
+            if strip_namespace(body.schedule) == POLICY_ARCHIVE
             else require_backup_schedule(call, body.schedule).name
         )
     request = RestoreRequest(
@@ -307,9 +313,9 @@ async def _restore_database(call: Call, body: DatabaseRestoreBody, at_s: float |
     answer = DatabaseRestoreAnswer(
         name=name,
         namespace=database.namespace,
-        volume=short(volume),
+        volume=strip_namespace(volume),
         restored_to=format_utc(at_s),
-        schedule=short(restored.schedule),
+        schedule=strip_namespace(restored.schedule),
         backup=restored.backup,
         history=restored.history,
         message=f"{message}. The restored data is from {restored.origin}" if restored.origin else message,
@@ -320,14 +326,14 @@ async def _restore_database(call: Call, body: DatabaseRestoreBody, at_s: float |
 
 def _warn_about_later_backups(call: Call, data: DataFacts, restored: Restored) -> list[str]:
     """Warn about backups that are newer than the end of the WAL archive, as happens if archiving has been failing."""
-    base = parse_name(restored.backup)
+    base = parse_backup_name(restored.backup)
     line = None if base is None else base.line
     return [
-        f"the archive ends before the last backup of schedule {short(each.name)}, of {format_utc(good.started_at_s)}"
+        f"the archive ends before the last backup of schedule {strip_namespace(each.name)}, of {format_utc(good.started_at_s)}"
         for each in call.state.list_backup_schedules(data.volume)
         if (good := each.last_good) is not None and good.started_at_s > restored.until_s + 2 * ARCHIVE_PERIOD_S
         # Otherwise the backup is of other data, such as that of a new, empty database.
-        if (name := parse_name(good.stored)) is not None and name.line == line
+        if (name := parse_backup_name(good.stored)) is not None and name.line == line
     ]
 
 
@@ -346,13 +352,13 @@ async def _check_can_create_restored_app(call: Call, spec: AppSpec, name: str) -
     """Check that the new app and volume can be created, before the slow restore, and return the volume's key."""
     state, namespace = call.state, spec.namespace
     for permission in ("apps:create", "volumes:create"):
-        call.identity.authorise_in(RequiredPermission(Access.OPERATE, permission), namespace)
-    volume = find_or_make_key(make_namespace_lookup(state, "volumes"), namespace, name)
-    app = find_or_make_key(make_namespace_lookup(state, *WORKLOADS), namespace, name)
+        call.identity.authorise_in_namespace(RequiredPermission(Access.OPERATE, permission), namespace)
+    volume = find_or_make_row_key(make_namespace_lookup(state, "volumes"), namespace, name)
+    app = find_or_make_row_key(make_namespace_lookup(state, *WORKLOADS), namespace, name)
     if volume in state.volumes or app in state.apps or app in state.jobs:
         raise Conflict(f"new_name: there is an app or a volume {name!r} already: delete both, or choose another name")
     beside = _make_restored_app_spec(call, spec, name, "")
-    authorise_data_access(call, beside)
+    authorise_secret_and_config_use(call, beside)
     call.is_recovery = True
     await call.perform_dry_run(
         CreateVolume(Volume(name=volume, namespace=namespace, created_at_s=call.now_s)), DeployApp(beside)
@@ -387,11 +393,11 @@ def _describe_dry_run_restore(
     image = "" if restored.image is None else f", with {restored.image.image}"
     if not replaces:
         return f"A new app {name} would get the data of {when}{image}"
-    kept = _describe_retained_data(call, data, "Its current data")
+    kept = _describe_replaced_data_retention(call, data, "Its current data")
     return f"Database {name} loses all commits after {when}, and restarts{image}{kept}"
 
 
-def _describe_retained_data(call: Call, data: DataFacts, subject: str) -> str:
+def _describe_replaced_data_retention(call: Call, data: DataFacts, subject: str) -> str:
     """Return an extra sentence about what happens to the replaced data, or "" if the volume has none."""
     volume = call.state.volumes[data.volume]
     live = find_live_copy(call.state, volume.name, volume.node_id)
@@ -413,9 +419,9 @@ async def _replace_live_data(
         cause=f"the restore to {when}",
         image=restored.image,
     )
-    kept = _describe_retained_data(call, data, "The previous data")
+    kept = _describe_replaced_data_retention(call, data, "The previous data")
     await call.propose(command)
-    return f"Database {short(database.app)} restarts with the data of {when}{kept}"
+    return f"Database {strip_namespace(database.app)} restarts with the data of {when}{kept}"
 
 
 async def upgrade_database(call: Call) -> Response:
@@ -433,12 +439,14 @@ async def upgrade_database(call: Call) -> Response:
             " a minor version needs only a deploy"
         )
     spec = apply_server_image(call.state.apps[database.app].spec, data.volume, ServerImage(image=body.image))
-    authorise_data_access(call, spec)
-    pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace)
+    authorise_secret_and_config_use(call, spec)
+    pins = await image_digest_pinning.resolve_digests(
+        call, image_digest_pinning.list_unresolved_images(spec), spec.namespace
+    )
     await call.propose(BeginMajorUpgrade(database.app, ServerImage(**image_fields(pins.pin_spec(spec))), body.check))
     begun = call.state.databases.get(database.app)
     answer = DatabaseUpgradeAnswer(
-        name=short(database.app),
+        name=strip_namespace(database.app),
         namespace=database.namespace,
         id="" if begun is None or begun.upgrade is None else begun.upgrade.id,
         message="Check started" if body.check else "Upgrade started",
@@ -449,24 +457,24 @@ async def upgrade_database(call: Call) -> Response:
 
 async def cancel_database_upgrade(call: Call) -> Response:
     """Cancel a major upgrade in progress. The app restarts with its previous data and image."""
-    key = call.require_row(call.state.apps, "app_name", "app").name
+    key = call.require_row_named_in_path(call.state.apps, "app_name", "app").name
     known = call.state.databases.get(key)
     # An upgrade may be waiting for the server to start on restored data.
     database = known if known is not None and known.upgrade is not None else _require_database(call)[0]
     if database.upgrade is None or not database.upgrade.is_active:
-        raise Conflict(f"database {short(database.app)!r} is not being upgraded")
+        raise Conflict(f"database {strip_namespace(database.app)!r} is not being upgraded")
     problem = "It was cancelled" if database.upgrade.start else "It was cancelled. The data is unchanged"
     await call.propose(AbortMajorUpgrade(database.app, database.upgrade.id, problem))
-    return Response(Message(name=short(database.app), message="Upgrade cancelled"))
+    return Response(Message(name=strip_namespace(database.app), message="Upgrade cancelled"))
 
 
-_PATH, _APP = "/databases/{app_name}", Subject("apps", "app_name")
+_PATH, _APP = "/databases/{app_name}", RouteTargetRow("apps", "app_name")
 ROUTES = (
     make_list_route(DATABASE, "/databases", "databases.list_databases", "List the databases."),
     make_detail_route(
         DATABASE,
         _PATH,
-        Subject("databases", "app_name"),
+        RouteTargetRow("databases", "app_name"),
         "databases.get_database",
         "Get a database with its protection and its archives.",
     ),

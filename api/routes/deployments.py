@@ -13,15 +13,15 @@ from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from api.routes.apps import APP
-from api.specs import image_pins
-from api.specs.app_updates import list_update_warnings, record_deployment, update
-from api.specs.data_access import authorise_data_access
+from api.specs import image_digest_pinning
+from api.specs.app_updates import list_update_warnings, propose_deployment, update
 from api.specs.identical_images import keep_digests_if_identical
+from api.specs.secret_and_config_access import authorise_secret_and_config_use
 from api.views.deployment import (
     DeploymentDetail,
     DeploymentItem,
@@ -32,8 +32,8 @@ from api.views.deployment import (
     make_deployment_progress,
     make_revision_item,
 )
-from api.views.fields import extract_struct_fields
-from consensus.apply.naming import to_user_facing_spec
+from api.views.struct_fields import extract_struct_fields
+from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.authorization.access import VIEW_ENV, Access
 from consensus.commands import (
     AnyCommand,
@@ -45,12 +45,12 @@ from consensus.commands import (
 )
 from consensus.model.app import App, Revision
 from consensus.model.app_spec import MAX_REPLICAS, AppSpec
-from consensus.model.container import env_problems, image_problems
 from consensus.model.deployment import Change, Deployment
 from consensus.model.image import Architectures, Digest, digest_problems, image_fields, lacks_digest, with_digest
-from consensus.model.image_pin import images_without_digest
-from consensus.model.namespace import DEFAULT, short
-from consensus.model.strategy import (
+from consensus.model.image_and_env_validation import env_problems, image_problems
+from consensus.model.image_pin import list_unpinned_strategy_images
+from consensus.model.namespace import DEFAULT, strip_namespace
+from consensus.model.update_strategy import (
     AB_TEST_IN_SPEC_MESSAGE,
     ABTesting,
     BaseStrategy,
@@ -130,11 +130,11 @@ class UpdateAnswer(Struct, frozen=True, omit_defaults=True):
 
 
 def _require_deployment(call: Call) -> Deployment:
-    return call.require_row(call.state.deployments, "id", "deployment")
+    return call.require_row_named_in_path(call.state.deployments, "id", "deployment")
 
 
 def _require_app(call: Call) -> App:
-    return call.require_row(call.state.apps, "app_name", "app")
+    return call.require_row_named_in_path(call.state.apps, "app_name", "app")
 
 
 DEPLOYMENT = ResourceType(
@@ -145,7 +145,7 @@ DEPLOYMENT = ResourceType(
     rank=lambda row: (-row.created_at_s,),
     item=lambda context, key: make_deployment_item(context.state, context.state.deployments[key], context.now_s),
     detail=lambda context, key: make_deployment_detail(context.state, context.state.deployments[key], context.now_s),
-    listing=Listing("deployments", DeploymentItem),
+    listing=ListEndpointSpec("deployments", DeploymentItem),
     type=DeploymentDetail,
     env_need=VIEW_ENV,
 )
@@ -155,20 +155,22 @@ async def create(call: Call) -> Response:
     """Create a deployment of an app without starting it. Omitted fields keep the app's current values."""
     body = await call.decode_body(DeploymentBody)
     raise_for_problems(body.problems())
-    name = call.resolve_key("apps", body.app_name)
+    name = call.resolve_name_to_row_key("apps", body.app_name)
     app = call.state.apps.get(name)
     before = None if app is None else app.spec
     if before is not None:
-        authorise_data_access(call, before)
+        authorise_secret_and_config_use(call, before)
     default = None if before is None else before.update_strategy
     resolves = before is None or before.resolve_image if body.resolve_image is None else body.resolve_image
     own = [body.image] if body.image is not None and lacks_digest(body) else []
-    images = [*own, *images_without_digest(body.strategy or default)] if resolves else []
-    pins = await image_pins.resolve(call, images, DEFAULT if before is None else before.namespace, before)
+    images = [*own, *list_unpinned_strategy_images(body.strategy or default)] if resolves else []
+    pins = await image_digest_pinning.resolve_digests(
+        call, images, DEFAULT if before is None else before.namespace, before
+    )
     if before is not None and before.image in own and before.image in pins.resolved:
         requested = replace(to_user_facing_spec(call.state, before), image_digest="", resolve_image=True)
         requested = replace(requested, env=requested.env | (body.environment or {}))
-        pins = image_pins.add_spec_digests(
+        pins = image_digest_pinning.merge_in_spec_digests(
             pins, await keep_digests_if_identical(call, requested, pins.pin_spec(requested), before)
         )
     change = Change(
@@ -178,11 +180,13 @@ async def create(call: Call) -> Response:
         labels=body.labels,
     )
     if before is not None and body.image is None and not isinstance(body.strategy, ABTesting):
-        pins = image_pins.add_spec_digests(pins, before)
-    strategy = pins.pin_strategy(body.strategy, default)
-    recorded = await record_deployment(call, CreateDeployment(app=name, change=change, strategy=strategy))
+        pins = image_digest_pinning.merge_in_spec_digests(pins, before)
+    strategy = pins.pin_strategy_images(body.strategy, default)
+    recorded = await propose_deployment(call, CreateDeployment(app=name, change=change, strategy=strategy))
     warnings = list_update_warnings(call, recorded, pins)
-    answer = DeploymentAnswer(recorded.deployment_id, short(recorded.app), "Deployment created successfully", warnings)
+    answer = DeploymentAnswer(
+        recorded.deployment_id, strip_namespace(recorded.app), "Deployment created successfully", warnings
+    )
     return Response(answer, status=201)
 
 
@@ -236,10 +240,12 @@ async def update_app(call: Call) -> Response:
     app = call.state.apps.get(name)
     before = None if app is None else app.spec
     body = await call.decode_body(AppSpec)
-    await call.refuse(body.problems())
-    spec = await call.resolve_replacement_key(body, "app_name", before)
+    await call.raise_for_body_problems(body.problems())
+    spec = await call.with_key_of_replaced_object(body, "app_name", before)
     done = await update(call, name, spec, before, pulls=bool(call.query.boolean("pull")))
-    return Response(UpdateAnswer(short(name), done.deployment_id, "Application update started", done.warnings))
+    return Response(
+        UpdateAnswer(strip_namespace(name), done.deployment_id, "Application update started", done.warnings)
+    )
 
 
 async def history(call: Call) -> Response:
@@ -247,14 +253,14 @@ async def history(call: Call) -> Response:
     context, app = call.read_context, _require_app(call)
     return await call.paginate(
         app.history[::-1],
-        lambda entry: APP.hide_values(context, app.name, make_revision_item(context.state, app, entry)),
+        lambda entry: APP.hide_env_values(context, app.name, make_revision_item(context.state, app, entry)),
     )
 
 
 async def revert(call: Call) -> Response:
     """Roll back an app to a revision in its history, by default the previous one."""
     app = _require_app(call)
-    call.depend_on("apps", app.name)
+    call.require_row_unchanged("apps", app.name)
     body = await call.decode_body(RevertBody) if await call.has_body() else RevertBody()
     if body.strategy is not None:
         raise_for_problems((f"strategy.{name}", expected) for name, expected in body.strategy.problems())
@@ -272,17 +278,19 @@ async def revert(call: Call) -> Response:
     spec = to_user_facing_spec(call.state, replace(stored, replicas=app.spec.replicas), pins=True)
     if body.strategy is not None:
         # The strategy's hooks may run other images, with the settings of either revision.
-        authorise_data_access(call, app.spec)
-        authorise_data_access(call, stored)
+        authorise_secret_and_config_use(call, app.spec)
+        authorise_secret_and_config_use(call, stored)
     strategy = body.strategy or _choose_rollback_strategy(app, entry)
-    images = images_without_digest(strategy) if app.spec.resolve_image else []
-    pins = image_pins.add_spec_digests(await image_pins.resolve(call, images, spec.namespace), spec)
-    command = CreateDeployment(
-        app=app.name, change=Change(spec=spec), strategy=pins.pin_strategy(strategy), execute=True
+    images = list_unpinned_strategy_images(strategy) if app.spec.resolve_image else []
+    pins = image_digest_pinning.merge_in_spec_digests(
+        await image_digest_pinning.resolve_digests(call, images, spec.namespace), spec
     )
-    recorded = await record_deployment(call, command)
+    command = CreateDeployment(
+        app=app.name, change=Change(spec=spec), strategy=pins.pin_strategy_images(strategy), execute=True
+    )
+    recorded = await propose_deployment(call, command)
     message, warnings = f"Rollback to revision {number} started", list_update_warnings(call, recorded, pins, strategy)
-    return Response(UpdateAnswer(short(app.name), recorded.deployment_id, message, warnings))
+    return Response(UpdateAnswer(strip_namespace(app.name), recorded.deployment_id, message, warnings))
 
 
 def _choose_rollback_strategy(app: App, entry: Revision) -> Strategy:
@@ -293,11 +301,11 @@ def _choose_rollback_strategy(app: App, entry: Revision) -> Strategy:
     return BlueGreen(**extract_struct_fields(BaseStrategy, own))
 
 
-_APP = Subject("apps", "app_name")
-_DEPLOYMENT = Subject("deployments", "id")
+_APP = RouteTargetRow("apps", "app_name")
+_DEPLOYMENT = RouteTargetRow("deployments", "id")
 
 
-def _make_action_route(name: str, handler: Any, body: Any = None) -> Route[Call]:
+def _make_deployment_action_route(name: str, handler: Any, body: Any = None) -> Route[Call]:
     return Route(
         method="POST",
         path=f"/deployments/{{id}}/{name}",
@@ -338,10 +346,10 @@ ROUTES = (
         owner=_DEPLOYMENT,
         answer=DeploymentProgress,
     ),
-    _make_action_route("execute", execute),
-    _make_action_route("rollback", rollback),
-    _make_action_route("dismiss", dismiss),
-    _make_action_route("promote", promote, PromoteBody),
+    _make_deployment_action_route("execute", execute),
+    _make_deployment_action_route("rollback", rollback),
+    _make_deployment_action_route("dismiss", dismiss),
+    _make_deployment_action_route("promote", promote, PromoteBody),
     Route(
         method="PUT",
         path="/apps/{app_name}",
@@ -360,7 +368,7 @@ ROUTES = (
         permission="apps:read",
         handler=history,
         owner=_APP,
-        listing=Listing("revisions", RevisionItem),
+        listing=ListEndpointSpec("revisions", RevisionItem),
     ),
     Route(
         method="POST",

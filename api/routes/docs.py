@@ -6,10 +6,10 @@ from functools import lru_cache
 from typing import Any
 
 from api.dispatch.call import Call
-from api.dispatch.sockets import SocketRoute
+from api.dispatch.websocket_routes import SocketRoute
 from api.http.responses import JSON, RawResponse, encode
-from api.openapi.document import build
-from api.openapi.page import render
+from api.openapi.document import build_openapi_document
+from api.openapi.html_page import render
 from api.resources.route import Route, RouteTable
 from consensus.authorization.access import Access
 
@@ -19,7 +19,7 @@ def make_routes(sockets: tuple[SocketRoute, ...]) -> tuple[Route[Call], ...]:
 
     @lru_cache(maxsize=4)
     def _document(table: RouteTable[Any], version: str) -> dict[str, Any]:
-        return build(table.routes, version=version, sockets=sockets)
+        return build_openapi_document(table.routes, version=version, sockets=sockets)
 
     @lru_cache(maxsize=4)
     def _encoded(table: RouteTable[Any], version: str) -> bytes:

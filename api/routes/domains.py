@@ -11,8 +11,8 @@ from api.dispatch.call import Call
 from api.http.errors import InvalidRequest, NotFound
 from api.http.parameter import NAMESPACE
 from api.http.responses import Response
-from api.resources.listing import Listing
-from api.resources.names import get_read_permission
+from api.resources.listing import ListEndpointSpec
+from api.resources.name_resolution import get_read_permission
 from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.views.domain import (
@@ -26,16 +26,16 @@ from api.views.domain import (
 from consensus.authorization.access import Access
 from consensus.commands import SetDomainPage
 from consensus.model.domain_page import MAX_PAGE_BYTES
-from consensus.model.http_route import ascii_domain
+from consensus.model.http_route import normalize_domain_to_ascii
 from consensus.queries.network.domains import get_api_domain
 
 
 def _make_domain_item(context: ReadContext, key: str) -> DomainItem:
-    return make_domain_item(context.state, key, context.domains[key], context.now_s)
+    return make_domain_item(context.state, key, context.routes_by_domain[key], context.now_s)
 
 
 def _make_domain_detail(context: ReadContext, key: str) -> DomainDetail:
-    return make_domain_detail(context.state, key, context.domains[key], context.now_s)
+    return make_domain_detail(context.state, key, context.routes_by_domain[key], context.now_s)
 
 
 DOMAIN = ResourceType(
@@ -47,8 +47,8 @@ DOMAIN = ResourceType(
     order=lambda state: sorted(filter(None, {*state.apps_by_domain, get_api_domain(state)})),
     item=_make_domain_item,
     detail=_make_domain_detail,
-    visible=lambda context, key: key in context.domains,
-    listing=Listing("domains", DomainItem),
+    visible=lambda context, key: key in context.routes_by_domain,
+    listing=ListEndpointSpec("domains", DomainItem),
     type=DomainDetail,
 )
 
@@ -62,13 +62,13 @@ async def list_domains(call: Call) -> Response:
     state = context.state
 
     def find_routes(domain: str) -> DomainRoutes:
-        return [each for each in context.domains[domain] if namespace in (None, each[0].spec.namespace)]
+        return [each for each in context.routes_by_domain[domain] if namespace in (None, each[0].spec.namespace)]
 
     def item(domain: str) -> DomainItem:
         return make_domain_item(state, domain, find_routes(domain), context.now_s)
 
     return await call.paginate(
-        list_domain_names(state, call.identity.reach(get_read_permission("apps")), namespace), item
+        list_domain_names(state, call.identity.get_allowed_namespaces(get_read_permission("apps")), namespace), item
     )
 
 
@@ -78,8 +78,8 @@ def _make_domain_not_found(domain: str) -> NotFound:
 
 async def get_domain(call: Call) -> Response:
     """Get a domain with its routes, its certificate, and the nodes that serve it."""
-    context, domain = call.read_context, ascii_domain(call.path["domain"])
-    if domain not in context.domains:
+    context, domain = call.read_context, normalize_domain_to_ascii(call.path["domain"])
+    if domain not in context.routes_by_domain:
         raise _make_domain_not_found(domain)
     return Response(_make_domain_detail(context, domain))
 
@@ -101,18 +101,20 @@ async def update_domain(call: Call) -> Response:
 
     The change applies to all of the domain's apps that you can view.
     """
-    domain, body = ascii_domain(call.path["domain"]), await call.decode_body(PageBody)
-    routed = call.read_context.domains.get(domain, ())
+    domain, body = normalize_domain_to_ascii(call.path["domain"]), await call.decode_body(PageBody)
+    routed = call.read_context.routes_by_domain.get(domain, ())
     apps = {app.name: app for app, _ in routed}
     if not apps:
         raise _make_domain_not_found(domain)
     for app in apps.values():
-        call.require(app.spec.namespace)
+        call.require_permission_in_namespace(app.spec.namespace)
     if (size := len((body.page or "").encode())) > MAX_PAGE_BYTES:
         raise InvalidRequest(f"page: expected at most {MAX_PAGE_BYTES} bytes, got {size}: link to large images")
     await call.propose(SetDomainPage(domain, tuple(apps), body.page, body.maintenance))
     context = call.read_context
-    return Response(make_domain_detail(context.state, domain, context.domains.get(domain, routed), context.now_s))
+    return Response(
+        make_domain_detail(context.state, domain, context.routes_by_domain.get(domain, routed), context.now_s)
+    )
 
 
 ROUTES = (

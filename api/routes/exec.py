@@ -9,11 +9,11 @@ import trio
 
 from api.admission.host_access.privileged_containers import RequestAuthor, authorise_container_access
 from api.containers import exec_socket
-from api.containers.replica_containers import CONTAINER, choose_container
-from api.dispatch.sockets import SocketCall, SocketRoute
+from api.containers.replica_containers import CONTAINER, resolve_container_name
+from api.dispatch.websocket_routes import SocketCall, SocketRoute
 from api.http.errors import InvalidRequest, NotFound, translate_refusal
 from api.http.parameter import Kind, Parameter
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from consensus.authorization.access import Access
 from consensus.model.task import Task
 from consensus.outcomes import refuse_feature_level
@@ -28,7 +28,7 @@ async def exec_in_container(call: SocketCall) -> None:
     """Run a command in a container. Each binary message starts with its channel: 0 stdin, 1 stdout, 2 stderr."""
     query, deps, task = call.query, call.services.deps, _require_accessible_task(call)
     command, tty = exec_socket.parse_command(query.text("command")), query.boolean("tty")
-    container = choose_container(deps.replica.state.resolve_spec(task), query.text("container"))
+    container = resolve_container_name(deps.replica.state.resolve_task_spec(task), query.text("container"))
     columns = query.integer("columns", least=1, most=exec_socket.MAX_SIZE)
     rows = query.integer("rows", least=1, most=exec_socket.MAX_SIZE)
     user, workdir, env = query.text("user") or "", query.text("workdir") or "", _parse_env_parameter(query.text("env"))
@@ -47,10 +47,10 @@ async def exec_in_container(call: SocketCall) -> None:
         finally:
             # If the connection ends for any other reason, the command keeps running, as with docker exec.
             if mark and call.identity.is_revoked(deps.replica.state):
-                await _kill(call, task, container, user, mark)
+                await _kill_exec_processes(call, task, container, user, mark)
 
 
-async def _kill(call: SocketCall, task: Task, container: str, user: str, mark: str) -> None:
+async def _kill_exec_processes(call: SocketCall, task: Task, container: str, user: str, mark: str) -> None:
     """Kill all processes of a command whose user has lost access. The client may already have disconnected."""
     command = ["/bin/sh", "-c", SCRIPT, f"{MARKER_VARIABLE}={mark}"]
     problem = f"timed out after {KILL_TIMEOUT_S:g} s"
@@ -116,7 +116,7 @@ def _record_in_audit_log(call: SocketCall, task: Task, action: str, message: str
 
 
 async def _relay_socket_to_stream(call: SocketCall, stream: ExecStream) -> None:
-    await exec_socket.run(
+    await exec_socket.relay_exec_session(
         call.socket,
         stream,
         call.services.closing,
@@ -130,7 +130,7 @@ SOCKETS = (
         path="/containers/{container_id}/exec",
         access=Access.OPERATE,
         permission="containers:exec",
-        place=Subject("tasks", "container_id"),
+        place=RouteTargetRow("tasks", "container_id"),
         handler=exec_in_container,
         parameters=(
             Parameter(
@@ -150,7 +150,7 @@ SOCKETS = (
         path="/containers/{container_id}/port-forward",
         access=Access.OPERATE,
         permission="containers:exec",
-        place=Subject("tasks", "container_id"),
+        place=RouteTargetRow("tasks", "container_id"),
         handler=forward_port,
         parameters=(Parameter("port", Kind.INTEGER, "a port on which the container listens, declared or not"),),
     ),

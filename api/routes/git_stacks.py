@@ -14,25 +14,25 @@ from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call, raise_for_problems
 from api.http.errors import Conflict, InternalError, InvalidRequest, NotFound, translate_refusal
 from api.http.responses import Message, Response
-from api.resources.names import get_read_permission
+from api.resources.name_resolution import get_read_permission
 from api.resources.route import Route
-from api.routes.new_stacks import choose_branch
+from api.routes.new_stacks import choose_main_or_default_branch
 from api.routes.stacks import parse_stack_name, plan_git_disconnect
-from api.stacks.settings.rollback import list_newer_variables
+from api.stacks.settings.rollback import list_variables_changed_since_deploy
 from api.views.pipeline import PipelineDetail
-from api.views.stack_source import StackSourceBody
+from api.views.stack_git_source import StackSourceBody
 from consensus.apply.pipeline_run import runs_of
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import RollBackPipeline
-from consensus.log.features import GIT_STACKS
+from consensus.log.feature_levels import GIT_STACKS
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineRunStatus
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.outcomes import RunStarted, refuse_feature_level
-from consensus.queries.namespaces import make_namespace_lookup
+from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.stacks.git_stacks import find_stack_pipeline, map_rotated_secrets
 from consensus.queries.stacks.stack_deploys import list_deploys
-from consensus.store.names import find_key
+from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State
 
 _DEPLOY_PERMISSION = RequiredPermission(Access.OPERATE, "apps:create")
@@ -74,7 +74,7 @@ async def follow_repository(call: Call) -> Response:
     """
     body = await call.decode_body(StackSourceBody, answer=PipelineDetail)
     name = parse_stack_name(call.path["stack_name"])
-    call.identity.authorise_in(_DEPLOY_PERMISSION, name)
+    call.identity.authorise_in_namespace(_DEPLOY_PERMISSION, name)
     _require_git_feature_level(call.state)
     raise_for_problems(body.problems())
     path, spec = f"/cicd/pipelines/{name}", {**msgspec.to_builtins(body), "name": name, "namespace": name}
@@ -83,11 +83,11 @@ async def follow_repository(call: Call) -> Response:
         # An outage of the git server must not move a stack to another branch.
         old = find_stack_pipeline(call.state, name)
         kept = old.spec if old is not None and old.spec.repository_url == body.repository_url else body
-        spec["branch"] = await choose_branch(call, name, body) or kept.branch
+        spec["branch"] = await choose_main_or_default_branch(call, name, body) or kept.branch
     if find_stack_pipeline(call.state, name) is not None:
         save = Operation("PUT", f"{path}?namespace={name}", spec)
-    elif find_key(make_namespace_lookup(call.state, "pipelines"), name, name) is None:
-        call.depend_on_name("pipelines", name, name)
+    elif find_row_key(make_namespace_lookup(call.state, "pipelines"), name, name) is None:
+        call.require_named_row_unchanged("pipelines", name, name)
         save = Operation("POST", "/cicd/pipelines", spec)
     else:
         raise Conflict(f"namespace {name!r} has a pipeline {name!r} of an app, and the stack needs that name")
@@ -102,7 +102,7 @@ async def detach_stack(call: Call) -> Response:
 
     The apps keep running. The stack's pipeline is deleted together with its runs.
     """
-    name = _require_pipeline(call).namespace
+    name = _require_stack_pipeline(call).namespace
     operations = plan_git_disconnect(call.state, name)
     await run_atomically(call, list(operations.values()), titles=list(operations))
     return Response(Message(name=name, message="Stack detached successfully"))
@@ -114,11 +114,11 @@ async def roll_back_stack(call: Call) -> Response:
     The commit is redeployed with the current variables, and stays deployed until the next push.
     """
     body = await call.decode_body(StackRollbackBody) if await call.has_body() else StackRollbackBody()
-    pipeline = _require_pipeline(call)
-    call.identity.authorise_in(_DEPLOY_PERMISSION, pipeline.namespace)
-    advice = "" if body.commit else _advise_settings_rollback(call.state, pipeline.namespace)
+    pipeline = _require_stack_pipeline(call)
+    call.identity.authorise_in_namespace(_DEPLOY_PERMISSION, pipeline.namespace)
+    advice = "" if body.commit else _format_settings_undo_hint(call.state, pipeline.namespace)
     commit = _choose_rollback_commit(call.state, pipeline, body.commit, advice)
-    warnings = await _warn_about_variables(call, pipeline, commit, body.deploy, has_advice=bool(advice))
+    warnings = await _warn_about_unrestored_variables(call, pipeline, commit, body.deploy, has_advice=bool(advice))
     warnings += [f"this rollback changes only the code; {advice}"] * bool(advice)
     outcome = await call.propose(RollBackPipeline(pipeline.name, commit))
     if not isinstance(outcome, RunStarted):
@@ -134,7 +134,7 @@ async def roll_back_stack(call: Call) -> Response:
     )
 
 
-def _advise_settings_rollback(state: State, stack: str) -> str:
+def _format_settings_undo_hint(state: State, stack: str) -> str:
     """Return a hint on how to undo the stack's last change if it was a settings change, or else ""."""
     rows = [row for row in list_deploys(state, stack) if row.status is not StackDeployStatus.ROLLED_BACK]
     last = next((row for row in reversed(rows) if not _is_kept_by_rollback(row)), None)
@@ -152,7 +152,7 @@ def _is_kept_by_rollback(row: StackDeploy) -> bool:
     return bool(kinds) and kinds <= {"domain", "database", "service"}
 
 
-async def _warn_about_variables(
+async def _warn_about_unrestored_variables(
     call: Call, pipeline: Pipeline, commit: Commit, number: int | None, *, has_advice: bool
 ) -> list[str]:
     """Warn about the variables that the rollback does not restore. Also warn if the commit is already deployed."""
@@ -165,9 +165,9 @@ async def _warn_about_variables(
     ]
     if running is not None and running.commit.hash == commit.hash:
         warnings.append(f"commit {commit.hash[:10]} is already deployed, so this rollback does not change the code")
-    if rows and call.identity.reach(VIEW_ENV).holds(stack):
+    if rows and call.identity.get_allowed_namespaces(VIEW_ENV).holds(stack):
         row = rows[-1]
-        names = await list_newer_variables(call, stack, row.objects)
+        names = await list_variables_changed_since_deploy(call, stack, row.objects)
         rotated = map_rotated_secrets(call.state, pipeline, row.created_at_s)
         names += (name or f"those in secret {secret}" for name, secret in rotated.items())
         if names:
@@ -209,14 +209,14 @@ def _require_git_feature_level(state: State) -> None:
         raise translate_refusal(refuse_feature_level(state.feature_level, GIT_STACKS))
 
 
-def _require_pipeline(call: Call) -> Pipeline:
+def _require_stack_pipeline(call: Call) -> Pipeline:
     """Return the pipeline of the stack that the path names.
 
     Raises NotFound if it is missing or hidden from the user.
     """
     name = call.path["stack_name"]
     pipeline = find_stack_pipeline(call.state, name)
-    if pipeline is None or not call.identity.reach(get_read_permission("apps")).holds(name):
+    if pipeline is None or not call.identity.get_allowed_namespaces(get_read_permission("apps")).holds(name):
         raise NotFound(f"there is no stack {name!r} that follows a repository")
     return pipeline
 

@@ -10,11 +10,11 @@ from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.routes import delegation
+from api.resources.subject import RouteTargetRow
+from api.routes import permission_granting
 from api.routes.roles import RoleName
 from consensus.authorization import grants
 from consensus.authorization.access import Access
@@ -63,19 +63,21 @@ GROUP = ResourceType(
     permission="groups:read",
     table="groups",
     item=lambda context, key: make_group_item(context.state.groups[key]),
-    listing=Listing("groups", GroupItem),
+    listing=ListEndpointSpec("groups", GroupItem),
     access=Access.ADMIN,
 )
 
 
-async def _propose(call: Call, command: CreateGroup | UpdateGroup) -> None:
+async def _propose_group_change(call: Call, command: CreateGroup | UpdateGroup) -> None:
     """Propose a group change, after checking that the client may grant its roles. If the cluster refuses, the error
     starts with the name of the invalid field.
 
     The state machine cannot add the field, because its responses are stored and must be identical in all versions.
     """
     group = command.group
-    delegation.authorise_grant(call, grants.compute_roles_grant(call.state, group.roles), what=f"group {group.name}")
+    permission_granting.authorise_permanent_grant(
+        call, grants.compute_roles_grant(call.state, group.roles), what=f"group {group.name}"
+    )
     try:
         await call.propose(command)
     except InvalidRequest as error:
@@ -85,17 +87,19 @@ async def _propose(call: Call, command: CreateGroup | UpdateGroup) -> None:
         raise
 
 
-def _require_group_permissions(call: Call, name: str) -> None:
+def _require_client_has_group_access(call: Call, name: str) -> None:
     """Raise PermissionDenied if the group exists and has a permission that the client lacks."""
     if (group := call.state.groups.get(name)) is not None:
-        delegation.require_permissions(call, grants.compute_roles_grant(call.state, group.roles), what=f"group {name}")
+        permission_granting.require_granted_permissions_held(
+            call, grants.compute_roles_grant(call.state, group.roles), what=f"group {name}"
+        )
 
 
 async def create_group(call: Call) -> Response:
     """Create a group."""
     body = await call.decode_body(GroupBody)
     group = Group(name=body.name, roles=body.roles, members=body.members, created_at_s=call.now_s)
-    await _propose(call, CreateGroup(group=group))
+    await _propose_group_change(call, CreateGroup(group=group))
     return Response(Message(name=body.name, message="Group created successfully"), status=201)
 
 
@@ -103,20 +107,20 @@ async def update_group(call: Call) -> Response:
     """Replace the roles and members of a group."""
     name, body = call.path["group_name"], await call.decode_body(GroupUpdate, answer=GroupItem)
     group = Group(name=name, roles=body.roles, members=body.members, created_at_s=call.now_s)
-    _require_group_permissions(call, name)
-    await _propose(call, UpdateGroup(group=group))
+    _require_client_has_group_access(call, name)
+    await _propose_group_change(call, UpdateGroup(group=group))
     return Response(Message(name=name, message="Group updated successfully"))
 
 
 async def delete_group(call: Call) -> Response:
     """Delete a group."""
     name = call.path["group_name"]
-    _require_group_permissions(call, name)
+    _require_client_has_group_access(call, name)
     await call.propose(DeleteGroup(name=name))
     return Response(Message(name=name, message="Group deleted successfully"))
 
 
-_GROUP = Subject("groups", "group_name")
+_GROUP = RouteTargetRow("groups", "group_name")
 ROUTES = (
     make_list_route(GROUP, "/groups", "groups.list_groups", "List the groups."),
     Route(

@@ -11,29 +11,29 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.auth.authenticator import parse_bearer
-from api.containers.replica_containers import CONTAINER, choose_container
+from api.containers.replica_containers import CONTAINER, resolve_container_name
 from api.deps import ClusterView
 from api.dispatch.call import Call
 from api.http.errors import ApiError, Unavailable
 from api.http.responses import Response
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.routes.containers import find as find_container
+from api.resources.subject import RouteTargetRow
+from api.routes.containers import require_task as find_container
 from api.routes.nodes import require_node as find_node
 from api.views.container import UNKNOWN, format_optional_time, is_state_unknown
 from api.views.health_counts import HealthCounts
-from consensus.apply.node import get_health_label
+from consensus.apply.node import get_health_status_text
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.authorization.namespace_scope import EVERYWHERE, NOWHERE, NamespaceScope
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.component_alerts import list_failing_components
 from consensus.model.task import TaskState, TaskStatus
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
 from runtime.container_access import ContainerGone, HealthReport
-from runtime.container_gateway.local import NODE_HISTORY
+from runtime.container_gateway.local_handlers import NODE_HISTORY
 
 
 class Component(Struct, frozen=True, omit_defaults=True):
@@ -160,7 +160,7 @@ def _make_component_health(total: int, healthy: int, unhealthy: int, unchecked: 
 
 
 def _count_component_health(state: State, reach: NamespaceScope, known: HealthCounts) -> Components:
-    ready, counts = known.count(state, reach)
+    ready, counts = known.compute_counts(state, reach)
     return Components(
         nodes=_make_component_health(len(state.nodes), ready, len(state.nodes) - ready),
         containers=_make_component_health(
@@ -171,7 +171,7 @@ def _count_component_health(state: State, reach: NamespaceScope, known: HealthCo
 
 
 def _count_alerts(state: State, reach: NamespaceScope, severity: Severity) -> int:
-    keys = state.get_indexed_keys(lookups.ALERTS_BY_SEVERITY, severity)
+    keys = state.get_indexed_keys(secondary_indexes.ALERTS_BY_SEVERITY, severity)
     if reach.everywhere or reach.nowhere:
         return len(keys) if reach.everywhere else 0
     return sum(reach.holds(find_namespace(state, "alerts", key)) for key in keys)
@@ -192,7 +192,7 @@ def _make_leaderless_health(known: Components, state: State, cluster: ClusterVie
 
 def describe_health(state: State, cluster: ClusterView, reach: NamespaceScope, known: HealthCounts) -> HealthAnswer:
     """Compute the cluster's health. Only the containers, services and alerts in the scope `reach` are counted."""
-    state = cluster.add_observations(state)
+    state = cluster.add_uncommitted_observations(state)
     components, stale = _count_component_health(state, reach, known), cluster.leader_id is None
     if stale:
         components = _make_leaderless_health(components, state, cluster)
@@ -204,7 +204,7 @@ def describe_health(state: State, cluster: ClusterView, reach: NamespaceScope, k
     ]
     failing += [(cluster.node_id, part) for part in cluster.failing_parts]
     # The overall status is that of the whole cluster, regardless of what the client may see.
-    is_alarmed = state.get_indexed_keys(lookups.ALERTS_BY_SEVERITY, Severity.CRITICAL)
+    is_alarmed = state.get_indexed_keys(secondary_indexes.ALERTS_BY_SEVERITY, Severity.CRITICAL)
     is_whole = words == {"healthy"} and not (
         failing or is_alarmed or any(map(state.list_alerts, _DEGRADING_ALERT_KINDS))
     )
@@ -225,7 +225,7 @@ async def get_health(call: Call) -> Response:
     For a user who is limited to some namespaces, only the containers, services and alerts there are counted. If the
     cluster has tenants, none are counted for an unauthenticated request.
     """
-    reach = await _find_countable_namespaces(call)
+    reach = await _find_health_count_namespaces(call)
     return Response(describe_health(call.state, call.deps.cluster, reach, call.services.health))
 
 
@@ -235,7 +235,7 @@ async def get_readiness(call: Call) -> Response:
     The status is 503 while the node has no leader, cannot catch up with it, or is shutting down.
     """
     cluster, catch_up = call.deps.cluster, call.services.catch_up
-    await catch_up.prepare_read()
+    await catch_up.catch_up_before_read()
     if call.services.closing.closed:
         raise Unavailable(f"node {cluster.node_id} is shutting down")
     if cluster.leader_id is None:
@@ -245,7 +245,7 @@ async def get_readiness(call: Call) -> Response:
     return Response(ReadinessAnswer(cluster.node_id, cluster.leader_id))
 
 
-async def _find_countable_namespaces(call: Call) -> NamespaceScope:
+async def _find_health_count_namespaces(call: Call) -> NamespaceScope:
     public, authorization = NOWHERE if call.state.tenants else EVERYWHERE, call.headers.get("authorization")
     try:
         if call.state.tenants:
@@ -257,14 +257,14 @@ async def _find_countable_namespaces(call: Call) -> NamespaceScope:
             return public
     except ApiError:
         return public
-    reach = identity.reach(HEALTH_COUNT_PERMISSION)
+    reach = identity.get_allowed_namespaces(HEALTH_COUNT_PERMISSION)
     return public if reach.nowhere else reach
 
 
 async def get_container_health(call: Call) -> Response:
     """Get the health of a container with its history."""
     task = find_container(call)
-    container = choose_container(call.state.resolve_spec(task), call.query.text("container"))
+    container = resolve_container_name(call.state.resolve_task_spec(task), call.query.text("container"))
     status = task.containers.get(container, TaskStatus()) if container else task.status
     health = status.worst_health if container else task.health
     report = HealthReport(health=health)
@@ -298,7 +298,7 @@ async def get_node_health(call: Call) -> Response:
     return Response(
         NodeHealthAnswer(
             id=node.id,
-            status=get_health_label(node),
+            status=get_health_status_text(node),
             last_seen=format_optional_time(last_seen_s if last_seen_s is not None else node.status_since_s),
             cpu_usage=vitals.cpu_percent if vitals else None,
             memory_usage=vitals.memory_percent if vitals else None,
@@ -337,7 +337,7 @@ ROUTES = (
         permission="containers:read",
         handler=get_container_health,
         parameters=(CONTAINER,),
-        owner=Subject("tasks", "container_id"),
+        owner=RouteTargetRow("tasks", "container_id"),
         answer=ContainerHealthAnswer,
     ),
     Route(

@@ -16,9 +16,10 @@ from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_list_route
 from api.formats.compose.stored.stored_variables import list_secret_variables
 from api.formats.helm import masking, secret_redaction
-from api.formats.helm.changes import ChangeOptions, ReleaseChange
+from api.formats.helm.chart_sources import ChartSource, render_chart
 from api.formats.helm.charts.model import RenderedChart, overlay_values
 from api.formats.helm.hooks import Hook, is_hook, list_hooks
+from api.formats.helm.release_changes import ChangeOptions, ReleaseChange
 from api.formats.helm.releases import (
     VIEW_VALUES_PERMISSION,
     Revision,
@@ -26,32 +27,31 @@ from api.formats.helm.releases import (
     find_previous_good_revision,
     find_release_secret,
     get_release_name,
-    is_in_progress,
+    is_change_in_progress,
     list_release_secrets,
     load_revision,
-    read_progress,
-    read_status,
+    read_release_progress,
+    read_revision_status,
 )
 from api.formats.helm.resource_policy import find_leftover_secrets
-from api.formats.helm.sources import ChartSource, render_chart
 from api.http.errors import Conflict, InvalidRequest, NotFound, Timeout
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
-from api.resources.names import get_read_permission
+from api.resources.listing import ListEndpointSpec
+from api.resources.name_resolution import get_read_permission
 from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.routes.helm_charts import NAMESPACE
-from api.specs.stored_inputs import limit_to_author_permissions
+from api.specs.stored_input_guard import limit_to_author_permissions
 from consensus.authorization.access import VIEW_ENV, Access
 from consensus.encoding.timestamp import format_utc
-from consensus.model.namespace import DEFAULT, Name, short
-from consensus.model.quantity import Duration, duration_s
+from consensus.model.address_validation import without_credentials
+from consensus.model.namespace import DEFAULT, Name, strip_namespace
 from consensus.model.secret import Secret
-from consensus.model.urls import without_credentials
-from consensus.model.versions import HELM_KIND, version_id
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.store.names import find_or_make_key
+from consensus.model.secret_and_config_versions import HELM_KIND, make_version_row_key
+from consensus.model.sizes_and_durations import Duration, duration_s
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
 
@@ -217,14 +217,16 @@ def _make_release_item(state: State, secret: Secret) -> HelmReleaseItem:
         namespace=secret.namespace,
         chart=without_credentials(secret.labels.get("chart", "")),
         version=secret.labels.get("version", ""),
-        status=read_status(state, secret),
+        status=read_revision_status(state, secret),
         revision=secret.version,
         updated=format_utc(secret.updated_at_s),
     )
 
 
 def _may_see_release(context: ReadContext, key: str) -> bool:
-    return context.identity.reach(get_read_permission("apps")).holds(context.state.secrets[key].namespace)
+    return context.identity.get_allowed_namespaces(get_read_permission("apps")).holds(
+        context.state.secrets[key].namespace
+    )
 
 
 HELM_RELEASE = ResourceType(
@@ -236,31 +238,34 @@ HELM_RELEASE = ResourceType(
     order=lambda state: [secret.name for secret in list_release_secrets(state)],
     item=lambda context, key: _make_release_item(context.state, context.state.secrets[key]),
     visible=_may_see_release,
-    listing=Listing("releases", HelmReleaseItem),
+    listing=ListEndpointSpec("releases", HelmReleaseItem),
 )
 
 
-def _require_release(call: Call) -> Secret:
+def _require_release_secret(call: Call) -> Secret:
     """Return the secret of the release that the path names.
 
     Raises NotFound, and PermissionDenied if the client may not see the release's values.
     """
     namespace, name = call.query.text(NAMESPACE.name) or DEFAULT, call.path["release_name"]
-    secret, visible = find_release_secret(call.state, namespace, name), call.identity.reach(get_read_permission("apps"))
-    if secret is None or not (visible | call.identity.reach(VIEW_VALUES_PERMISSION)).holds(namespace):
+    secret, visible = (
+        find_release_secret(call.state, namespace, name),
+        call.identity.get_allowed_namespaces(get_read_permission("apps")),
+    )
+    if secret is None or not (visible | call.identity.get_allowed_namespaces(VIEW_VALUES_PERMISSION)).holds(namespace):
         raise NotFound(f"there is no release {name!r} in namespace {namespace!r}")
-    call.identity.authorise_in(VIEW_VALUES_PERMISSION, namespace)
+    call.identity.authorise_in_namespace(VIEW_VALUES_PERMISSION, namespace)
     return secret
 
 
 async def get_release(call: Call) -> Response:
     """Get a release with its values, notes and objects, by default those of the newest revision."""
-    secret = _require_release(call)
+    secret = _require_release_secret(call)
     number = call.query.integer("revision", least=1) or secret.version
     revision = load_revision(call, secret, number)
     name, namespace, state = get_release_name(secret), secret.namespace, call.state
-    progress = read_progress(secret)
-    is_over = number == secret.version and not is_in_progress(state, progress)
+    progress = read_release_progress(secret)
+    is_over = number == secret.version and not is_change_in_progress(state, progress)
     secrets = secret_redaction.find_secret_values(revision.objects)
     variables = _list_secret_values(call, namespace, revision)
     answer = HelmReleaseDetail(
@@ -268,7 +273,7 @@ async def get_release(call: Call) -> Response:
         namespace=namespace,
         chart=without_credentials(revision.chart),
         version=revision.version,
-        status=read_status(state, secret, number),
+        status=read_revision_status(state, secret, number),
         revision=number,
         updated=revision.updated_at,
         app_version=revision.app_version,
@@ -291,7 +296,7 @@ async def get_release(call: Call) -> Response:
 
 def _describe_hook(state: State, namespace: str, hook: Hook) -> HelmHook:
     runs = (
-        state.list_runs(find_or_make_key(make_namespace_lookup(state, "jobs"), namespace, hook.name.lower()))
+        state.list_runs(find_or_make_row_key(make_namespace_lookup(state, "jobs"), namespace, hook.name.lower()))
         if hook.runs
         else []
     )
@@ -310,7 +315,7 @@ def _describe_hook(state: State, namespace: str, hook: Hook) -> HelmHook:
 
 
 def _list_app_changes(state: State, secret: Secret) -> Iterator[DeployedObject]:
-    since_s = state.secret_versions[version_id(secret.name, secret.version)].created_at_s
+    since_s = state.secret_versions[make_version_row_key(secret.name, secret.version)].created_at_s
     for app in list_rows_by_label(state, "apps", secret.namespace, OWNER, get_release_name(secret)):
         deployment = state.deployments.get(app.rollout or app.failed_rollout)
         # Ignore a deployment that failed under an earlier revision.
@@ -319,7 +324,7 @@ def _list_app_changes(state: State, secret: Secret) -> Iterator[DeployedObject]:
         is_new = app.created_at_s >= since_s
         yield DeployedObject(
             kind="app",
-            name=short(app.name),
+            name=strip_namespace(app.name),
             change="create" if is_new else "none" if deployment is None else "update",
             deployment_id=None if deployment is None else deployment.id,
         )
@@ -333,7 +338,7 @@ async def install(call: Call) -> Response:
     body = await call.decode_body(HelmReleaseBody)
     namespace = body.namespace or call.query.text(NAMESPACE.name) or DEFAULT
     # Authorise before rendering, which may take a minute of CPU time and uses the repository's credentials.
-    call.identity.authorise_in(VIEW_ENV, namespace)
+    call.identity.authorise_in_namespace(VIEW_ENV, namespace)
     if find_release_secret(call.state, namespace, body.name) is not None:
         path = f"/helm/releases/{body.name}?namespace={namespace}"
         raise Conflict(f"release {body.name!r} already exists; PUT {path} upgrades it")
@@ -344,13 +349,13 @@ async def install(call: Call) -> Response:
     made = await render_chart(call, body, name=body.name, namespace=namespace, values=values, revision=1, known=known)
     revision = _make_revision(call, body, values, made, "install", 1)
     change = ReleaseChange(call, None, namespace, body.name, revision, "install", _make_change_options(body))
-    return await _change_release(call, change, body, "Chart installed successfully", status=201)
+    return await _apply_or_dry_run_change(call, change, body, "Chart installed successfully", status=201)
 
 
 async def upgrade(call: Call) -> Response:
     """Upgrade a release to another chart version or to new values."""
     body = await call.decode_body(HelmUpgradeBody)
-    secret = _require_release(call)
+    secret = _require_release_secret(call)
     present = load_revision(call, secret, find_deployed_revision(secret))
     keeps = body.reuse_values or not (body.values or body.reset_values)
     given = secret_redaction.restore_redacted_values(body.values, present.values)
@@ -369,19 +374,19 @@ async def upgrade(call: Call) -> Response:
     )
     revision = _make_revision(call, body, values, made, "upgrade", number)
     change = ReleaseChange(call, secret, namespace, name, revision, "upgrade", _make_change_options(body))
-    return await _change_release(call, change, body, "Release upgraded successfully")
+    return await _apply_or_dry_run_change(call, change, body, "Release upgraded successfully")
 
 
 def _list_reused_decrypted_values(present: Revision, values: dict[str, Any]) -> list[DecryptedValue]:
     """Return the decrypted values of `present` that the next revision keeps, so that they stay secret."""
-    reused = secret_redaction.select_secrets_occurring_in(present.decrypted_texts, values)
+    reused = secret_redaction.select_secrets_found_in_values(present.decrypted_texts, values)
     return [each for each in present.decrypted if each.value in reused]
 
 
 async def rollback(call: Call) -> Response:
     """Roll back a release to an earlier revision. This creates a new revision."""
     body = await call.decode_body(HelmRollbackBody) if await call.has_body() else HelmRollbackBody()
-    secret = _require_release(call)
+    secret = _require_release_secret(call)
     number = body.revision or find_previous_good_revision(secret)
     earlier = load_revision(call, secret, number)
     limit_to_author_permissions(call, secret, secret.namespace, number)
@@ -395,7 +400,7 @@ async def rollback(call: Call) -> Response:
     change = ReleaseChange(
         call, secret, secret.namespace, get_release_name(secret), revision, "rollback", _make_change_options(body)
     )
-    return await _change_release(call, change, body, f"Release rolled back to revision {number}")
+    return await _apply_or_dry_run_change(call, change, body, f"Release rolled back to revision {number}")
 
 
 async def uninstall(call: Call) -> Response:
@@ -403,7 +408,7 @@ async def uninstall(call: Call) -> Response:
 
     This deletes its apps, jobs, secrets and config files. Its volumes are kept.
     """
-    secret = _require_release(call)
+    secret = _require_release_secret(call)
     # Load all revisions: secrets and config files that were removed from the chart are kept until now, for rollbacks.
     revisions = {number: load_revision(call, secret, number) for number in secret.versions}
     options = ChangeOptions(
@@ -423,7 +428,7 @@ async def uninstall(call: Call) -> Response:
 async def test(call: Call) -> Response:
     """Run a release's tests, which are its chart's hooks for the event `test`."""
     body = await call.decode_body(HelmTestBody) if await call.has_body() else HelmTestBody()
-    secret = _require_release(call)
+    secret = _require_release_secret(call)
     name, revision = get_release_name(secret), load_revision(call, secret, find_deployed_revision(secret))
     tests = {hook.name: hook for hook in list_hooks(revision.objects, ["test"])}
     unknown = [each for each in body.names or () if each not in tests]
@@ -439,7 +444,7 @@ async def test(call: Call) -> Response:
     limit_to_author_permissions(call, secret, secret.namespace, find_deployed_revision(secret))
     change = ReleaseChange(call, secret, secret.namespace, name, replace(revision, objects=chosen), "test", options)
     over = await _execute_change(call, change, detach=body.detach)
-    return _make_response(call, change, "Tests succeeded" if over else "Tests are running")
+    return _make_release_change_response(call, change, "Tests succeeded" if over else "Tests are running")
 
 
 def _make_revision(
@@ -472,7 +477,7 @@ def _make_change_options(body: HelmChangeBody | HelmRollbackBody) -> ChangeOptio
     return ChangeOptions(hooks=body.hooks, hook_timeout_s=_parse_timeout_s(body.timeout), wait=body.wait)
 
 
-async def _change_release(
+async def _apply_or_dry_run_change(
     call: Call,
     change: ReleaseChange,
     body: HelmChangeBody | HelmRollbackBody,
@@ -482,10 +487,10 @@ async def _change_release(
 ) -> Response:
     if body.dry_run:
         await trio.to_thread.run_sync(change.check)
-        await change.plan()
-        return _make_response(call, change, "Nothing was changed")
+        await change.dry_run_all_steps()
+        return _make_release_change_response(call, change, "Nothing was changed")
     over = await _execute_change(call, change, detach=body.detach)
-    return _make_response(call, change, message if over else "Hooks are running", status=status)
+    return _make_release_change_response(call, change, message if over else "Hooks are running", status=status)
 
 
 async def _execute_change(call: Call, change: ReleaseChange, *, detach: bool) -> bool:
@@ -494,8 +499,8 @@ async def _execute_change(call: Call, change: ReleaseChange, *, detach: bool) ->
     A change with slow hooks continues in the background.
     """
     await trio.to_thread.run_sync(change.check)
-    if change.is_long:
-        await change.check_permissions()
+    if change.has_hooks:
+        await change.check_later_step_permissions()
         call.services.background.start(f"release {change.namespace}/{change.name}", change.run)
         with trio.move_on_after(_RESPONSE_WAIT_S):
             await (change.begun if detach else change.done).wait()
@@ -519,7 +524,7 @@ def _mask_secrets_in_notes(call: Call, namespace: str, revision: Revision) -> st
     )
 
 
-def _make_response(call: Call, change: ReleaseChange, message: str, *, status: int = 200) -> Response:
+def _make_release_change_response(call: Call, change: ReleaseChange, message: str, *, status: int = 200) -> Response:
     secret, revision = find_release_secret(call.state, change.namespace, change.name), change.revision
     answer = HelmReleaseAnswer(
         name=change.name,
@@ -527,7 +532,7 @@ def _make_response(call: Call, change: ReleaseChange, message: str, *, status: i
         chart=without_credentials(revision.chart),
         version=revision.version,
         revision=change.number,
-        status="" if secret is None else read_status(call.state, secret),
+        status="" if secret is None else read_revision_status(call.state, secret),
         message=message,
         notes=_mask_secrets_in_notes(call, change.namespace, revision),
         objects=change.objects,

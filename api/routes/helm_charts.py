@@ -11,11 +11,11 @@ from msgspec import Struct, field
 from api.dispatch.call import Call
 from api.formats.compose.stored.stored_variables import list_secret_variables
 from api.formats.helm import masking, secret_redaction
-from api.formats.helm.charts.model import ChartRepository, ChartSearch, ChartVersion
-from api.formats.helm.charts.service import HelmCharts
+from api.formats.helm.chart_sources import ChartSource, fetch_chart_archive, render_chart, translate_chart_errors
+from api.formats.helm.charts.model import ChartRepository, ChartSearchCriteria, ChartVersion
+from api.formats.helm.charts.service import HelmChartService
 from api.formats.helm.releases import VIEW_VALUES_PERMISSION, find_deployed_revision, find_release_secret, load_revision
 from api.formats.helm.repositories import list_repository_names, load_repository
-from api.formats.helm.sources import ChartSource, fetch_archive, render_chart, translate_chart_errors
 from api.http.errors import ApiError
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Response
@@ -92,7 +92,7 @@ def _make_chart_items(repository: ChartRepository, versions: Sequence[ChartVersi
 
 async def search_charts(call: Call) -> Response:
     """Search for charts in the configured repositories."""
-    search = ChartSearch(
+    search = ChartSearchCriteria(
         keyword=call.query.text("keyword") or "",
         version=call.query.text("version") or "",
         all_versions=call.query.boolean("all_versions"),
@@ -101,7 +101,7 @@ async def search_charts(call: Call) -> Response:
     chosen = call.query.text("repository")
     found: dict[str, list[HelmChartItem]] = {}
     warnings: list[str] = []
-    charts = call.services.get_shared(HelmCharts)
+    charts = call.services.get_or_create_singleton(HelmChartService)
 
     if chosen is not None:
         load_repository(call, chosen)
@@ -127,20 +127,20 @@ async def fetch_chart(call: Call) -> Response:
     """Download a Helm chart."""
     body = await call.decode_body(HelmChartBody)
     namespace = body.namespace or call.query.text(NAMESPACE.name) or DEFAULT
-    call.identity.authorise_in(VIEW_ENV, namespace)
-    return Response(HelmChartAnswer(archive=await fetch_archive(call, body, namespace)))
+    call.identity.authorise_in_namespace(VIEW_ENV, namespace)
+    return Response(HelmChartAnswer(archive=await fetch_chart_archive(call, body, namespace)))
 
 
 async def template(call: Call) -> Response:
     """Render a Helm chart without installing it."""
     body = await call.decode_body(HelmTemplateBody)
     namespace = body.namespace or call.query.text(NAMESPACE.name) or DEFAULT
-    call.identity.authorise_in(VIEW_ENV, namespace)
+    call.identity.authorise_in_namespace(VIEW_ENV, namespace)
     secret = find_release_secret(call.state, namespace, body.name)
     number, known, present = 1, [], {}
     decrypted: set[str] = set()
     if secret is not None:
-        call.identity.authorise_in(VIEW_VALUES_PERMISSION, namespace)
+        call.identity.authorise_in_namespace(VIEW_VALUES_PERMISSION, namespace)
         deployed = load_revision(call, secret, find_deployed_revision(secret))
         number, known, present = secret.version + 1, deployed.objects, deployed.values
         decrypted = deployed.decrypted_texts
@@ -152,7 +152,7 @@ async def template(call: Call) -> Response:
     secrets = secret_redaction.find_generated_secret_values(known, body.values)
     # The values that the client sent as hidden have been restored, and now appear in the objects.
     variables = set() if secret is None else {value for _, value in list_secret_variables(call, namespace)}
-    variables |= decrypted - secret_redaction.select_secrets_occurring_in(decrypted, body.values)
+    variables |= decrypted - secret_redaction.select_secrets_found_in_values(decrypted, body.values)
     answer = HelmTemplateAnswer(
         version=made.version,
         app_version=made.app_version,

@@ -7,19 +7,19 @@ from msgspec import Struct
 from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_list_route
+from api.formats.helm.chart_sources import validate_repository_url
 from api.formats.helm.charts.model import ChartRepository
 from api.formats.helm.repositories import find_repository_secret, list_repository_names, plan_repository_write
-from api.formats.helm.secrets import plan_deletion
-from api.formats.helm.sources import validate_repository_url
+from api.formats.helm.storage_secrets import plan_secret_deletion
 from api.http.errors import NotFound
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
-from api.resources.names import get_read_permission
+from api.resources.listing import ListEndpointSpec
+from api.resources.name_resolution import get_read_permission
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
 from consensus.authorization.access import Access
+from consensus.model.address_validation import without_credentials
 from consensus.model.namespace import DEFAULT, Name
-from consensus.model.urls import without_credentials
 from consensus.store.state import State
 
 
@@ -59,8 +59,8 @@ HELM_REPOSITORY = ResourceType(
     has=lambda state, key: find_repository_secret(state, key) is not None,
     order=list_repository_names,
     item=lambda context, key: _make_repository_item(context.state, key),
-    visible=lambda context, key: context.identity.reach(get_read_permission("secrets")).holds(DEFAULT),
-    listing=Listing("repositories", HelmRepositoryItem),
+    visible=lambda context, key: context.identity.get_allowed_namespaces(get_read_permission("secrets")).holds(DEFAULT),
+    listing=ListEndpointSpec("repositories", HelmRepositoryItem),
 )
 
 
@@ -86,7 +86,7 @@ async def remove_repository(call: Call) -> Response:
     secret = find_repository_secret(call.state, name)
     if secret is None:
         raise NotFound(f"there is no repository {name!r}")
-    await run_atomically(call, [plan_deletion(secret)], titles=[f"repository {name}"])
+    await run_atomically(call, [plan_secret_deletion(secret)], titles=[f"repository {name}"])
     return Response(Message(name=name, message="Repository removed successfully"))
 
 

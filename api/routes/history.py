@@ -6,7 +6,7 @@ from typing import get_args
 
 from msgspec import Struct
 
-from api.containers.fan_out import NodeProblem, call_nodes
+from api.containers.fan_out import NodeProblem, call_service_on_nodes
 from api.containers.usage_sums import UsageSum, sum_usage
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest, NotFound
@@ -18,7 +18,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.job import Job
 from consensus.model.namespace import split
-from consensus.model.quantity import duration_s
+from consensus.model.sizes_and_durations import duration_s
 from runtime.usage_history.sampler import READ_USAGE
 from runtime.usage_history.usage import Grouping, UsageQuery
 
@@ -48,10 +48,10 @@ class History(Struct, frozen=True, kw_only=True):
 
 async def get_history(call: Call) -> Response:
     """Get the CPU, memory and network usage of the last hours."""
-    query, node_id = _query(call), call.query.text("node")
+    query, node_id = _parse_usage_query(call), call.query.text("node")
     if query.by == "node":
         call.identity.authorise(_READ_NODES_PERMISSION)
-    answers, problems = await call_nodes(call.state, call.deps.nodes, node_id, READ_USAGE, query)
+    answers, problems = await call_service_on_nodes(call.state, call.deps.nodes, node_id, READ_USAGE, query)
     if query.by != "node":
         answers = {
             each: [row for row in rows if call.reach.holds(row.namespace or None)] for each, rows in answers.items()
@@ -64,10 +64,10 @@ async def get_history(call: Call) -> Response:
     )
 
 
-def _query(call: Call) -> UsageQuery:
+def _parse_usage_query(call: Call) -> UsageQuery:
     """Parse the request's parameters into a usage query. Raises InvalidRequest."""
     given, app = call.query, call.query.text("app")
-    by = given.text("by") or _default_grouping(call, app)
+    by = given.text("by") or _choose_default_usage_grouping(call, app)
     if by not in _GROUPINGS:
         raise InvalidRequest(f"parameter 'by': expected one of {', '.join(_GROUPINGS)}, got {by[:40]!r}")
     if app is not None and by == "node":
@@ -86,15 +86,17 @@ def _query(call: Call) -> UsageQuery:
     return UsageQuery(by=by, since_s=since_s, until_s=until_s, step_s=step_s, namespace=namespace, app=app or "")
 
 
-def _default_grouping(call: Call, app: str | None) -> Grouping:
+def _choose_default_usage_grouping(call: Call, app: str | None) -> Grouping:
     if app is not None:
         return "container"
-    return "app" if call.identity.reach(_READ_NODES_PERMISSION).nowhere else "node"
+    return "app" if call.identity.get_allowed_namespaces(_READ_NODES_PERMISSION).nowhere else "node"
 
 
 def _find_app_or_job(call: Call, name: str) -> App | Job | None:
     """Return the app or job that `name` refers to, or None if it does not currently exist. Raises InvalidRequest."""
-    return call.state.apps.get(call.resolve_key("apps", name)) or call.state.jobs.get(call.resolve_key("jobs", name))
+    return call.state.apps.get(call.resolve_name_to_row_key("apps", name)) or call.state.jobs.get(
+        call.resolve_name_to_row_key("jobs", name)
+    )
 
 
 def _parse_step_s(call: Call, range_s: float) -> int:

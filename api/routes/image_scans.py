@@ -10,11 +10,17 @@ from api.deps import ImageUnresolved
 from api.dispatch.call import Call, raise_for_problems
 from api.http.responses import Response
 from api.resources.route import Route
-from api.views.image_scan import SeveritiesView, VulnerabilityItem, make_vulnerability_item, objections, severities
+from api.views.image_scan import (
+    SeveritiesView,
+    VulnerabilityItem,
+    count_by_severity,
+    list_policy_violations,
+    make_vulnerability_item,
+)
 from consensus.authorization.access import Access
 from consensus.encoding.timestamp import format_utc
-from consensus.model.container import image_problems
-from consensus.model.image import digest_in, pinned
+from consensus.model.image import get_digest_from_reference, pinned
+from consensus.model.image_and_env_validation import image_problems
 from consensus.model.namespace import Name
 
 
@@ -61,10 +67,12 @@ async def scan_image(call: Call) -> Response:
     body = await call.decode_body(ScanBody)
     raise_for_problems(image_problems("image", body.image))
     namespace = body.namespace or call.default_namespace
-    call.require(namespace)
-    image, problem = await _resolve_digest(call, body.image, namespace)
-    report = await call.deps.scans.scan(image, namespace, confirmed=bool(digest_in(image)) and not problem)
-    result, against = report.scan, objections(call.state, image, report.scan, namespace, call.now_s)
+    call.require_permission_in_namespace(namespace)
+    image, problem = await _pin_image_to_digest(call, body.image, namespace)
+    report = await call.deps.scans.scan(
+        image, namespace, confirmed=bool(get_digest_from_reference(image)) and not problem
+    )
+    result, against = report.scan, list_policy_violations(call.state, image, report.scan, namespace, call.now_s)
     call.note(f"vulnerabilities found: {len(report.vulnerabilities)}")
     return Response(
         ScanAnswer(
@@ -74,8 +82,8 @@ async def scan_image(call: Call) -> Response:
             compliant=not against,
             scan_status="Completed",
             objections=against,
-            severities=severities(result),
-            image_digest=digest_in(image) or None,
+            severities=count_by_severity(result),
+            image_digest=get_digest_from_reference(image) or None,
             node_id=result.node_id,
             database_updated_at=format_utc(result.data_updated_at_s),
             system=result.system,
@@ -85,14 +93,14 @@ async def scan_image(call: Call) -> Response:
     )
 
 
-async def _resolve_digest(call: Call, image: str, namespace: str) -> tuple[str, str]:
+async def _pin_image_to_digest(call: Call, image: str, namespace: str) -> tuple[str, str]:
     """Return the image pinned to the digest that a deploy would use, and an error message if its registry failed."""
     resolve = call.deps.resolve_image
     try:
         found = await resolve(image, namespace)
     except ImageUnresolved as error:
         return image, f"image {image} was not resolved to a digest: {error}"
-    return image if found is None or digest_in(image) else pinned(image, found.digest), ""
+    return image if found is None or get_digest_from_reference(image) else pinned(image, found.digest), ""
 
 
 ROUTES = (

@@ -7,19 +7,19 @@ from typing import Annotated, TypeVar
 
 from msgspec import Meta, Struct
 
-from api.containers.fan_out import NodeProblem, call_nodes
+from api.containers.fan_out import NodeProblem, call_service_on_nodes
 from api.dispatch.call import Call
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.route import Route
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import DEFAULT, Name
 from consensus.store.state import State
 from runtime.container_access import NodeUnreachable
-from runtime.images.node import LIST, PROGRESS, PRUNE, PULL, PruneRequest, PullRequest
 from runtime.images.results import PullUnderWay
-from runtime.peers.nodes import Nodes, Service
+from runtime.images.rpc_services import LIST, PROGRESS, PRUNE, PULL, PruneRequest, PullRequest
+from runtime.peers.rpc import NodeRpc, Service
 
 T = TypeVar("T")
 ImageName = Annotated[str, Meta(min_length=1, max_length=512)]
@@ -136,24 +136,24 @@ class ImagesPrunedAnswer(Struct, frozen=True):
     message: str
 
 
-async def _collect_from_nodes(
-    state: State, nodes: Nodes, node_id: str | None, service: Service[None, list[T]]
+async def _collect_items_from_nodes(
+    state: State, nodes: NodeRpc, node_id: str | None, service: Service[None, list[T]]
 ) -> tuple[list[tuple[str, T]], list[str]]:
     """Call `service` on one node or all, and return the (node ID, item) pairs and the nodes that did not respond.
 
     Unresponsive nodes are reported inside the list's items. So if there are no items and a node did not respond, this
     raises NodeUnreachable.
     """
-    answers, problems = await call_nodes(state, nodes, node_id, service, None)
+    answers, problems = await call_service_on_nodes(state, nodes, node_id, service, None)
     found = [(node_id, each) for node_id, answer in answers.items() for each in answer]
     if problems and not found:
         raise NodeUnreachable("; ".join(f"{problem.node_id}: {problem.message}" for problem in problems))
     return found, [problem.node_id for problem in problems]
 
 
-async def list_node_images(state: State, nodes: Nodes, node_id: str | None) -> list[ImageItem]:
+async def list_node_images(state: State, nodes: NodeRpc, node_id: str | None) -> list[ImageItem]:
     """List the images on one node or on all nodes, sorted by name. Raises GatewayError and InvalidRequest."""
-    found, unanswered = await _collect_from_nodes(state, nodes, node_id, LIST)
+    found, unanswered = await _collect_items_from_nodes(state, nodes, node_id, LIST)
     found.sort(key=lambda each: (each[1].names or each[1].digests, each[0]))
     return [
         ImageItem(
@@ -185,7 +185,7 @@ async def list_images(call: Call) -> Response:
 
 async def list_pulls(call: Call) -> Response:
     """List the image pulls in progress."""
-    found, unanswered = await _collect_from_nodes(call.state, call.deps.nodes, _get_node_filter(call), PROGRESS)
+    found, unanswered = await _collect_items_from_nodes(call.state, call.deps.nodes, _get_node_filter(call), PROGRESS)
 
     def item(source: tuple[str, PullUnderWay]) -> PullItem:
         node_id, pull = source
@@ -205,8 +205,8 @@ async def pull(call: Call) -> Response:
     """Pull an image on one node or on all. The request returns when the pulls have finished."""
     body = await call.decode_body(ImagePullBody)
     # Anyone who may run containers in the namespace may use its registry credentials.
-    call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:create"), body.namespace)
-    found, problems = await call_nodes(
+    call.identity.authorise_in_namespace(RequiredPermission(Access.OPERATE, "apps:create"), body.namespace)
+    found, problems = await call_service_on_nodes(
         call.state, call.deps.nodes, body.node, PULL, PullRequest(body.image, body.namespace)
     )
     pulled = [
@@ -228,7 +228,7 @@ async def check_login(call: Call) -> Response:
 async def prune_images(call: Call) -> Response:
     """Remove unused images from one node or from all."""
     body = await call.decode_body(ImagePruneBody)
-    found, problems = await call_nodes(
+    found, problems = await call_service_on_nodes(
         call.state, call.deps.nodes, body.node, PRUNE, PruneRequest(body.all, body.dry_run)
     )
     removed = [
@@ -257,7 +257,7 @@ ROUTES = (
         access=Access.VIEW,
         permission="images:read",
         handler=list_images,
-        listing=Listing("images", ImageItem, _ALIASES),
+        listing=ListEndpointSpec("images", ImageItem, _ALIASES),
     ),
     Route(
         method="GET",
@@ -265,7 +265,7 @@ ROUTES = (
         access=Access.VIEW,
         permission="images:read",
         handler=list_pulls,
-        listing=Listing("pulls", PullItem, _ALIASES),
+        listing=ListEndpointSpec("pulls", PullItem, _ALIASES),
     ),
     Route(
         method="POST",

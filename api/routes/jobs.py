@@ -10,15 +10,15 @@ from api.containers.app_logs import make_run_log_source
 from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import Conflict, InternalError, NotFound
-from api.http.responses import Message, RawResponse, Response, Stream
-from api.resources.listing import Listing
+from api.http.responses import Message, RawResponse, Response, StreamedResponse
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, respond_with_logs
-from api.specs import image_pins
-from api.specs.data_access import authorise_data_access
+from api.specs import image_digest_pinning
 from api.specs.engine_warnings import list_engine_warnings
+from api.specs.secret_and_config_access import authorise_secret_and_config_use
 from api.views.job import (
     JobDetail,
     JobItem,
@@ -32,8 +32,8 @@ from api.views.job import (
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import CreateJob, DeleteJob, EndRun, ForgetRuns, SuspendJob, TriggerJob, UpdateJob
 from consensus.model.job import Job, JobSpec
-from consensus.model.namespace import short
-from consensus.model.run import JobRunStatus, Run
+from consensus.model.job_run import JobRunStatus, Run
+from consensus.model.namespace import strip_namespace
 from consensus.outcomes import AnyOutcome, RunStarted
 
 
@@ -54,10 +54,10 @@ class JobAnswer(Struct, frozen=True, omit_defaults=True):
 
 
 def _require_job(call: Call) -> Job:
-    return call.require_row(call.state.jobs, "name", "job")
+    return call.require_row_named_in_path(call.state.jobs, "name", "job")
 
 
-def _run(call: Call) -> Run:
+def _require_run(call: Call) -> Run:
     job, run_id = _require_job(call), call.path["run_id"]
     run = call.state.runs.get(run_id)
     if run is None or run.owner != job.name:
@@ -67,8 +67,8 @@ def _run(call: Call) -> Run:
 
 def _make_job_response(name: str, outcome: AnyOutcome, message: str, warnings: Sequence[str] = ()) -> JobAnswer:
     if isinstance(outcome, RunStarted):
-        return JobAnswer(short(name), outcome.run_id, outcome.task_ids, message, [*warnings])
-    return JobAnswer(short(name), None, [], message, [*warnings])
+        return JobAnswer(strip_namespace(name), outcome.run_id, outcome.task_ids, message, [*warnings])
+    return JobAnswer(strip_namespace(name), None, [], message, [*warnings])
 
 
 JOB = ResourceType(
@@ -78,7 +78,7 @@ JOB = ResourceType(
     table="jobs",
     item=lambda context, key: make_job_item(context.state, context.state.jobs[key]),
     detail=lambda context, key: make_job_detail(context.state, context.state.jobs[key]),
-    listing=Listing("jobs", JobItem),
+    listing=ListEndpointSpec("jobs", JobItem),
     type=JobDetail,
     env_need=RequiredPermission(Access.OPERATE, "jobs:update"),
     as_json=frozenset({"spec"}),
@@ -91,7 +91,7 @@ RUN = ResourceType(
     rank=lambda row: (-row.created_at_s,),
     item=lambda context, key: make_run_item(context.state, context.state.runs[key]),
     detail=lambda context, key: make_run_detail(context.state, context.state.runs[key]),
-    listing=Listing("runs", RunItem),
+    listing=ListEndpointSpec("runs", RunItem),
     type=RunDetail,
     strings={"job": "job_name"},
     hidden=frozenset({"containers"}),
@@ -100,11 +100,13 @@ RUN = ResourceType(
 
 async def create(call: Call) -> Response:
     """Create a job. A job without a schedule runs once, immediately."""
-    spec = await call.resolve_new_namespace(await call.decode_body(JobSpec))
+    spec = await call.with_resolved_namespace(await call.decode_body(JobSpec))
     raise_for_problems(spec.problems())
-    authorise_data_access(call, spec)
-    spec = image_pins.unpin_always_pull_job(call.state, spec)
-    pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace)
+    authorise_secret_and_config_use(call, spec)
+    spec = image_digest_pinning.unpin_always_pull_job(call.state, spec)
+    pins = await image_digest_pinning.resolve_digests(
+        call, image_digest_pinning.list_unresolved_images(spec), spec.namespace
+    )
     outcome = await call.propose(CreateJob(pins.pin_spec(spec)))
     warnings = [*pins.warnings, *call.image_warnings, *list_engine_warnings(call, spec)]
     return Response(_make_job_response(spec.name, outcome, "Job created successfully", warnings), status=201)
@@ -120,10 +122,12 @@ async def update(call: Call) -> Response:
     before = None if job is None else job.spec
     body = await call.decode_body(JobSpec)
     raise_for_problems(body.problems())
-    spec = await call.resolve_replacement_key(body, "name", before)
-    authorise_data_access(call, spec)
-    spec = image_pins.unpin_always_pull_job(call.state, image_pins.drop_stale_digests(spec, before))
-    pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace, before)
+    spec = await call.with_key_of_replaced_object(body, "name", before)
+    authorise_secret_and_config_use(call, spec)
+    spec = image_digest_pinning.unpin_always_pull_job(call.state, image_digest_pinning.drop_stale_digests(spec, before))
+    pins = await image_digest_pinning.resolve_digests(
+        call, image_digest_pinning.list_unresolved_images(spec), spec.namespace, before
+    )
     outcome = await call.propose(UpdateJob(pins.pin_spec(spec)))
     warnings = [*pins.warnings, *call.image_warnings, *list_engine_warnings(call, spec)]
     return Response(_make_job_response(name, outcome, "Job updated successfully", warnings))
@@ -133,7 +137,7 @@ async def delete(call: Call) -> Response:
     """Delete a job, including its runs and their logs."""
     name = call.path["name"]
     await call.propose(DeleteJob(name))
-    return Response(Message(name=short(name), message="Job deleted successfully"))
+    return Response(Message(name=strip_namespace(name), message="Job deleted successfully"))
 
 
 async def suspend(call: Call) -> Response:
@@ -167,33 +171,33 @@ async def list_runs(call: Call) -> Response:
 
 async def get_run(call: Call) -> Response:
     """Get a run with its containers."""
-    return Response(make_run_detail(call.state, _run(call)))
+    return Response(make_run_detail(call.state, _require_run(call)))
 
 
 async def stop_run(call: Call) -> Response:
     """Stop a run. Its logs are kept."""
-    run = _run(call)
+    run = _require_run(call)
     await call.propose(EndRun(run.id, JobRunStatus.STOPPED, f"stopped by {call.identity.username}"))
     return Response(Message(id=run.id, message="Run stopped successfully"))
 
 
 async def forget_run(call: Call) -> Response:
     """Delete a finished run and its logs."""
-    run = _run(call)
+    run = _require_run(call)
     if not run.status.finished:
         raise Conflict(f"run {run.id!r} has not finished; stop it first")
     await call.propose(ForgetRuns([run.id]))
     return Response(Message(id=run.id, message="Run deleted successfully"))
 
 
-async def get_run_logs(call: Call) -> Response | RawResponse | Stream:
+async def get_run_logs(call: Call) -> Response | RawResponse | StreamedResponse:
     """Get the logs of all containers of a run."""
-    run = _run(call)
+    run = _require_run(call)
     return await respond_with_logs(call, make_run_log_source(run), call.state.specs[run.owner, run.revision])
 
 
-_JOB = Subject("jobs", "name")
-_RUN = Subject("runs", "run_id")
+_JOB = RouteTargetRow("jobs", "name")
+_RUN = RouteTargetRow("runs", "run_id")
 
 
 ROUTES = (
@@ -263,7 +267,7 @@ ROUTES = (
         permission="jobs:read",
         handler=list_runs,
         owner=_JOB,
-        listing=Listing("runs", RunItem),
+        listing=ListEndpointSpec("runs", RunItem),
     ),
     Route(
         method="GET",

@@ -16,20 +16,20 @@ from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_list_route
 from api.http.errors import Conflict, InternalError, InvalidRequest
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.routes import delegation
+from api.resources.subject import RouteTargetRow
+from api.routes import permission_granting
 from api.routes.auth import derive_idempotent_seed
 from api.views.container import format_optional_time
-from api.views.fields import extract_struct_fields
+from api.views.struct_fields import extract_struct_fields
 from consensus.authorization.access import Access
 from consensus.commands import CreateJoinToken, DeleteJoinToken, RotateJoinSecret
 from consensus.encoding.timestamp import format_utc
-from consensus.log.features import BOUND_CREDENTIALS
+from consensus.log.feature_levels import BOUND_CREDENTIALS
 from consensus.model.join_token import JoinToken
-from consensus.model.quantity import Duration, duration_s
+from consensus.model.sizes_and_durations import Duration, duration_s
 
 _SECRET_BYTES = 20
 
@@ -105,14 +105,14 @@ JOIN_TOKEN = ResourceType(
     table="join_tokens",
     order=lambda state: sorted(state.join_tokens, key=lambda i: (state.join_tokens[i].created_at_s, i)),
     item=lambda context, key: make_join_token_item(context.state.join_tokens[key]),
-    listing=Listing("join_tokens", JoinTokenItem),
+    listing=ListEndpointSpec("join_tokens", JoinTokenItem),
     access=Access.ADMIN,
 )
 
 
 async def get_token(call: Call) -> Response:
     """Get the join token for new nodes."""
-    delegation.require_non_expiring(call, "the cluster's join token")
+    permission_granting.require_non_expiring_credentials(call, "the cluster's join token")
     token = await call.deps.join_token()
     call.note()
     return Response(TokenAnswer(token))
@@ -123,16 +123,16 @@ async def rotate_join_token(call: Call) -> Response:
 
     Nodes can no longer join with the old token or with `cluster_secret`.
     """
-    delegation.require_non_expiring(call, "the cluster's join token")
+    permission_granting.require_non_expiring_credentials(call, "the cluster's join token")
     await call.propose(plan_join_token_rotation(call))
     if (cluster := call.state.cluster) is None:
         raise InternalError("the join token was replaced, but the state has no cluster")
     # The daemon's current token may already come from a later rotation.
     secret = call.deps.unseal(cluster.join_secret_sealed).decode()
-    return Response(RotatedJoinToken(await _format_token(call, secret), "Join token replaced"))
+    return Response(RotatedJoinToken(await _format_join_token(call, secret), "Join token replaced"))
 
 
-async def _format_token(call: Call, secret: str) -> str:
+async def _format_join_token(call: Call, secret: str) -> str:
     """Return the complete join token for `secret`.
 
     The token also contains the CA's fingerprint, which new nodes use to verify the cluster.
@@ -165,7 +165,9 @@ async def create_join_token(call: Call) -> Response:
         created_by=call.identity.user_id,
         created_at_s=call.now_s,
         description=body.description,
-        expires_at_s=delegation.cap_expiry_at_client_key(call, None if lifetime_s is None else call.now_s + lifetime_s),
+        expires_at_s=permission_granting.cap_expiry_at_client_key(
+            call, None if lifetime_s is None else call.now_s + lifetime_s
+        ),
         uses=body.uses,
         key_id=(call.identity.key_id or "") if call.state.feature_level >= BOUND_CREDENTIALS else "",
     )
@@ -174,7 +176,7 @@ async def create_join_token(call: Call) -> Response:
     if created is None:
         raise Conflict("an earlier request with this Idempotency-Key created a token, which was revoked since")
     same = extract_struct_fields(JoinTokenItem, make_join_token_item(created))
-    return Response(CreatedJoinToken(**same, token=await _format_token(call, secret)), status=201)
+    return Response(CreatedJoinToken(**same, token=await _format_join_token(call, secret)), status=201)
 
 
 async def delete_join_token(call: Call) -> Response:
@@ -231,7 +233,7 @@ ROUTES = (
         permission="cluster:create",
         handler=delete_join_token,
         answer=Message,
-        subject=Subject("join_tokens", "token_id"),
+        subject=RouteTargetRow("join_tokens", "token_id"),
     ),
 )
 RESOURCE_TYPES = (JOIN_TOKEN,)

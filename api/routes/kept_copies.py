@@ -14,27 +14,27 @@ from msgspec import Meta, Struct
 from api.dispatch.call import Call
 from api.dispatch.operation_lock import lock_volume
 from api.dispatch.resource_routes import make_detail_route, make_list_route
-from api.http.byte_body import VolumeArchiveBody
 from api.http.errors import Conflict
 from api.http.parameter import Parameter
-from api.http.responses import Message, Response, Stream
-from api.resources.listing import Listing
+from api.http.responses import Message, Response, StreamedResponse
+from api.http.streamed_bodies import VolumeArchiveBody
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.routes.volume_data import COMPRESSION, MEDIA_TYPES, catch_up_before_volume_write, read_compression
+from api.resources.subject import RouteTargetRow
+from api.routes.volume_data import COMPRESSION, MEDIA_TYPES, catch_up_before_volume_write, parse_compression_parameter
 from api.routes.volume_files import format_file_time
-from api.views.volume import KeptCopyItem, make_kept_copy_item
+from api.views.volume import KeptCopyItem, make_retained_copy_item
 from consensus.authorization.access import Access
 from consensus.commands import DeleteKeptCopy, RestoreKeptCopy
-from consensus.model.copy_record import KeptCopy
-from consensus.model.namespace import Name, short
+from consensus.model.namespace import Name, strip_namespace
+from consensus.model.volume_copies import KeptCopy
 from consensus.queries.backups.restores import find_volume_key
-from consensus.queries.volumes.copy_records import describe_why_kept, is_lost_or_removed
-from consensus.store import lookups
-from runtime.volumes.browsing import split_path
-from runtime.volumes.gateway import LIST_KEPT, RECOVER_KEPT, KeptSelection
-from runtime.volumes.kept.changes import ChangeKind
+from consensus.queries.volumes.copy_records import describe_why_kept, is_node_lost_or_removed
+from consensus.store import secondary_indexes
+from runtime.volumes.file_access import split_path
+from runtime.volumes.gateway import LIST_KEPT, RECOVER_KEPT, UnreplicatedFileSelection
+from runtime.volumes.kept.unreplicated_changes import ChangeKind
 
 
 class RestoreCopyBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -103,40 +103,40 @@ KEPT_COPY = ResourceType(
     permission="volumes:read",
     table="kept_copies",
     rank=lambda row: (row.kept_at_s,),
-    item=lambda context, key: make_kept_copy_item(context.state, context.state.kept_copies[key]),
-    listing=Listing("kept_copies", KeptCopyItem),
+    item=lambda context, key: make_retained_copy_item(context.state, context.state.kept_copies[key]),
+    listing=ListEndpointSpec("kept_copies", KeptCopyItem),
 )
 
 
-def _get_kept_copy(call: Call) -> KeptCopy:
+def _require_kept_copy(call: Call) -> KeptCopy:
     """Return the kept copy named in the request path. Raises NotFound."""
-    return call.require_row(call.state.kept_copies, "copy_id", "kept copy")
+    return call.require_row_named_in_path(call.state.kept_copies, "copy_id", "kept copy")
 
 
-def _get_reachable_copy(call: Call) -> KeptCopy:
-    copy = _get_kept_copy(call)
-    if is_lost_or_removed(call.state, copy.node_id):
+def _require_copy_on_online_node(call: Call) -> KeptCopy:
+    copy = _require_kept_copy(call)
+    if is_node_lost_or_removed(call.state, copy.node_id):
         raise Conflict(f"kept copy {copy.id} is on node {copy.node_id}, which is offline")
     return copy
 
 
-def _select_files(call: Call, paths: Iterable[str]) -> tuple[KeptCopy, KeptSelection]:
+def _select_unreplicated_files(call: Call, paths: Iterable[str]) -> tuple[KeptCopy, UnreplicatedFileSelection]:
     """Return the kept copy named in the request path, and a selection of `paths` in it.
 
     Raises Conflict if the copy has no list of unreplicated changes.
     """
-    copy = _get_reachable_copy(call)
+    copy = _require_copy_on_online_node(call)
     if copy.comparison is None or copy.comparison.problem:
         raise Conflict(
             f"kept copy {copy.id} has no list of unreplicated files ({describe_why_kept(copy)}):"
             f" `hivemind volume kept backup {copy.id} FILE -n {copy.namespace}` downloads all its files"
         )
-    return copy, KeptSelection(copy.id, tuple("/" + "/".join(split_path(path)) for path in paths))
+    return copy, UnreplicatedFileSelection(copy.id, tuple("/" + "/".join(split_path(path)) for path in paths))
 
 
 async def list_kept_files(call: Call) -> Response:
     """List the changes in a kept copy that were not replicated before the failover."""
-    copy, selection = _select_files(call, filter(None, [call.query.text("under")]))
+    copy, selection = _select_unreplicated_files(call, filter(None, [call.query.text("under")]))
     found = await call.deps.nodes.call(copy.node_id, LIST_KEPT, selection)
     files = [
         KeptFile(
@@ -151,12 +151,12 @@ async def list_kept_files(call: Call) -> Response:
     return Response(KeptFileList(files, found.total))
 
 
-async def fetch_kept_files(call: Call) -> Stream:
+async def fetch_kept_files(call: Call) -> StreamedResponse:
     """Download the missing and modified files of a kept copy as a gzipped tar archive."""
-    copy, selection = _select_files(call, filter(None, [call.query.text("under")]))
+    copy, selection = _select_unreplicated_files(call, filter(None, [call.query.text("under")]))
     pieces = call.deps.volumes.pack_kept(copy.node_id, selection)
     call.note()
-    return Stream(VolumeArchiveBody(pieces, call.services.closing), MEDIA_TYPES["gzip"])
+    return StreamedResponse(VolumeArchiveBody(pieces, call.services.closing), MEDIA_TYPES["gzip"])
 
 
 async def recover_kept_files(call: Call) -> Response:
@@ -165,22 +165,22 @@ async def recover_kept_files(call: Call) -> Response:
     Files that exist only in the copy are copied back into its volume, which may be in use. No file is overwritten.
     """
     body = await call.decode_body(RecoverFilesBody) if await call.has_body() else RecoverFilesBody()
-    await catch_up_before_volume_write(call, _get_reachable_copy(call).volume)
-    copy, selection = _select_files(call, body.paths)
+    await catch_up_before_volume_write(call, _require_copy_on_online_node(call).volume)
+    copy, selection = _select_unreplicated_files(call, body.paths)
     count = await call.deps.nodes.call(copy.node_id, RECOVER_KEPT, selection)
-    message = f"Copied {count} file{'s' * (count != 1)} back into volume {short(copy.volume)}"
+    message = f"Copied {count} file{'s' * (count != 1)} back into volume {strip_namespace(copy.volume)}"
     call.note(f"recovered {count} files")
-    if left := (await call.deps.nodes.call(copy.node_id, LIST_KEPT, KeptSelection(copy.id))).total:
+    if left := (await call.deps.nodes.call(copy.node_id, LIST_KEPT, UnreplicatedFileSelection(copy.id))).total:
         message += f". Changes left in the copy: {left}; see `hivemind volume kept files {copy.id} -n {copy.namespace}`"
     return Response(RecoveredFiles(count, message))
 
 
-async def backup(call: Call) -> Stream:
+async def backup(call: Call) -> StreamedResponse:
     """Download a kept copy as a compressed tar archive."""
-    compression, copy = read_compression(call), _get_reachable_copy(call)
+    compression, copy = parse_compression_parameter(call), _require_copy_on_online_node(call)
     pieces = call.deps.volumes.backup(copy.node_id, copy.volume, compression, kept=copy.engine_name)
     call.note()
-    return Stream(VolumeArchiveBody(pieces, call.services.closing), MEDIA_TYPES[compression])
+    return StreamedResponse(VolumeArchiveBody(pieces, call.services.closing), MEDIA_TYPES[compression])
 
 
 async def restore(call: Call) -> Response:
@@ -188,14 +188,14 @@ async def restore(call: Call) -> Response:
 
     The volume is restored on the copy's node. Its current data is retained as a new kept copy.
     """
-    copy = _get_kept_copy(call)
+    copy = _require_kept_copy(call)
     body = await call.decode_body(RestoreCopyBody) if await call.has_body() else RestoreCopyBody()
-    name, before = body.volume or short(copy.volume), call.state.kept_copies
+    name, before = body.volume or strip_namespace(copy.volume), call.state.kept_copies
     volume = find_volume_key(call.state, copy.namespace, name)
     async with lock_volume(call, volume, copy.node_id, f"the restore of kept copy {copy.id} to volume {name}"):
         await call.propose(RestoreKeptCopy(copy.id, name))
     message = f"Volume {name} has the data of the copy, on node {copy.node_id}"
-    for key in call.state.find(lookups.KEPT_COPIES_BY_VOLUME, (copy.namespace, name)):
+    for key in call.state.find(secondary_indexes.KEPT_COPIES_BY_VOLUME, (copy.namespace, name)):
         if key not in before:
             message += f". Its previous data is kept as copy {key} on node {call.state.kept_copies[key].node_id}"
     return Response(Message(name=name, message=message))
@@ -203,12 +203,12 @@ async def restore(call: Call) -> Response:
 
 async def delete(call: Call) -> Response:
     """Delete a kept copy. If its node is offline, the data is removed when the node returns."""
-    copy = _get_kept_copy(call)
+    copy = _require_kept_copy(call)
     await call.propose(DeleteKeptCopy(copy.id))
     return Response(Message(name=copy.id, message="Kept copy deleted successfully"))
 
 
-_COPY = Subject("kept_copies", "copy_id")
+_COPY = RouteTargetRow("kept_copies", "copy_id")
 _UNDER = Parameter("under", description="only this file or directory, from the volume's root")
 ROUTES = (
     make_list_route(

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from api.dispatch.call import Call
 from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
 from api.http.errors import translate_refusal
-from api.routes import delegation
+from api.routes import permission_granting
 from consensus.authorization import grants
 from consensus.authorization.access import Access
 from consensus.commands import CreateLoginProvider, DeleteLoginProvider, UpdateLoginProvider
@@ -29,14 +29,16 @@ LOGIN_PROVIDER = replace(
 )
 
 
-async def _check_can_configure(call: Call, provider: LoginProvider) -> None:
+async def _check_may_configure_provider(call: Call, provider: LoginProvider) -> None:
     """Check that the caller may configure a login provider, and that all nodes support it.
 
     Raises PermissionDenied, or Conflict during an upgrade.
     """
     # This needs an admin's permissions: a provider can add users to any group, and receives any secret that its
     # configuration names.
-    delegation.authorise_grant(call, grants.compute_roles_grant(call.state, [Role.ADMIN]), what="a login provider")
+    permission_granting.authorise_permanent_grant(
+        call, grants.compute_roles_grant(call.state, [Role.ADMIN]), what="a login provider"
+    )
     if call.state.feature_level < (level := get_row_table(LoginProvider).level):
         raise translate_refusal(refuse_feature_level(call.state.feature_level, level))
 
@@ -47,6 +49,6 @@ ROUTES = make_crud_routes(
     UpdateLoginProvider,
     DeleteLoginProvider,
     changes=Access.ADMIN,
-    check=_check_can_configure,
+    check=_check_may_configure_provider,
 )
 RESOURCE_TYPES = (LOGIN_PROVIDER,)

@@ -9,15 +9,19 @@ from msgspec import Struct
 
 from api.dispatch.call import Call
 from api.http.responses import Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.route import Route
 from consensus.authorization.access import Access
-from consensus.model.operation import Activity
-from consensus.queries.stacks import waits
-from consensus.queries.stacks.claims import CLUSTER, list_claims
+from consensus.model.operation import OperationStage
+from consensus.queries.stacks import waiting_operations
+from consensus.queries.stacks.operation_claims import CLUSTER, list_claims
 from consensus.store.state import State
 
-_LISTED_ACTIVITIES = frozenset(Activity) - {Activity.RESTORE_UNDOABLE, Activity.BACKUP, Activity.DEPLOY_PENDING}
+_LISTED_ACTIVITIES = frozenset(OperationStage) - {
+    OperationStage.RESTORE_UNDOABLE,
+    OperationStage.BACKUP,
+    OperationStage.DEPLOY_PENDING,
+}
 
 
 class LongOperation(Struct, frozen=True, kw_only=True):
@@ -41,17 +45,21 @@ async def list_long_operations(call: Call) -> Response:
     These are the deploys, migrations, restores, upgrades and moves in progress, and the operations that wait for them.
     """
     state = call.state
-    stacks = sorted(filter(call.reach.holds, waits.list_busy_stacks(state)))
+    stacks = sorted(filter(call.reach.holds, waiting_operations.list_namespaces_that_may_wait(state)))
     items = [each for stack in stacks for each in _list_stack_operations(state, stack, call.now_s)]
     if call.reach.everywhere:
         items += _list_running_operations(state, CLUSTER)
-        waiters = (each for node_id in sorted(state.nodes) for each in waits.list_node_waiters(state, node_id))
+        waiters = (
+            each
+            for node_id in sorted(state.nodes)
+            for each in waiting_operations.list_operations_delaying_drain(state, node_id)
+        )
         items += (_describe_waiting_operation(None, each) for each in waiters)
     return await call.paginate(items, lambda each: each)
 
 
 def _list_stack_operations(state: State, stack: str, now_s: float) -> Iterator[LongOperation]:
-    waiters = waits.list_waiters(state, stack, now_s)
+    waiters = waiting_operations.list_waiting_operations(state, stack, now_s)
     titles = {each.title for each in waiters}
     yield from (each for each in _list_running_operations(state, stack) if each.title not in titles)
     yield from (_describe_waiting_operation(stack, each) for each in waiters)
@@ -62,7 +70,7 @@ def _list_running_operations(state: State, stack: str) -> Iterator[LongOperation
         yield LongOperation(namespace=stack or None, title=claim.title, status="running", message=claim.describe())
 
 
-def _describe_waiting_operation(stack: str | None, waiter: waits.WaitingOperation) -> LongOperation:
+def _describe_waiting_operation(stack: str | None, waiter: waiting_operations.WaitingOperation) -> LongOperation:
     return LongOperation(namespace=stack, title=waiter.title, status="waiting", message=waiter.describe())
 
 
@@ -73,7 +81,7 @@ ROUTES = (
         access=Access.VIEW,
         permission="apps:read",
         handler=list_long_operations,
-        listing=Listing("operations", LongOperation),
+        listing=ListEndpointSpec("operations", LongOperation),
         sifted=True,
     ),
 )

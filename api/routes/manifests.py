@@ -14,19 +14,19 @@ from api.deploy_engine.deploying import delete, deploy
 from api.deploy_engine.desired_state import DesiredObjects, Owner
 from api.deploy_engine.execution import DeployedObject
 from api.deploy_engine.rendering import Provenance
-from api.deploy_engine.settings_store import load_settings
+from api.deploy_engine.secret_variable_access import authorize_and_select_secret_values
+from api.deploy_engine.settings_store import load_settings_for_next_deploy
 from api.deploy_engine.stages import Stage
 from api.deploy_engine.submission import SubmitOptions, Timeout, find_resumable_deploy, retry_on_stack_change
-from api.deploy_engine.variable_access import select_secret_values
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.secret_fields import select_exposed_secrets
-from api.formats.compose.stored.renderings import load_rendering
+from api.formats.compose.stored.rendered_specs import load_source_and_rendered_specs
 from api.formats.compose.stored.stored_variables import list_secret_variables
-from api.formats.kubernetes.manifests import flatten_lists, is_named, read_metadata, translate_manifests
-from api.formats.kubernetes.previous_manifests import drop_settings_added_by, list_affected_existing_apps
+from api.formats.kubernetes.manifests import expand_list_objects, is_named, read_metadata, translate_manifests
+from api.formats.kubernetes.previous_manifests import drop_settings_from_manifests, list_affected_existing_apps
 from api.formats.kubernetes.secret_fields import substitute_and_translate
-from api.formats.kubernetes.stored_contents import translate_with_stored_contents
+from api.formats.kubernetes.stored_data_guard import translate_with_escalation_guard
 from api.http.errors import InvalidRequest
 from api.http.responses import Response
 from api.resources.route import Route
@@ -87,22 +87,24 @@ async def apply_manifests(call: Call) -> Response:
     )
     if not body.dry_run and (own := find_resumable_deploy(call, namespace, submission)) is not None:
         return Response(ManifestsAnswer(namespace=namespace, message="The deploy was submitted before", **asdict(own)))
-    return await retry_on_stack_change(call, namespace, lambda: _attempt_apply(call, namespace, body, submission))
+    return await retry_on_stack_change(
+        call, namespace, lambda: _apply_manifests_once(call, namespace, body, submission)
+    )
 
 
-async def _attempt_apply(call: Call, namespace: str, body: ManifestsBody, submission: SubmitOptions) -> Response:
+async def _apply_manifests_once(call: Call, namespace: str, body: ManifestsBody, submission: SubmitOptions) -> Response:
     state = call.state
     # A stack deployed from git consists of exactly what its current files describe, so objects from earlier files are
     # pruned. It also adopts objects that were applied manually, before the move to git or as a hotfix.
     owner = None if call.identity.run is None else Owner(LABEL, namespace, adopts=True)
 
     def translate(objects: Sequence[Any]) -> DesiredObjects:
-        earlier = list_affected_existing_apps(state, namespace, flatten_lists(objects)) if owner is None else {}
-        return translate_with_stored_contents(
+        earlier = list_affected_existing_apps(state, namespace, expand_list_objects(objects)) if owner is None else {}
+        return translate_with_escalation_guard(
             call, namespace, lambda stored: translate_manifests(objects, namespace, stored, earlier)
         )
 
-    values = select_secret_values(call, namespace, body.objects, list_secret_variables(call, namespace))
+    values = authorize_and_select_secret_values(call, namespace, body.objects, list_secret_variables(call, namespace))
     # Translate in a thread, because large manifests would block the event loop for too long.
     wanted = await trio.to_thread.run_sync(substitute_and_translate, body.objects, values, translate)
     if not (wanted.refusals or wanted.apps or wanted.jobs or wanted.volumes or wanted.secrets or wanted.configs):
@@ -111,9 +113,9 @@ async def _attempt_apply(call: Call, namespace: str, body: ManifestsBody, submis
     wanted = wanted if owner is None else wanted.set_owner(owner)
     provenance = Provenance()
     if owner is not None:
-        settings, revealed = load_settings(call, namespace), select_exposed_secrets(wanted, values)
-        source = StoredSource(method="kubernetes", variables=settings.file_variables, revealed=revealed)
-        previous = await load_rendering(call, namespace)
+        settings, revealed = load_settings_for_next_deploy(call, namespace), select_exposed_secrets(wanted, values)
+        source = StoredSource(method="kubernetes", variables=settings.interpolation_variables, revealed=revealed)
+        previous = await load_source_and_rendered_specs(call, namespace)
         provenance = Provenance(source=source, referenced=settings.secret_variables, previous=previous)
     done = await deploy(
         call,
@@ -160,13 +162,13 @@ async def delete_manifests(call: Call) -> Response:
     """Delete the apps, jobs, secrets and config files that Kubernetes manifests describe."""
     body = await call.decode_body(UnwantedManifestsBody)
     namespace = body.namespace or _infer_namespace(body.objects)
-    return await retry_on_stack_change(call, namespace, lambda: _attempt_delete(call, namespace, body))
+    return await retry_on_stack_change(call, namespace, lambda: _delete_manifests_once(call, namespace, body))
 
 
-async def _attempt_delete(call: Call, namespace: str, body: UnwantedManifestsBody) -> Response:
+async def _delete_manifests_once(call: Call, namespace: str, body: UnwantedManifestsBody) -> Response:
     unwanted, objects = (
         await trio.to_thread.run_sync(translate_manifests, body.objects, namespace),
-        list(flatten_lists(body.objects)),
+        list(expand_list_objects(body.objects)),
     )
     if not all(map(is_named, objects)):
         raise InvalidRequest("objects: expected kind and metadata.name in each; nothing was deleted")
@@ -175,7 +177,7 @@ async def _attempt_delete(call: Call, namespace: str, body: UnwantedManifestsBod
         changed = {
             name: reduced
             for name, app in earlier.items()
-            if name not in unwanted.apps and (reduced := drop_settings_added_by(app, objects)) != app
+            if name not in unwanted.apps and (reduced := drop_settings_from_manifests(app, objects)) != app
         }
     except msgspec.ValidationError as error:
         raise InvalidRequest(f"objects: {error}") from None
@@ -191,7 +193,7 @@ async def _attempt_delete(call: Call, namespace: str, body: UnwantedManifestsBod
 
 def _infer_namespace(objects: list[dict[str, Any]]) -> str:
     """Return the namespace in the objects' metadata, or the default. Raises InvalidRequest if they differ."""
-    metadata = map(read_metadata, flatten_lists(objects))
+    metadata = map(read_metadata, expand_list_objects(objects))
     named = {each.namespace for each in metadata if each is not None and each.namespace}
     if len(named) > 1:
         raise InvalidRequest(f"objects: expected one namespace, got {', '.join(sorted(named))}; apply them one by one")

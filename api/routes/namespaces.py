@@ -6,7 +6,7 @@ Namespaces are not stored in a table: a namespace exists as long as it contains 
 from __future__ import annotations
 
 from api.dispatch.resource_routes import make_list_route
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.views.namespace import NamespaceItem, count_rows_by_namespace
 from consensus.authorization.access import Access
@@ -20,7 +20,7 @@ NAMESPACE = ResourceType(
     order=lambda state: sorted(count_rows_by_namespace(state)),
     item=lambda context, key: context.namespaces[key],
     visible=lambda context, key: key in context.namespaces,
-    listing=Listing("namespaces", NamespaceItem),
+    listing=ListEndpointSpec("namespaces", NamespaceItem),
 )
 
 

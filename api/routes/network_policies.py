@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.views.network_policy import NetworkPolicyItem, make_network_policy_item
 from consensus.commands import CreateNetworkPolicy, DeleteNetworkPolicy, UpdateNetworkPolicy
 from consensus.model.network_policy import NetworkPolicy
@@ -19,7 +19,7 @@ NETWORK_POLICY = declare_crud_resource(
         "CONTAINERS": "containers.count",
     },
     path="/security/network-policies",
-    listing=Listing("policies", NetworkPolicyItem),
+    listing=ListEndpointSpec("policies", NetworkPolicyItem),
     item=lambda context, policy: make_network_policy_item(context.state, policy),
 )
 ROUTES = make_crud_routes(NETWORK_POLICY, CreateNetworkPolicy, UpdateNetworkPolicy, DeleteNetworkPolicy)

@@ -17,19 +17,19 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.settings_store import load_settings
+from api.deploy_engine.settings_store import load_settings_for_next_deploy
 from api.dispatch.call import Call, raise_for_problems
-from api.formats.detection.description import InspectionRequest, ProjectDescription
-from api.formats.detection.stored_method import StoredMethods
+from api.formats.detection.deploy_method_history import DeployMethodHistory
+from api.formats.detection.inspection_types import InspectionRequest, ProjectDescription
 from api.http.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable
 from api.http.responses import Response
-from api.resources.names import get_read_permission
+from api.resources.name_resolution import get_read_permission
 from api.resources.route import Route
 from api.routes.stacks import parse_stack_name
-from api.views.stack import stack_has_members
-from api.views.stack_source import RepositoryInspectionBody
+from api.views.stack import stack_has_workloads_or_source
+from api.views.stack_git_source import RepositoryInspectionBody
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
-from consensus.log.features import BUILD_SETTINGS, STACK_SETTINGS
+from consensus.log.feature_levels import BUILD_SETTINGS, STACK_SETTINGS
 from consensus.model.build_settings import BuildSettings
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.pipeline import PipelineSpec
@@ -40,8 +40,8 @@ from consensus.model.setting import read_settings_section
 from consensus.model.ssh import parse_host_keys
 from consensus.queries.network.domains import get_api_domain
 from runtime.pipelines.checkout import CheckoutOptions, Repository
+from runtime.pipelines.deps import open_repository
 from runtime.pipelines.git_urls import CheckoutFailed
-from runtime.pipelines.tools import open_repository
 
 _DEPLOY_PERMISSION = RequiredPermission(Access.OPERATE, "apps:create")
 _TIMEOUT_S = 90.0
@@ -80,14 +80,14 @@ class RepositoryInspection(ProjectDescription, frozen=True, kw_only=True):
 async def check_stack_name(call: Call) -> Response:
     """Check whether a stack name is available, and get a suggested domain."""
     name, state = parse_stack_name(call.path["stack_name"]), call.state
-    if not (call.reach.holds(name) or call.identity.reach(get_read_permission("apps")).holds(name)):
+    if not (call.reach.holds(name) or call.identity.get_allowed_namespaces(get_read_permission("apps")).holds(name)):
         raise NotFound(f"there is no namespace {name!r} that you can deploy to; a stack has the name of its namespace")
-    call.require(name)
+    call.require_permission_in_namespace(name)
     has_settings, domain = state.feature_level >= STACK_SETTINGS, None
     if base := read_settings_section(state.settings, DomainSettings).base:
         names = (f"{make_dns_label(name if number == 1 else f'{name}-{number}')}.{base}" for number in count(1))
         domain = next(each for each in names if each not in state.apps_by_domain and each != get_api_domain(state))
-    is_taken = stack_has_members(state, name)
+    is_taken = stack_has_workloads_or_source(state, name)
     return Response(
         StackNameAnswer(
             is_taken=is_taken,
@@ -107,9 +107,12 @@ async def inspect_repository(call: Call) -> Response:
     body = await call.decode_body(RepositoryInspectionBody)
     name = parse_stack_name(call.path["stack_name"])
     for need in (_DEPLOY_PERMISSION, VIEW_ENV):
-        call.identity.authorise_in(need, name)
+        call.identity.authorise_in_namespace(need, name)
     raise_for_problems(body.problems())
-    images, settings = read_settings_section(call.state.settings, BuildSettings), load_settings(call, name)
+    images, settings = (
+        read_settings_section(call.state.settings, BuildSettings),
+        load_settings_for_next_deploy(call, name),
+    )
     build, kind = body.build.apply_to(settings.build), body.format
     raise_for_problems((f"build.{field}", text) for field, text in build.problems())
     if kind == "auto":
@@ -133,7 +136,7 @@ async def inspect_repository(call: Call) -> Response:
                     path=body.path,
                     format=kind,
                     images=images,
-                    variables=settings.file_variables,
+                    variables=settings.interpolation_variables,
                     stack=name,
                     build=build,
                 )
@@ -150,7 +153,7 @@ async def inspect_repository(call: Call) -> Response:
     raise InvalidRequest(f"repository_url: reading it took longer than {_TIMEOUT_S:g} s; {_TOO_LARGE_HINT}")
 
 
-async def choose_branch(call: Call, stack: str, spec: PipelineSpec) -> str | None:
+async def choose_main_or_default_branch(call: Call, stack: str, spec: PipelineSpec) -> str | None:
     """Return `main` if the repository has that branch, and otherwise its default branch.
 
     Returns None if the repository cannot be read right now.
@@ -158,7 +161,7 @@ async def choose_branch(call: Call, stack: str, spec: PipelineSpec) -> str | Non
     with trio.move_on_after(_BRANCH_TIMEOUT_S):
         try:
             for need in (_DEPLOY_PERMISSION, VIEW_ENV):
-                call.identity.authorise_in(need, stack)
+                call.identity.authorise_in_namespace(need, stack)
             login = (
                 "" if spec.repository_secret is None else _read_repository_secret(call, stack, spec.repository_secret)
             )
@@ -176,7 +179,9 @@ async def _find_build_method(call: Call, stack: str) -> StackFormat:
 
     Raises Unavailable.
     """
-    stored = StoredMethods(call.state, stack, load_settings(call, stack), call.deps.secret_values.open)
+    stored = DeployMethodHistory(
+        call.state, stack, load_settings_for_next_deploy(call, stack), call.deps.secret_values.open
+    )
     try:
         return await trio.to_thread.run_sync(stored.find_current) or "auto"
     except SecretUnavailable as error:
@@ -185,7 +190,7 @@ async def _find_build_method(call: Call, stack: str) -> StackFormat:
 
 def _read_repository_secret(call: Call, stack: str, secret: str) -> str:
     # The caller chooses the git server that receives the secret, so they need permission to read it.
-    call.identity.authorise_in(get_read_permission("secrets"), stack)
+    call.identity.authorise_in_namespace(get_read_permission("secrets"), stack)
     if (row := find_secret(call.state, stack, secret)) is None:
         raise InvalidRequest(f"repository_secret: namespace {stack!r} has no secret {secret!r}")
     try:
@@ -200,7 +205,7 @@ async def _accept_host_key(_host_key: str) -> None:
     """Accept an SSH host key without storing it. The stack's first deploy pins the key."""
 
 
-async def _discard_output(_line: str) -> None:
+async def _discard_git_output(_line: str) -> None:
     """Discard a line of git's output. Only git's final error is reported."""
 
 
@@ -220,7 +225,7 @@ async def _check_out_with_size_limit(repository: Repository, branch: str, folder
         nursery.start_soon(watch_size, nursery.cancel_scope)
         try:
             commit = await repository.check_out(
-                branch, None, folder, _discard_output, CheckoutOptions(submodules=False, lfs=False)
+                branch, None, folder, _discard_git_output, CheckoutOptions(submodules=False, lfs=False)
             )
             return commit.hash, commit.message
         except (CheckoutFailed, OSError) as error:

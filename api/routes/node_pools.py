@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from api.dispatch.call import Call
 from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
 from api.http.errors import InvalidRequest, NotFound
-from api.interfaces.cloud_instance import CloudRefusal, InstanceType
-from api.resources.listing import Listing
+from api.interfaces.cloud_types import CloudRefusal, InstanceType
+from api.resources.listing import ListEndpointSpec
 from api.views.node_pool import NodePoolItem, make_node_pool_item
 from consensus.authorization.access import Access
 from consensus.commands import CreateNodePool, DeleteNodePool, UpdateNodePool
@@ -31,7 +31,7 @@ NODE_POOL = replace(
             "MESSAGE": "message",
         },
         path="/cloud/pools",
-        listing=Listing("pools", NodePoolItem),
+        listing=ListEndpointSpec("pools", NodePoolItem),
         item=lambda context, pool: make_node_pool_item(context.state, pool),
     ),
     has_own_commands=True,
@@ -47,7 +47,7 @@ async def _validate_pool(call: Call, pool: NodePool) -> None:
         known = ", ".join(sorted(call.state.cloud_providers)) or "none"
         raise NotFound(f"there is no cloud provider {pool.provider!r}; there are: {known}")
     old = call.state.node_pools.get(pool.name)
-    if old and _get_validated_fields(old) == _get_validated_fields(pool):
+    if old and _get_fields_needing_validation(old) == _get_fields_needing_validation(pool):
         # Skip the provider's check, so that the pool's size limits can be changed while the provider is unreachable.
         return
     try:
@@ -63,12 +63,12 @@ async def _validate_pool(call: Call, pool: NodePool) -> None:
                 + (f"; similar ones are: {similar}" if similar else "")
             )
         _check_monthly_cost_limit(pool, chosen, answer.price_problem)
-        await call.deps.cloud.perform_dry_run(f"{pool.name}-1", pool.machine_spec)
+        await call.deps.cloud.dry_run_machine_creation(f"{pool.name}-1", pool.machine_spec)
     except CloudRefusal as error:
         raise InvalidRequest(str(error)) from error
 
 
-def _get_validated_fields(pool: NodePool) -> tuple[object, ...]:
+def _get_fields_needing_validation(pool: NodePool) -> tuple[object, ...]:
     return pool.machine_spec, pool.monthly_cost_limit, pool.hourly_price
 
 

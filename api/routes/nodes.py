@@ -11,20 +11,20 @@ from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.routes.lock_out import lock_out
+from api.resources.subject import RouteTargetRow
+from api.routes.removed_node_lockout import lock_out
 from api.views.node import VIEW_CONTAINERS, NodeDetail, NodeItem, make_node_detail, make_node_item
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import ChangeNodeLabels, LabelNode, RemoveNode, SetMaintenance
-from consensus.log.features import GUARDED_BACKUPS
+from consensus.log.feature_levels import GUARDED_BACKUPS
 from consensus.model.node import Node, Taint
-from consensus.model.operation import Step
+from consensus.model.operation import OperationStep
 from consensus.queries.backups.stack_backups import REPLACE_REPOSITORY
-from consensus.queries.nodes.leaving import describe_left_behind
-from consensus.queries.stacks.operations import describe_wait, list_node_conflicts
+from consensus.queries.nodes.leave_checks import describe_left_behind
+from consensus.queries.stacks.operation_conflicts import describe_wait, list_node_conflicts
 
 Problems = Iterator[tuple[str, str]]
 TAINT_EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
@@ -75,7 +75,7 @@ class LabelChangesBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 def require_node(call: Call) -> Node:
     """Return the node named in the request path. Raises NotFound."""
-    return call.require_row(call.state.nodes, "node_id", "node")
+    return call.require_row_named_in_path(call.state.nodes, "node_id", "node")
 
 
 NODE = ResourceType(
@@ -85,9 +85,12 @@ NODE = ResourceType(
     table="nodes",
     item=lambda context, key: make_node_item(context.state, context.cluster, context.members, context.state.nodes[key]),
     detail=lambda context, key: make_node_detail(
-        context.state, context.cluster, context.state.nodes[key], reach=context.identity.reach(VIEW_CONTAINERS)
+        context.state,
+        context.cluster,
+        context.state.nodes[key],
+        reach=context.identity.get_allowed_namespaces(VIEW_CONTAINERS),
     ),
-    listing=Listing("nodes", NodeItem),
+    listing=ListEndpointSpec("nodes", NodeItem),
     type=NodeDetail,
     hidden=frozenset({"containers"}),
 )
@@ -184,19 +187,19 @@ async def leave(call: Call) -> Response:
     Its containers and replicated volumes move to other nodes, and then its daemon stops.
     """
     node = require_node(call)
-    await call.deps.upkeep.request_leave(node.id)
+    await call.deps.upkeep.ask_node_to_leave(node.id)
     call.note()
-    claims = list_node_conflicts(call.state, Step.LEAVE, node.id)
+    claims = list_node_conflicts(call.state, OperationStep.LEAVE, node.id)
     warnings = describe_left_behind(call.state, node.id)
     warnings += [
         f"the node is {describe_wait(each)}"
         for each in claims
-        if call.identity.reach(VIEW_CONTAINERS).holds(each.stack)
+        if call.identity.get_allowed_namespaces(VIEW_CONTAINERS).holds(each.stack)
     ]
     return Response(Message(id=node.id, message="Node is draining and will leave the cluster", warnings=warnings))
 
 
-_NODE = Subject("nodes", "node_id")
+_NODE = RouteTargetRow("nodes", "node_id")
 ROUTES = (
     make_list_route(NODE, "/nodes", "nodes.list_nodes", "List the nodes."),
     make_detail_route(

@@ -23,9 +23,9 @@ from consensus.model.observability_settings import (
     MetricsSettings,
     TracingSettings,
 )
-from consensus.model.setting import Value, kinds, read_settings_section
+from consensus.model.setting import Value, get_setting_definitions, read_settings_section
 from consensus.outcomes import refuse_feature_level
-from consensus.queries.apps import data_uses
+from consensus.queries.apps import secret_and_config_usage
 from consensus.store.state import State
 
 
@@ -199,12 +199,12 @@ async def exports(call: Call) -> Response:
 async def configure_metrics(call: Call) -> Response:
     """Serve the metrics of every node on a separate port, without authentication."""
     body = await call.decode_body(MetricsBody, answer=MetricsAnswer)
-    changes = _get_set_fields(body)
+    changes = _get_fields_set_by_client(body)
     if "collectors" in changes:
         changes["collectors"] = ",".join(dict.fromkeys(changes["collectors"]))
     if not body.port and not _get_metrics_export(call.state).port:
         changes["port"] = 9090 if body.port is UNSET else 0
-    await call.propose(ChangeSettings(_validate_as_settings("metrics", changes)))
+    await call.propose(ChangeSettings(_convert_to_cluster_settings("metrics", changes)))
     now = _get_metrics_export(call.state)
     return Response(MetricsAnswer(**structs.asdict(now), message="Metrics configured successfully"))
 
@@ -223,7 +223,7 @@ async def configure_tracing(call: Call) -> Response:
     if not (body.endpoint or _get_tracing_export(call.state).endpoint):
         raise InvalidRequest("endpoint: expected a URL, such as http://jaeger:14268/api/traces")
     _require_secret_exists(call, body.secret)
-    await call.propose(ChangeSettings(_validate_as_settings("tracing", _get_set_fields(body))))
+    await call.propose(ChangeSettings(_convert_to_cluster_settings("tracing", _get_fields_set_by_client(body))))
     now = _get_tracing_export(call.state)
     return Response(TracingAnswer(**structs.asdict(now), message="Tracing configured successfully"))
 
@@ -232,7 +232,7 @@ async def test_tracing(call: Call) -> Response:
     """Send a test span to the tracing backend."""
     if not _get_tracing_export(call.state).endpoint:
         raise Conflict("no trace export is configured: POST /observability/tracing/configure")
-    return await _test_export(call, "tracing")
+    return await _send_export_test_item(call, "tracing")
 
 
 async def end_tracing(call: Call) -> Response:
@@ -246,8 +246,8 @@ async def configure_logging(call: Call) -> Response:
     if not (body.endpoint or _get_logging_export(call.state).endpoint):
         raise InvalidRequest("endpoint: expected a URL, such as http://elasticsearch:9200")
     _require_secret_exists(call, body.secret)
-    settings, level = _validate_as_settings("logging", _get_set_fields(body)), call.state.feature_level
-    if (needed := max((kinds()[key].level for key in settings), default=level)) > level:
+    settings, level = _convert_to_cluster_settings("logging", _get_fields_set_by_client(body)), call.state.feature_level
+    if (needed := max((get_setting_definitions()[key].level for key in settings), default=level)) > level:
         raise translate_refusal(refuse_feature_level(level, needed))
     await call.propose(ChangeSettings(settings))
     now = _get_logging_export(call.state)
@@ -258,7 +258,7 @@ async def test_logging(call: Call) -> Response:
     """Send a test line to the logging backend."""
     if not _get_logging_export(call.state).endpoint:
         raise Conflict("no log export is configured: POST /observability/logging/configure")
-    return await _test_export(call, "logging")
+    return await _send_export_test_item(call, "logging")
 
 
 async def end_logging(call: Call) -> Response:
@@ -266,13 +266,13 @@ async def end_logging(call: Call) -> Response:
     return await _disable_export(call, "logging")
 
 
-async def _test_export(call: Call, name: ExportName) -> Response:
+async def _send_export_test_item(call: Call, name: ExportName) -> Response:
     problem = await call.deps.exports.test(name)
     return Response(ExportTest(not problem, problem or "The target accepted a test item"))
 
 
 def _require_secret_exists(call: Call, reference: str | UnsetType) -> None:
-    if reference and data_uses.resolve_secret(call.state, reference) is None:
+    if reference and secret_and_config_usage.find_secret_key_by_reference(call.state, reference) is None:
         raise InvalidRequest(f"secret: there is no secret {reference!r}")
 
 
@@ -294,12 +294,12 @@ def _get_metrics_export(state: State) -> MetricsExport:
     )
 
 
-def _get_set_fields(body: Struct) -> dict[str, Any]:
+def _get_fields_set_by_client(body: Struct) -> dict[str, Any]:
     """Return the fields that the client set in `body`."""
     return {name: value for name, value in structs.asdict(body).items() if value is not UNSET}
 
 
-def _validate_as_settings(section: str, changes: Mapping[str, Value]) -> dict[str, Value | None]:
+def _convert_to_cluster_settings(section: str, changes: Mapping[str, Value]) -> dict[str, Value | None]:
     """Validate `changes`, and return them as cluster settings with keys in `section`.
 
     Raises InvalidRequest. Validating before the proposal keeps credentials that are embedded in a URL out of the Raft
@@ -309,7 +309,7 @@ def _validate_as_settings(section: str, changes: Mapping[str, Value]) -> dict[st
     for name, value in changes.items():
         key = f"{section}.{name}"
         try:
-            settings[key] = kinds()[key].checked(value)
+            settings[key] = get_setting_definitions()[key].checked(value)
         except ValueError as error:
             raise InvalidRequest(str(error)) from None
     return settings
@@ -317,7 +317,7 @@ def _validate_as_settings(section: str, changes: Mapping[str, Value]) -> dict[st
 
 async def _disable_export(call: Call, section: str) -> Response:
     # Reset only the settings that all nodes support, because the state machine rejects the others.
-    known = (key for key, kind in kinds().items() if kind.level <= call.state.feature_level)
+    known = (key for key, kind in get_setting_definitions().items() if kind.level <= call.state.feature_level)
     await call.propose(ChangeSettings({key: None for key in known if key.startswith(f"{section}.")}))
     return Response(Message(name=section, message=f"Export of {section} ended"))
 

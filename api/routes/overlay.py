@@ -11,7 +11,7 @@ from api.resources.route import Route
 from api.views.overlay import OverlayView, make_overlay_view
 from consensus.authorization.access import Access
 from consensus.commands import EncryptOverlay, ExtendOverlay
-from consensus.model.network import Encryption, in_ranges
+from consensus.model.overlay_network import Encryption, in_ranges
 from consensus.store.state import State
 
 
@@ -31,12 +31,12 @@ async def get_overlay(call: Call) -> Response:
 async def add_range(call: Call) -> Response:
     """Add an address range to the overlay network, to make room for more nodes."""
     body = await call.decode_body(RangeBody)
-    _refuse_node_addresses(call.state, body.range)
+    _reject_range_with_node_address(call.state, body.range)
     await call.propose(ExtendOverlay(range=body.range, ipv6=":" in body.range))
     return Response(Message(name=body.range, message="Range added successfully"), status=201)
 
 
-def _refuse_node_addresses(state: State, text: str) -> None:
+def _reject_range_with_node_address(state: State, text: str) -> None:
     """Raise InvalidRequest if the address range `text` contains the address of a node.
 
     A container subnet in that range could make the node unreachable, and ranges cannot be removed once added.

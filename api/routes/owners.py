@@ -13,25 +13,25 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from api.admission.host_access.privileged_containers import PERMISSION, format_paths
+from api.admission.host_access.privileged_containers import PERMISSION, format_field_path_list
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied, translate_refusal
 from api.http.responses import Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.routes import delegation
-from api.views.fields import extract_struct_fields
-from api.views.owner import OwnedItem, describe_automation
-from consensus.apply.ownership import plan_user_deletion
+from api.resources.subject import RouteTargetRow
+from api.routes import permission_granting
+from api.views.automation_owner import OwnedItem, describe_automation
+from api.views.struct_fields import extract_struct_fields
+from consensus.apply.ownership import plan_ownership_after_user_deletion
 from consensus.authorization import grants
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import SetOwnership
-from consensus.log.features import OWNERS
-from consensus.model.namespace import short
+from consensus.log.feature_levels import OWNERS
+from consensus.model.namespace import strip_namespace
 from consensus.model.ownership import OWNED_TABLES, AuthorRights, DelegateKind, NodePower, Ownership, Person
 from consensus.outcomes import refuse_feature_level
-from consensus.queries.security import owners
+from consensus.queries.security import owner_authorization
 from consensus.queries.security.delegates import Delegate, find_delegate, list_delegates
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -79,19 +79,19 @@ async def list_owned(call: Call) -> Response:
     automations for which that user chose a destination or granted node access.
     """
     state, now_s = call.state, call.now_s
-    reaches = {kind: call.identity.reach(need) for kind, need in _READ_PERMISSIONS.items()}
+    reaches = {kind: call.identity.get_allowed_namespaces(need) for kind, need in _READ_PERMISSIONS.items()}
     visible = [each for each in list_delegates(state) if reaches[each.kind].holds(each.namespace)]
-    request = call.read_list_request()
+    request = call.parse_list_options()
     filters = (
         *request.drop_filters("owner").filters,
-        *(partial(_is_user_responsible, user) for user in request.list_filter_values("owner")),
+        *(partial(_is_responsible_for_automation, user) for user in request.list_filter_values("owner")),
     )
-    return await call.make_page(
+    return await call.paginate_without_permission_check(
         visible, lambda each: describe_automation(state, each, now_s), replace(request, filters=filters)
     )
 
 
-def _is_user_responsible(user_id: str, item: OwnedItem) -> bool:
+def _is_responsible_for_automation(user_id: str, item: OwnedItem) -> bool:
     return user_id in item.responsible
 
 
@@ -104,12 +104,12 @@ async def _set_owner(call: Call, kind: DelegateKind, key: str) -> Response:
         raise translate_refusal(refuse_feature_level(state.feature_level, OWNERS))
     if (delegate := find_delegate(state, kind, key)) is None:
         raise Conflict(
-            f"{short(key)!r} has no owner, because it has no {_AUTOMATED_FEATURE_BY_KIND.get(kind, 'stack')}"
+            f"{strip_namespace(key)!r} has no owner, because it has no {_AUTOMATED_FEATURE_BY_KIND.get(kind, 'stack')}"
         )
-    known = owners.find_ownership(state, delegate)
+    known = owner_authorization.find_ownership(state, delegate)
     is_stack = kind == "pipeline" and state.pipelines[key].spec.stack_config is not None
     client = Person(user_id=call.identity.user_id, key_id=(call.identity.key_id or "") if is_stack else "")
-    kept = _find_unchanged_owner(call, delegate, known, body)
+    kept = _find_owner_to_keep(call, delegate, known, body)
     row = Ownership(
         kind=kind,
         key=key,
@@ -117,10 +117,14 @@ async def _set_owner(call: Call, kind: DelegateKind, key: str) -> Response:
         node_power=_choose_node_access(call, delegate, known, body.node_power, client),
         chosen_by=known.chosen_by if kept and known else {},
     )
-    if fault := owners.explain_authorization_failure(state, delegate, row, call.now_s):
-        advice = "; node_power grants it yours" if owners.is_privileged(delegate, row) and not body.node_power else ""
-        raise Conflict(f"{delegate.title} could not act, because {fault}{advice}")
-    rights = None if kept or row.owner is None or kind != "pipeline" else _find_author_permissions(state, row.owner)
+    if fault := owner_authorization.explain_authorization_failure(state, delegate, row, call.now_s):
+        advice = (
+            "; node_power grants it yours"
+            if owner_authorization.relies_on_node_privileges(delegate, row) and not body.node_power
+            else ""
+        )
+        raise Conflict(f"{delegate.display_name} could not act, because {fault}{advice}")
+    rights = None if kept or row.owner is None or kind != "pipeline" else _find_owner_permission_level(state, row.owner)
     await call.propose(SetOwnership(row, rights))
     item = describe_automation(call.state, delegate, call.now_s)
     warnings = list(_list_node_access_warnings(state, delegate)) if item.node_power else []
@@ -129,13 +133,13 @@ async def _set_owner(call: Call, kind: DelegateKind, key: str) -> Response:
     return Response(OwnerAnswer(**extract_struct_fields(OwnedItem, item), message=message, warnings=warnings))
 
 
-def _find_unchanged_owner(call: Call, delegate: Delegate, known: Ownership | None, body: OwnerBody) -> Person | None:
+def _find_owner_to_keep(call: Call, delegate: Delegate, known: Ownership | None, body: OwnerBody) -> Person | None:
     """Return the automation's current owner if it is to be kept, because the request changes only node access and that
     owner is still valid.
     """
     if known is None or body.owner is not None or body.node_power is None:
         return None
-    return None if owners.find_owner_fault(call.state, delegate, known, call.now_s) else known.owner
+    return None if owner_authorization.find_owner_fault(call.state, delegate, known, call.now_s) else known.owner
 
 
 def _choose_owner(call: Call, name: str | None, client: Person) -> Person:
@@ -157,11 +161,13 @@ def authorise_new_owner(call: Call, name: str, *, field: str) -> str:
     user = call.state.users.get(name)
     if user is None:
         raise InvalidRequest(f"{field}: expected the name of a user, got {name[:80]!r}")
-    delegation.require_permissions(call, grants.compute_user_grant(call.state, user), what=f"user {user.username}")
+    permission_granting.require_granted_permissions_held(
+        call, grants.compute_user_grant(call.state, user), what=f"user {user.username}"
+    )
     return user.id
 
 
-def describe_user_deletion(call: Call, user_id: str, heir: str = "") -> list[str]:
+def describe_user_deletion_effects(call: Call, user_id: str, heir: str = "") -> list[str]:
     """Describe how deleting a user affects each automation that runs on their behalf.
 
     Raises Conflict if `heir`, the new owner, lacks the permissions for one of the automations.
@@ -169,14 +175,18 @@ def describe_user_deletion(call: Call, user_id: str, heir: str = "") -> list[str
     if call.state.feature_level < OWNERS:
         return []
     lines = []
-    for delegate, row in plan_user_deletion(call.state, user_id, heir=heir, deleter=call.identity.user_id):
-        fault = owners.explain_authorization_failure(call.state, delegate, row, call.now_s)
+    for delegate, row in plan_ownership_after_user_deletion(
+        call.state, user_id, heir=heir, deleter=call.identity.user_id
+    ):
+        fault = owner_authorization.explain_authorization_failure(call.state, delegate, row, call.now_s)
         if fault and heir and (row.owner == Person(user_id=heir) or heir in row.chosen_by.values()):
-            raise Conflict(f"parameter 'hand_to': {delegate.title} could not act for {heir}, because {fault}")
+            raise Conflict(f"parameter 'hand_to': {delegate.display_name} could not act for {heir}, because {fault}")
         if fault:
-            lines.append(f"{delegate.title} has stopped; `{owners.make_adoption_command(delegate, row)}` adopts it")
+            lines.append(
+                f"{delegate.display_name} has stopped; `{owner_authorization.format_owner_set_command(delegate, row)}` adopts it"
+            )
         elif row.owner is not None:
-            lines.append(f"{delegate.title} keeps running for {row.owner.user_id}")
+            lines.append(f"{delegate.display_name} keeps running for {row.owner.user_id}")
     return lines
 
 
@@ -187,12 +197,14 @@ def _choose_node_access(
 
     Raises PermissionDenied or InvalidRequest.
     """
-    is_powerful = owners.is_privileged(delegate, known)
-    if (wanted or is_powerful) and not call.author.may_change_nodes:
+    is_powerful = owner_authorization.relies_on_node_privileges(delegate, known)
+    if (wanted or is_powerful) and not call.author.may_grant_node_access:
         raise PermissionDenied(f"node_power: node access needs permission {PERMISSION}")
     if delegate.kind != "pipeline" and wanted not in (None, is_powerful):
         has = "has" if is_powerful else "has no"
-        raise InvalidRequest(f"node_power: {delegate.title} {has} node access through its settings; change those")
+        raise InvalidRequest(
+            f"node_power: {delegate.display_name} {has} node access through its settings; change those"
+        )
     if wanted is not None:
         return NodePower(by=client) if wanted else None
     if is_powerful:
@@ -200,8 +212,10 @@ def _choose_node_access(
     return None
 
 
-def _find_author_permissions(state: State, owner: Person) -> AuthorRights:
-    is_everywhere = all(grant.reach(VIEW_ENV).everywhere for grant in owners.list_grants(state, owner))
+def _find_owner_permission_level(state: State, owner: Person) -> AuthorRights:
+    is_everywhere = all(
+        grant.find_allowed_namespaces(VIEW_ENV).everywhere for grant in owner_authorization.list_grants(state, owner)
+    )
     return "cluster" if is_everywhere else "namespaces"
 
 
@@ -211,16 +225,16 @@ def _list_node_access_warnings(state: State, delegate: Delegate) -> Iterator[str
         return
     if delegate.kind == "pipeline":
         spec = state.pipelines[delegate.key].spec
-        place = "a matching tag" if spec.triggers.tags else f"branch {spec.branch}"
+        place = "a matching tag" if spec.effective_triggers.tags else f"branch {spec.branch}"
         yield f"whoever can push to {place} of {spec.repository_url} now has node access"
         if secrets := sorted(set(spec.secrets.values())):
             yield f"it reads the secrets {', '.join(secrets)}, which only admins can change from now on"
     held = [key.partition("/")[2] for key in list_keys(state, "cluster_images", delegate.namespace or "")]
     if held:
-        yield f"others may have stored the images that it can take from the cluster: {format_paths(held)}"
+        yield f"others may have stored the images that it can take from the cluster: {format_field_path_list(held)}"
     yield (
         f"whoever can push to the registries of its images, or write to the volumes of namespace {delegate.namespace},"
-        f" can influence {short(delegate.key)}; its variables and the secrets and config files that it mounts need an"
+        f" can influence {strip_namespace(delegate.key)}; its variables and the secrets and config files that it mounts need an"
         " admin"
     )
 
@@ -275,14 +289,20 @@ def _make_route(
         handler=handler,
         body=OwnerBody,
         answer=OwnerAnswer,
-        owner=Subject(OWNED_TABLES[kind], variable) if variable else None,
+        owner=RouteTargetRow(OWNED_TABLES[kind], variable) if variable else None,
         batchable=False,
     )
 
 
 _CHANGE_CLUSTER = RequiredPermission(Access.ADMIN, "cluster:update")
 ROUTES = (
-    Route(method="GET", path="/owners", access=Access.SELF, handler=list_owned, listing=Listing("objects", OwnedItem)),
+    Route(
+        method="GET",
+        path="/owners",
+        access=Access.SELF,
+        handler=list_owned,
+        listing=ListEndpointSpec("objects", OwnedItem),
+    ),
     _make_route("/cicd/pipelines/{id}", set_pipeline_owner, VIEW_ENV, "pipeline", "id"),
     _make_route("/jobs/{name}", set_job_owner, RequiredPermission(Access.OPERATE, "jobs:update"), "job", "name"),
     _make_route(

@@ -11,17 +11,17 @@ import trio
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
-from api.auth.identity import RunScope
-from api.auth.run_identity import find_owner_identity, format_ownership_hint
+from api.auth.identity import PipelineRunScope
+from api.auth.pipeline_run_identity import find_owner_identity, format_take_ownership_hint
 from api.deploy_engine.pipeline_variables import (
-    add_existing_variables,
+    add_stack_variables_to_pipeline,
     has_unified_variable_store,
     propose_with_variables,
 )
 from api.deploy_engine.settings_store import get_git_variables
 from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
-from api.formats import pull_request_hooks, push_hooks
+from api.formats import pull_request_webhooks, push_webhooks
 from api.http.errors import (
     AuthenticationFailed,
     Conflict,
@@ -33,18 +33,18 @@ from api.http.errors import (
 )
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
-from api.repeatable import RANDOM
-from api.resources.listing import Listing
-from api.resources.names import get_read_permission
+from api.resources.listing import ListEndpointSpec
+from api.resources.name_resolution import get_read_permission
 from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.routes import delegation, previews
-from api.views.fields import extract_struct_fields
+from api.resources.subject import RouteTargetRow
+from api.routes import permission_granting, previews
+from api.seeded_random import RANDOM
 from api.views.pipeline import PipelineDetail, PipelineItem, make_pipeline_detail, make_pipeline_item
-from api.views.pipeline_run import PipelineRunItem, describe_run_status, make_pipeline_run_item
+from api.views.pipeline_run import PipelineRunItem, explain_pipeline_run_status, make_pipeline_run_item
+from api.views.struct_fields import extract_struct_fields
 from consensus.apply.pipeline import find_by_webhook
-from consensus.apply.pipeline_run import obstacle, runs_of
+from consensus.apply.pipeline_run import explain_run_blocker, runs_of
 from consensus.authorization.access import NAMESPACED, VIEW_ENV, Access, RequiredPermission
 from consensus.commands import (
     CancelPipelineRun,
@@ -56,17 +56,17 @@ from consensus.commands import (
     TriggerPipeline,
     UpdatePipeline,
 )
-from consensus.log.features import CONFINED_WORKLOADS, DEPLOY_KEYS, ORDERED_PUSHES, OWNERS
-from consensus.model.namespace import DEFAULT, Name, Reference, short
+from consensus.log.feature_levels import CONFINED_WORKLOADS, DEPLOY_KEYS, ORDERED_PUSHES, OWNERS
+from consensus.model.namespace import DEFAULT, Name, Reference, strip_namespace
 from consensus.model.ownership import AuthorRights, Person
 from consensus.model.pipeline import Pipeline, PipelineSpec, is_valid_git_ref
 from consensus.model.pipeline_run import PipelineRun, is_commit_id
-from consensus.model.ssh import is_ssh
+from consensus.model.ssh import looks_like_ssh_address
 from consensus.outcomes import AnyOutcome, Refusal, RunStarted, refuse_feature_level
-from consensus.queries.security.owners import explain_stopped_delegate
+from consensus.queries.security.owner_authorization import explain_stopped_delegate
 from runtime.container_access import GatewayError, NodeUnreachable
 from runtime.pipelines.logs import READ_LOG, LogRequest
-from runtime.pipelines.poller import POLL_ONCE, choose_poller
+from runtime.pipelines.poller import POLL_ONCE, choose_polling_node
 
 
 class PipelineBody(PipelineSpec, frozen=True, kw_only=True):
@@ -161,9 +161,9 @@ def _make_pipeline_detail(context: ReadContext, key: str) -> PipelineDetail:
     """
     row = context.state.pipelines[key]
     detail = make_pipeline_detail(context.state, row, context.last_pipeline_runs.get(key))
-    if not detail.webhook_url or context.identity.reach(RequiredPermission(Access.OPERATE, "apps:update")).holds(
-        row.namespace
-    ):
+    if not detail.webhook_url or context.identity.get_allowed_namespaces(
+        RequiredPermission(Access.OPERATE, "apps:update")
+    ).holds(row.namespace):
         return detail
     parts = urlsplit(detail.webhook_url)
     return replace(detail, webhook_url=f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}/…")
@@ -178,7 +178,7 @@ PIPELINE = ResourceType(
         context.state, context.state.pipelines[key], context.last_pipeline_runs.get(key)
     ),
     detail=_make_pipeline_detail,
-    listing=Listing("pipelines", PipelineItem),
+    listing=ListEndpointSpec("pipelines", PipelineItem),
     type=PipelineDetail,
     as_json=frozenset({"steps", *(name for name in PipelineSpec.__struct_fields__ if name.endswith("_config"))}),
     env_need=VIEW_ENV,
@@ -190,37 +190,37 @@ PIPELINE_RUN = ResourceType(
     table="pipeline_runs",
     rank=lambda row: (-row.created_at_s, -row.number),
     item=lambda context, key: make_pipeline_run_item(context.state, context.state.pipeline_runs[key]),
-    listing=Listing("runs", PipelineRunItem),
+    listing=ListEndpointSpec("runs", PipelineRunItem),
     as_json=frozenset({"tests"}),
 )
 
 
 def _require_run(call: Call) -> PipelineRun:
-    pipeline = call.require_row(call.state.pipelines, "id", "pipeline")
+    pipeline = call.require_row_named_in_path(call.state.pipelines, "id", "pipeline")
     run = call.state.pipeline_runs.get(call.path["run_id"])
     if run is None or run.pipeline != pipeline.name:
-        raise NotFound(f"pipeline {short(pipeline.name)!r} has no run {call.path['run_id']!r}")
+        raise NotFound(f"pipeline {strip_namespace(pipeline.name)!r} has no run {call.path['run_id']!r}")
     return run
 
 
-def _build_spec(call: Call, body: PipelineBody, namespace: str) -> PipelineSpec:
+def _build_pipeline_spec(call: Call, body: PipelineBody, namespace: str) -> PipelineSpec:
     """Validate the request body and convert it to a pipeline spec. Raises InvalidRequest or PermissionDenied."""
     raise_for_problems(body.problems())
-    if is_ssh(body.repository_url) and call.state.feature_level < DEPLOY_KEYS:
+    if looks_like_ssh_address(body.repository_url) and call.state.feature_level < DEPLOY_KEYS:
         raise translate_refusal(refuse_feature_level(call.state.feature_level, DEPLOY_KEYS))
     if body.secrets and call.identity.access < Access.VIEW:
         # A user who chooses the git server or the commands could use either to read the secrets.
-        call.identity.authorise_in(get_read_permission("secrets"), namespace)
+        call.identity.authorise_in_namespace(get_read_permission("secrets"), namespace)
     return PipelineSpec(**extract_struct_fields(PipelineSpec, body))
 
 
 def _get_author_permission_level(call: Call) -> AuthorRights:
-    if call.author.may_change_nodes or call.state.feature_level < CONFINED_WORKLOADS:
+    if call.author.may_grant_node_access or call.state.feature_level < CONFINED_WORKLOADS:
         return "nodes"
     return "cluster" if call.reach.everywhere else "namespaces"
 
 
-def _get_stack_pipeline_owner(call: Call, spec: PipelineSpec) -> Person | None:
+def _choose_stack_pipeline_owner(call: Call, spec: PipelineSpec) -> Person | None:
     """Return the requesting user as the owner of a stack pipeline, or None if the pipeline deploys no stack.
 
     This user becomes the owner when the pipeline is created. Below feature level 5, every edit also replaces the owner.
@@ -232,25 +232,29 @@ def _get_stack_pipeline_owner(call: Call, spec: PipelineSpec) -> Person | None:
 
 async def create(call: Call) -> Response:
     """Create a pipeline, which builds, tests and deploys an app from a git repository."""
-    body = await call.resolve_new_namespace(await call.decode_body(PipelineBody))
-    spec = _build_spec(call, body, body.namespace)
-    if spec.stack_config is not None and short(body.name) != body.namespace:
-        raise InvalidRequest(f"namespace: expected {short(body.name)!r}: with stack_config, it is the stack's name")
+    body = await call.with_resolved_namespace(await call.decode_body(PipelineBody))
+    spec = _build_pipeline_spec(call, body, body.namespace)
+    if spec.stack_config is not None and strip_namespace(body.name) != body.namespace:
+        raise InvalidRequest(
+            f"namespace: expected {strip_namespace(body.name)!r}: with stack_config, it is the stack's name"
+        )
     if spec.stack_config is not None:
-        spec = replace(spec, stack_config=add_existing_variables(call, body.namespace, spec.stack_config))
+        spec = replace(spec, stack_config=add_stack_variables_to_pipeline(call, body.namespace, spec.stack_config))
     row = Pipeline(
         name=body.name,
         namespace=body.namespace,
         spec=spec,
         author_rights=_get_author_permission_level(call),
-        owner=_get_stack_pipeline_owner(call, spec),
+        owner=_choose_stack_pipeline_owner(call, spec),
     )
-    await _save(call, row.namespace, CreatePipeline(row), spec)
-    warnings = [reason] if (reason := obstacle(call.state, body.namespace)) else []
+    await _propose_pipeline_write(call, row.namespace, CreatePipeline(row), spec)
+    warnings = [reason] if (reason := explain_run_blocker(call.state, body.namespace)) else []
     return Response(PipelineAnswer(body.name, body.name, "Pipeline created successfully", warnings), status=201)
 
 
-async def _save(call: Call, namespace: str, command: CreatePipeline | UpdatePipeline, spec: PipelineSpec) -> None:
+async def _propose_pipeline_write(
+    call: Call, namespace: str, command: CreatePipeline | UpdatePipeline, spec: PipelineSpec
+) -> None:
     if spec.stack_config is None:
         await call.propose(command)
     else:
@@ -259,41 +263,41 @@ async def _save(call: Call, namespace: str, command: CreatePipeline | UpdatePipe
 
 async def update(call: Call) -> Response:
     """Replace the settings of a pipeline. Its webhook is unchanged."""
-    known = call.require_row(call.state.pipelines, "id", "pipeline")
+    known = call.require_row_named_in_path(call.state.pipelines, "id", "pipeline")
     body = await call.decode_body(PipelineBody, answer=PipelineDetail)
-    if short(body.name) != short(known.name):
-        raise InvalidRequest(f"name: expected {short(known.name)!r}, as in the path, got {body.name!r}")
+    if strip_namespace(body.name) != strip_namespace(known.name):
+        raise InvalidRequest(f"name: expected {strip_namespace(known.name)!r}, as in the path, got {body.name!r}")
     if call.writes_record and has_unified_variable_store(call):
-        await call.propose(_plan_variables_update(call, known, body))
+        await call.propose(_plan_displayed_variables_update(call, known, body))
     else:
-        spec = _build_spec(call, body, known.namespace)
-        _authorise_edit(call, known)
+        spec = _build_pipeline_spec(call, body, known.namespace)
+        _authorise_stack_pipeline_edit(call, known)
         command = UpdatePipeline(
             known.name,
             spec,
             author_rights=_get_author_permission_level(call),
-            owner=_get_stack_pipeline_owner(call, spec),
+            owner=_choose_stack_pipeline_owner(call, spec),
         )
-        await _save(call, known.namespace, command, spec)
+        await _propose_pipeline_write(call, known.namespace, command, spec)
     warnings = [stop] if (stop := explain_stopped_delegate(call.state, "pipeline", known.name, call.now_s)) else []
-    return Response(Message(id=short(known.name), message="Pipeline updated successfully", warnings=warnings))
+    return Response(Message(id=strip_namespace(known.name), message="Pipeline updated successfully", warnings=warnings))
 
 
-def _plan_variables_update(call: Call, known: Pipeline, body: PipelineBody) -> UpdatePipeline:
+def _plan_displayed_variables_update(call: Call, known: Pipeline, body: PipelineBody) -> UpdatePipeline:
     """Return the command that copies a stack's variables into its pipeline, for display only.
 
     The same batch stores these variables in the stack's settings.
     """
     if known.spec.stack_config is None or body.stack_config is None:
-        raise Conflict(f"pipeline {short(known.name)!r} no longer deploys a stack")
-    call.depend_on("pipelines", known.name)
+        raise Conflict(f"pipeline {strip_namespace(known.name)!r} no longer deploys a stack")
+    call.require_row_unchanged("pipelines", known.name)
     config = replace(known.spec.stack_config, **asdict(get_git_variables(body.stack_config)))
     spec = replace(known.spec, stack_config=config)
     raise_for_problems(spec.problems())
     return UpdatePipeline(known.name, spec, author_rights=_get_author_permission_level(call), only_variables=True)
 
 
-def _authorise_edit(call: Call, pipeline: Pipeline) -> None:
+def _authorise_stack_pipeline_edit(call: Call, pipeline: Pipeline) -> None:
     """Raise PermissionDenied if the caller lacks a permission that the stack's pipeline has in the stack's
     namespace.
     """
@@ -303,13 +307,15 @@ def _authorise_edit(call: Call, pipeline: Pipeline) -> None:
         owner = find_owner_identity(call.state, pipeline, call.now_s)
     except AuthenticationFailed:
         return  # Nothing is deployed until somebody adopts the stack.
-    scope = RunScope(id="", attempt=0, pipeline=pipeline.name, namespace=pipeline.namespace)
+    scope = PipelineRunScope(id="", attempt=0, pipeline=pipeline.name, namespace=pipeline.namespace)
     for need in call.services.table.needs:
-        is_lent = need.resource in NAMESPACED and (scope.limit(need) & owner.reach(need)).holds(pipeline.namespace)
-        if is_lent and not call.identity.reach(need).holds(pipeline.namespace):
+        is_lent = need.resource in NAMESPACED and (
+            scope.get_allowed_namespaces(need) & owner.get_allowed_namespaces(need)
+        ).holds(pipeline.namespace)
+        if is_lent and not call.identity.get_allowed_namespaces(need).holds(pipeline.namespace):
             raise PermissionDenied(
                 f"stack {pipeline.namespace!r} is deployed with permission {need.permission} of {owner.username},"
-                f" which you lack; {format_ownership_hint(call.state, pipeline)}"
+                f" which you lack; {format_take_ownership_hint(call.state, pipeline)}"
             )
 
 
@@ -321,7 +327,7 @@ async def delete(call: Call) -> Response:
         await call.propose(DeletePipeline(name))
     else:
         await propose_with_variables(call, known.namespace, DeletePipeline(name), None)
-    return Response(Message(id=short(name), message="Pipeline deleted successfully"))
+    return Response(Message(id=strip_namespace(name), message="Pipeline deleted successfully"))
 
 
 async def trigger(call: Call) -> Response:
@@ -341,12 +347,12 @@ async def rerun(call: Call) -> Response:
 def _make_trigger_response(pipeline: str, outcome: AnyOutcome) -> Response:
     if not isinstance(outcome, RunStarted):
         raise InternalError(f"unexpected outcome of a trigger: {type(outcome).__name__}")
-    return Response(TriggerAnswer(short(pipeline), outcome.run_id, "Pipeline triggered successfully"))
+    return Response(TriggerAnswer(strip_namespace(pipeline), outcome.run_id, "Pipeline triggered successfully"))
 
 
 async def list_pipeline_runs(call: Call) -> Response:
     """List the runs of a pipeline, newest first."""
-    pipeline = call.require_row(call.state.pipelines, "id", "pipeline")
+    pipeline = call.require_row_named_in_path(call.state.pipelines, "id", "pipeline")
     state = call.state
     return await call.paginate(runs_of(state, pipeline.name)[::-1], lambda run: make_pipeline_run_item(state, run))
 
@@ -367,7 +373,7 @@ async def get_pipeline_run_log(call: Call) -> Response:
     """Get a chunk of a pipeline run's log. Only the first 16 MiB are stored, on the node that executes the run."""
     run = _require_run(call)
     offset = call.query.integer("offset", least=0) or 0
-    ended, message = run.status.ended, describe_run_status(call.state, run)
+    ended, message = run.status.ended, explain_pipeline_run_status(call.state, run)
     if not run.node_id:
         return Response(PipelineLogAnswer([], 0, ended, message, run.attempt))
     try:
@@ -387,12 +393,14 @@ def _derive_webhook_secret(call: Call, hook: str) -> str:
 
 async def renew_webhook(call: Call) -> Response:
     """Create a push webhook for a pipeline, with a new URL and secret. The previous webhook stops working."""
-    delegation.require_non_expiring(call, "a webhook")
+    permission_granting.require_non_expiring_credentials(call, "a webhook")
     hook = RANDOM.randbytes(16).hex()
     await call.propose(SetPipelineHook(name=call.path["id"], hook=hook))
     message = "Webhook created successfully"
     secret = _derive_webhook_secret(call, hook)
-    answer = WebhookAnswer(f"/api/cicd/webhooks/{hook}", secret, push_hooks.make_signing_token(secret), message)
+    answer = WebhookAnswer(
+        f"/api/cicd/webhooks/{hook}", secret, push_webhooks.format_standard_webhook_secret(secret), message
+    )
     return Response(answer, status=201)
 
 
@@ -402,13 +410,13 @@ async def receive_push(call: Call) -> Response:
     # Reject an unknown webhook with the same error as a bad signature, so that callers cannot discover which webhooks
     # exist. Its body, which may be large, is not read.
     body = b"" if pipeline is None else await call.read_raw_body()
-    if pipeline is None or not push_hooks.is_authentic(
+    if pipeline is None or not push_webhooks.is_authentic(
         call.headers, body, _derive_webhook_secret(call, pipeline.hook), call.deps.now_s()
     ):
         raise AuthenticationFailed("the signature of this webhook is missing or wrong")
     if pipeline.spec.stack_config is not None:
         try:
-            request = await trio.to_thread.run_sync(pull_request_hooks.parse_pull_request, call.headers, body)
+            request = await trio.to_thread.run_sync(pull_request_webhooks.parse_pull_request, call.headers, body)
         except ValueError as error:
             raise InvalidRequest(f"expected the event of a push or a pull request: {error}") from None
         if request is not None:
@@ -417,16 +425,16 @@ async def receive_push(call: Call) -> Response:
             )
     try:
         # In a thread, because the list of changed files may be long.
-        push = await trio.to_thread.run_sync(push_hooks.parse_push, call.headers, body)
+        push = await trio.to_thread.run_sync(push_webhooks.parse_push, call.headers, body)
     except ValueError as error:
         raise InvalidRequest(f"expected the event of a push: {error}") from None
     if push is None:
         return Response(PushAnswer(None, "Ignored: no push of a commit or a tag"), status=202)
-    reason = await trio.to_thread.run_sync(push.explain_not_triggering, pipeline)
-    if reason and await _may_ignore_push(call, pipeline, push):
+    reason = await trio.to_thread.run_sync(push.explain_why_no_run_starts, pipeline)
+    if reason and await _try_to_defer_unmatched_push(call, pipeline, push):
         return Response(PushAnswer(None, f"Ignored: {reason}"), status=202)
     before = push.before if call.state.feature_level >= ORDERED_PUSHES else None
-    command = PushToPipeline(pipeline.name, push_hooks.get_delivery_id(call.headers), push.commit, before)
+    command = PushToPipeline(pipeline.name, push_webhooks.get_delivery_id(call.headers), push.commit, before)
     outcome = (await call.deps.proposer.propose(command)).outcome
     if isinstance(outcome, Refusal):
         raise translate_refusal(outcome)
@@ -435,7 +443,7 @@ async def receive_push(call: Call) -> Response:
     return Response(PushAnswer(outcome.run_id, "Pipeline triggered successfully"), status=202)
 
 
-async def _may_ignore_push(call: Call, pipeline: Pipeline, push: push_hooks.Push) -> bool:
+async def _try_to_defer_unmatched_push(call: Call, pipeline: Pipeline, push: push_webhooks.Push) -> bool:
     """Return whether a push that matches none of the pipeline's triggers can be ignored for now.
 
     A force push may have dropped files that the pipeline has built. Finding out requires reading the repository, and
@@ -444,7 +452,7 @@ async def _may_ignore_push(call: Call, pipeline: Pipeline, push: push_hooks.Push
     """
     if not (push.may_drop_watched_changes(pipeline) and is_commit_id(pipeline.newest)):
         return True
-    node_id = choose_poller(call.state, pipeline)
+    node_id = choose_polling_node(call.state, pipeline)
     if not node_id:
         return False
     try:
@@ -454,7 +462,7 @@ async def _may_ignore_push(call: Call, pipeline: Pipeline, push: push_hooks.Push
     return True
 
 
-_PIPELINE = Subject("pipelines", "id")
+_PIPELINE = RouteTargetRow("pipelines", "id")
 _PATH = "/cicd/pipelines"
 _RUN = _PATH + "/{id}/runs/{run_id}"
 ROUTES = (
@@ -516,7 +524,7 @@ ROUTES = (
         path="/cicd/webhooks/{hook_id}",
         access=Access.PUBLIC,
         handler=receive_push,
-        body_limit_bytes=push_hooks.MAX_PAYLOAD_BYTES,
+        body_limit_bytes=push_webhooks.MAX_PAYLOAD_BYTES,
         answer=PushAnswer,
         status=202,
         batchable=False,

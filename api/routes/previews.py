@@ -5,10 +5,10 @@ from __future__ import annotations
 from api.dispatch.call import Call
 from api.http.errors import NotFound, translate_refusal
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
-from api.resources.names import get_read_permission
+from api.resources.listing import ListEndpointSpec
+from api.resources.name_resolution import get_read_permission
 from api.resources.route import Route
-from api.views.preview import PreviewItem, describe_preview
+from api.views.preview import PreviewItem, make_preview_item
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import EndPreview, RecordPullRequest
 from consensus.model.preview import Preview, PullRequest, make_preview_id
@@ -28,7 +28,10 @@ async def handle_pull_request_event(call: Call, stack: str, request: PullRequest
         return outcome.run_id, f"Preview {name} is being deployed"
     row = call.state.previews.get(name)
     if row is None:
-        return None, f"Ignored: {previews.explain_exclusion(call.state, stack, request) or 'the event is too old'}"
+        return (
+            None,
+            f"Ignored: {previews.explain_excluded_pull_request(call.state, stack, request) or 'the event is too old'}",
+        )
     return None, f"Preview {name} is {row.status}{row.message and f': {row.message}'}"
 
 
@@ -40,7 +43,7 @@ def _list_visible_previews(call: Call) -> list[Preview]:
     stack = call.path["stack_name"]
     found = previews.list_previews(call.state, stack)
     exists = found or find_stack_pipeline(call.state, stack) is not None
-    if not (exists and call.identity.reach(get_read_permission("apps")).holds(stack)):
+    if not (exists and call.identity.get_allowed_namespaces(get_read_permission("apps")).holds(stack)):
         raise NotFound(f"there is no stack {stack!r} that follows a repository")
     return found
 
@@ -48,14 +51,14 @@ def _list_visible_previews(call: Call) -> list[Preview]:
 async def list_previews(call: Call) -> Response:
     """List the preview environments of a stack's pull requests, newest first. Ended previews are listed for 30 days."""
     state = call.state
-    return await call.paginate(_list_visible_previews(call), lambda row: describe_preview(state, row))
+    return await call.paginate(_list_visible_previews(call), lambda row: make_preview_item(state, row))
 
 
 async def end_preview(call: Call) -> Response:
     """End a preview environment, and delete its objects and data. The pull request's next commit recreates it."""
     stack, number = call.path["stack_name"], call.path["number"]
     row = next((row for row in _list_visible_previews(call) if str(row.request.number) == number), None)
-    call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:delete"), stack)
+    call.identity.authorise_in_namespace(RequiredPermission(Access.OPERATE, "apps:delete"), stack)
     if row is None:
         raise NotFound(f"stack {stack!r} has no preview of request {number!r}")
     await call.propose(EndPreview(row.id))
@@ -65,7 +68,11 @@ async def end_preview(call: Call) -> Response:
 _PATH = "/stacks/{stack_name}/previews"
 ROUTES = (
     Route(
-        method="GET", path=_PATH, access=Access.SELF, handler=list_previews, listing=Listing("previews", PreviewItem)
+        method="GET",
+        path=_PATH,
+        access=Access.SELF,
+        handler=list_previews,
+        listing=ListEndpointSpec("previews", PreviewItem),
     ),
     Route(method="DELETE", path=_PATH + "/{number}", access=Access.SELF, handler=end_preview, answer=Message),
 )

@@ -7,10 +7,10 @@ from msgspec import Struct
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_list_route
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from consensus.authorization.access import Access
 from consensus.commands import CreatePriorityClass, DeletePriorityClass
 from consensus.model.priority import BUILT_IN, PriorityClass
@@ -46,7 +46,7 @@ PRIORITY_CLASS = ResourceType(
     has=lambda state, key: key in state.map_priority_classes(),
     order=lambda state: [known.name for known in list_classes_by_value(state)],
     item=lambda context, key: make_priority_class_item(BUILT_IN.get(key) or context.state.priority_classes[key]),
-    listing=Listing("priority_classes", PriorityClassItem),
+    listing=ListEndpointSpec("priority_classes", PriorityClassItem),
 )
 
 
@@ -88,7 +88,7 @@ ROUTES = (
         permission="cluster:update",
         handler=delete,
         answer=Message,
-        subject=Subject("priority_classes", "name"),
+        subject=RouteTargetRow("priority_classes", "name"),
     ),
 )
 RESOURCE_TYPES = (PRIORITY_CLASS,)

@@ -7,12 +7,12 @@ from typing import Any
 import msgspec
 
 from api.containers import scraping
-from api.containers.discovery import find_targets, get_metrics_port_and_path, wants_scraping
+from api.containers.prometheus_discovery import find_targets, get_metrics_port_and_path, wants_scraping
 from api.dispatch.call import Call
 from api.http.errors import InvalidRequest, NotFound
 from api.http.responses import RawResponse
 from api.resources.route import Route
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from api.routes.containers import require_placed_task
 from consensus.authorization.access import Access
 
@@ -26,7 +26,7 @@ async def list_targets(call: Call) -> RawResponse:
 async def get_container_metrics(call: Call) -> RawResponse:
     """Get the metrics of a container whose app has the label `prometheus.io/scrape: "true"`."""
     task = require_placed_task(call)
-    spec = call.state.resolve_spec(task)
+    spec = call.state.resolve_task_spec(task)
     if not wants_scraping(spec):
         raise NotFound(f'app {task.app!r} lacks the label prometheus.io/scrape: "true"')
     try:
@@ -55,7 +55,7 @@ ROUTES = (
         permission="containers:read",
         handler=get_container_metrics,
         media_type="text/plain",
-        subject=Subject("tasks", "container_id"),
+        subject=RouteTargetRow("tasks", "container_id"),
     ),
 )
 RESOURCE_TYPES = ()

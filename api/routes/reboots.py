@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from api.containers.upgrades import find_running_upgrade
+from api.containers.cluster_upgrades import find_running_upgrade
 from api.dispatch.call import Call, raise_for_problems
 from api.http.errors import Conflict, NotFound, translate_refusal
 from api.http.responses import Response
 from api.interfaces.reboots import CHECK_REBOOT
 from api.resources.route import Route
 from api.views.node import VIEW_CONTAINERS
-from api.views.reboot import RebootBody, RebootPlan, RebootState, make_reboot_state
+from api.views.reboot import RebootBody, RebootPlan, RebootState, make_reboot_state_view
 from consensus.authorization.access import Access
 from consensus.commands import BeginReboot, CancelReboot
-from consensus.log.features import get_introducing_level
+from consensus.log.feature_levels import get_introducing_level
 from consensus.model.node import NodeStatus
-from consensus.model.quantity import duration_s
+from consensus.model.sizes_and_durations import duration_s
 from consensus.outcomes import refuse_feature_level
 from consensus.queries.nodes.reboots import find_running_reboot
 
@@ -38,7 +38,7 @@ async def reboot_nodes(call: Call) -> Response:
         raise translate_refusal(refuse_feature_level(call.state.feature_level, level))
     node_ids = _choose_nodes_to_reboot(call, body)
     order = BeginReboot(tuple(node_ids), body.accept_gap, duration_s(body.timeout))
-    if call.is_repeated and not body.dry_run and (run := find_running_reboot(call.state)) is not None:
+    if call.is_idempotent_retry and not body.dry_run and (run := find_running_reboot(call.state)) is not None:
         # This is a retry, and the checks would object to the reboot that the first attempt started. The state machine
         # returns the outcome of that attempt.
         await call.propose(order)
@@ -47,7 +47,7 @@ async def reboot_nodes(call: Call) -> Response:
     problems, gaps = found.problems, found.gaps
     if await find_running_upgrade(call.state, call.deps.nodes) is not None:
         problems = ["an upgrade of the cluster is in progress", *problems]
-    if not call.identity.reach(VIEW_CONTAINERS).everywhere:
+    if not call.identity.get_allowed_namespaces(VIEW_CONTAINERS).everywhere:
         gaps = ["something would stop; the details need the permission containers:read"] if gaps else []
     if not body.dry_run:
         if reasons := [*problems, *([] if body.accept_gap else gaps)]:
@@ -59,7 +59,7 @@ async def reboot_nodes(call: Call) -> Response:
 
 async def get_reboot_status(call: Call) -> Response:
     """Get the progress of the current or the last reboot."""
-    return Response(make_reboot_state(call.state, call.identity.reach(VIEW_CONTAINERS)))
+    return Response(make_reboot_state_view(call.state, call.identity.get_allowed_namespaces(VIEW_CONTAINERS)))
 
 
 async def cancel_reboot(call: Call) -> Response:

@@ -7,7 +7,7 @@ from functools import partial
 
 from api.dispatch.dispatcher import Dispatcher
 from api.dispatch.request_socket import RequestSocketSession
-from api.dispatch.sockets import TOKEN, SocketCall, SocketRoute
+from api.dispatch.websocket_routes import TOKEN, SocketCall, SocketRoute
 from consensus.authorization.access import Access
 
 

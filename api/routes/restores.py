@@ -8,20 +8,20 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, replace
 
-from api.deploy_engine.execution import DeployedObject, describe_object
+from api.deploy_engine.execution import DeployedObject, describe_object_change
 from api.dispatch.call import Call, raise_for_problems
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Response
-from api.resources.listing import Listing
-from api.resources.names import get_read_permission
+from api.resources.listing import ListEndpointSpec
+from api.resources.name_resolution import get_read_permission
 from api.resources.route import Route
 from api.restores import host_paths, submission
-from api.restores.deploys import skip_migrations
-from api.restores.images import replace_images
-from api.restores.swap import SwapPlan
+from api.restores.image_overrides import replace_images
+from api.restores.saved_deploy_state import skip_migrations
+from api.restores.stack_replacement import SwapPlan
 from api.routes.backup_policy import parse_backup_target
-from api.views.backup import S3Body
-from api.views.restore import RestoreDetail, make_restore_detail
+from api.views.backup_schedule import S3Body
+from api.views.stack_restore import RestoreDetail, make_restore_detail
 from consensus.authorization.access import CHANGE_NODES, Access
 from consensus.commands import AdvanceRestore, ReleaseRestore
 from consensus.model.backup import DirectoryTarget
@@ -35,7 +35,7 @@ from consensus.store.state import State
 from runtime.backups.repository.errors import NoRepository, WrongPassphrase
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.location import open_location
-from runtime.volumes.backups.retries import fail_fast
+from runtime.volumes.backups.retries import limit_retries_to_seconds
 from runtime.volumes.backups.store import StoreError
 
 PointChoice = Annotated[str, Meta(min_length=1, max_length=100)]
@@ -117,7 +117,7 @@ async def restore_stack(call: Call) -> Response:
     """
     stack = _require_visible_stack_name(call)
     body = await call.decode_body(StackRestoreBody) if await call.has_body() else StackRestoreBody()
-    check_point(body.point)
+    validate_point_selector(body.point)
     raise_for_problems(("host_paths", text) for text in list_host_path_problems(body.host_paths))
     if body.only_host_paths and not body.host_paths:
         raise InvalidRequest("only_host_paths: expected `host_paths` too")
@@ -125,8 +125,8 @@ async def restore_stack(call: Call) -> Response:
         raise Conflict(f"{NO_POLICY}, or read another cluster's backups with --from (`repository` in the API)")
     submission.authorise_restore(call, stack)
     if body.host_paths:
-        host_paths.authorise_host_paths(call, "host_paths")
-    access = None if body.repository is None else await _unlock_repository(call, body.repository)
+        host_paths.authorise_host_path_restore(call, "host_paths")
+    access = None if body.repository is None else await _unlock_backup_repository(call, body.repository)
     needed = [split_node_and_path(each)[1] for each in body.host_paths if body.only_host_paths]
     found = await submission.load_recovery_point(
         call, stack, body.point, access, salvages=body.salvage, host_paths=needed
@@ -142,12 +142,12 @@ async def restore_stack(call: Call) -> Response:
         row = Restore(
             stack=stack, author=author, source=found.source, paths=paths, has_only_paths=True, warnings=warnings
         )
-        return make_restore_response(call, *await submission.begin_restore(call, row, dry_run=body.dry_run))
+        return make_restore_response(call, *await submission.admit_and_commit_restore(call, row, dry_run=body.dry_run))
     if body.point is None and found.doubt:
         raise Conflict(f"point: expected a recovery point, because {found.doubt}")
     if body.images or body.pull:
         found = await replace_images(call, found, body.images, pull=body.pull)
-    volumes = submission.enable_wal_replay_for_lost(call.state, found) if body.point is None else found.volumes
+    volumes = submission.enable_wal_replay_for_lost_data(call.state, found) if body.point is None else found.volumes
     volumes = host_paths.keep_excluded(call.state, found.point, volumes)
     row = submission.make_restore(
         call, kind="restore", source=found.source, contents=found.contents, volumes=volumes, warnings=found.warnings
@@ -155,8 +155,10 @@ async def restore_stack(call: Call) -> Response:
     row = replace(row, paths=paths, warnings=(*row.warnings, *warnings))
     if body.skip_migrations:
         row = skip_migrations(row, found.contents)
-    stored = {each.name for each in found.point.engine_images}
-    return make_restore_response(call, *await submission.begin_restore(call, row, dry_run=body.dry_run, stored=stored))
+    stored = {each.name for each in found.point.images_outside_cluster_registry}
+    return make_restore_response(
+        call, *await submission.admit_and_commit_restore(call, row, dry_run=body.dry_run, stored=stored)
+    )
 
 
 async def undo_stack_restore(call: Call) -> Response:
@@ -171,7 +173,7 @@ async def undo_stack_restore(call: Call) -> Response:
         raise NotFound(f"stack {stack!r} has no restore to undo")
     submission.authorise_restore(call, stack)
     is_open, row = not newest.status.is_final, restores.find_undoable_restore(state, stack)
-    obstacle = "its previous state is no longer kept" if row is None else restores.explain_no_undo(state, row)
+    obstacle = "its previous state is no longer kept" if row is None else restores.explain_why_not_undoable(state, row)
     if body.number not in (None, (newest if is_open else row or newest).number):
         raise Conflict(f"number: restore {body.number} is not the last one that has changed stack {stack!r}")
     if row is not None and not obstacle and (row is newest or not is_open):
@@ -182,7 +184,7 @@ async def undo_stack_restore(call: Call) -> Response:
                 f" `hivemind backup undo {stack} --number {row.number}`"
             )
         undo = restores.make_undo_restore(state, row, submission.make_restore_author(call))
-        return make_restore_response(call, *await submission.begin_restore(call, undo, dry_run=body.dry_run))
+        return make_restore_response(call, *await submission.admit_and_commit_restore(call, undo, dry_run=body.dry_run))
     if not (is_open or newest.lacks_data):
         raise Conflict(f"the restore of stack {stack!r} cannot be undone: {obstacle}")
     cancel = AdvanceRestore(
@@ -221,35 +223,37 @@ async def get_stack_restore(call: Call) -> Response:
     return Response(make_restore_detail(call.state, row))
 
 
-def check_point(point: str | None) -> None:
+def validate_point_selector(point: str | None) -> None:
     try:
         parse_selector_cutoff(point)
     except NoSuchPoint as error:
         raise InvalidRequest(f"point: {error}") from None
 
 
-def read_stack_name(call: Call) -> str:
+def parse_stack_name_from_path(call: Call) -> str:
     if not re.fullmatch(NAME_PATTERN, stack := call.path["stack_name"]):
         raise InvalidRequest(f"stack_name: expected lowercase letters, digits, '.', '_' and '-', got {stack[:80]!r}")
     return stack
 
 
 def _require_visible_stack_name(call: Call) -> str:
-    if not call.identity.reach(get_read_permission("apps")).holds(stack := read_stack_name(call)):
+    if not call.identity.get_allowed_namespaces(get_read_permission("apps")).holds(
+        stack := parse_stack_name_from_path(call)
+    ):
         raise NotFound(f"there is no stack {stack!r}")
     return stack
 
 
-async def _unlock_repository(call: Call, given: RestoreRepository) -> RepositoryAccess:
+async def _unlock_backup_repository(call: Call, given: RestoreRepository) -> RepositoryAccess:
     """Unlock a user-supplied backup repository, and return its location with its encrypted key.
 
     This requires permission to change nodes, because nodes read the location with their own access to files, networks
     and cloud credentials.
     """
-    call.identity.authorise_in(CHANGE_NODES, None)
+    call.identity.authorise_in_namespace(CHANGE_NODES, None)
     target, secret = parse_backup_target(call, given.target, "repository.target")
     try:
-        with fail_fast():
+        with limit_retries_to_seconds():
             repository = await Repository.unlock(open_location(target, secret), given.passphrase)
     except WrongPassphrase as error:
         raise InvalidRequest(f"repository.passphrase: {error}") from error
@@ -261,7 +265,7 @@ async def _unlock_repository(call: Call, given: RestoreRepository) -> Repository
 
 
 def make_restore_response(call: Call, row: Restore, plan: SwapPlan, action: Action = "restore") -> Response:
-    changes = [describe_object(each) for each in plan.changes]
+    changes = [describe_object_change(each) for each in plan.changes]
     return Response(RestoreStarted(**asdict(make_restore_detail(call.state, row)), action=action, changes=changes))
 
 
@@ -272,7 +276,7 @@ ROUTES = (
         path=_PATH,
         access=Access.SELF,
         handler=list_stack_restores,
-        listing=Listing("restores", RestoreDetail),
+        listing=ListEndpointSpec("restores", RestoreDetail),
     ),
     Route(method="GET", path=_PATH + "/{number}", access=Access.SELF, handler=get_stack_restore, answer=RestoreDetail),
     Route(

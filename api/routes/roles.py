@@ -10,11 +10,11 @@ from api.admission.host_access.privileged_containers import explain_process_engi
 from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.routes import delegation
+from api.resources.subject import RouteTargetRow
+from api.routes import permission_granting
 from consensus.authorization import grants
 from consensus.authorization.access import RESOURCES, VERBS, Access
 from consensus.authorization.scopes import resolve_scope
@@ -94,7 +94,7 @@ ROLE = ResourceType(
     has=lambda state, key: key in state.roles or key in _BUILT_IN,
     order=lambda state: [*_BUILT_IN, *sorted(state.roles)],
     item=lambda context, key: make_role_item(context.state, key),
-    listing=Listing("roles", RoleItem),
+    listing=ListEndpointSpec("roles", RoleItem),
     access=Access.ADMIN,
 )
 
@@ -115,7 +115,7 @@ async def create_role(call: Call) -> Response:
     body = await call.decode_body(RoleBody)
     raise_for_problems(_list_permission_problems(body.permissions))
     role = OwnRole(name=body.name, permissions=body.permissions, description=body.description, created_at_s=call.now_s)
-    delegation.require_permissions(
+    permission_granting.require_granted_permissions_held(
         call, grants.make_custom_role_grant(call.state, body.permissions), what=f"role {body.name}"
     )
     await call.propose(CreateRole(role=role))
@@ -131,8 +131,12 @@ async def update_role(call: Call) -> Response:
     raise_for_problems(_list_permission_problems(body.permissions))
     role = OwnRole(name=name, permissions=body.permissions, description=body.description, created_at_s=call.now_s)
     if name in call.state.roles:
-        delegation.require_permissions(call, grants.compute_roles_grant(call.state, [name]), what=f"role {name}")
-    delegation.authorise_grant(call, grants.make_custom_role_grant(call.state, body.permissions), what=f"role {name}")
+        permission_granting.require_granted_permissions_held(
+            call, grants.compute_roles_grant(call.state, [name]), what=f"role {name}"
+        )
+    permission_granting.authorise_permanent_grant(
+        call, grants.make_custom_role_grant(call.state, body.permissions), what=f"role {name}"
+    )
     await call.propose(UpdateRole(role=role))
     return Response(Message(name=name, message=f"Role updated successfully{_warn_about_process_engine(call, role)}"))
 
@@ -144,7 +148,7 @@ async def delete_role(call: Call) -> Response:
     return Response(Message(name=name, message="Role deleted successfully"))
 
 
-_ROLE = Subject("roles", "role_name")
+_ROLE = RouteTargetRow("roles", "role_name")
 ROUTES = (
     make_list_route(ROLE, "/roles", "roles.list_roles", "List the roles, built-in ones included."),
     Route(

@@ -19,7 +19,13 @@ from api.resources.route import Route
 from consensus.authorization.access import Access
 from consensus.model.http_route import HttpRoute, wildcard_of
 from consensus.store.state import State
-from runtime.proxy.login_tokens import Ticket, compute_route_id, derive_key, make_return_url, verify_ticket
+from runtime.proxy.login_tokens import (
+    LoginTicket,
+    compute_route_id,
+    derive_login_signing_key,
+    make_return_url,
+    verify_ticket,
+)
 
 
 class RouteLoginBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -43,7 +49,7 @@ class AppLoginAnswer(Struct, frozen=True, kw_only=True):
     url: str
 
 
-def _find_route_for_ticket(state: State, ticket: Ticket) -> HttpRoute | None:
+def _find_route_for_ticket(state: State, ticket: LoginTicket) -> HttpRoute | None:
     apps = (name for domain in (ticket.host, wildcard_of(ticket.host)) for name in state.apps_by_domain.get(domain, ()))
     routes = (route for name in apps for route in state.apps[name].spec.routes if route.login_groups)
     return next((route for route in routes if compute_route_id(route) == ticket.route_id), None)
@@ -52,7 +58,7 @@ def _find_route_for_ticket(state: State, ticket: Ticket) -> HttpRoute | None:
 async def create_route_login(call: Call) -> Response:
     """Log in to an app whose route has `login` set. The app session ends when this request's token does."""
     body, identity = await call.decode_body(RouteLoginBody), call.identity
-    state, key = call.state, derive_key(call.deps.token_key())
+    state, key = call.state, derive_login_signing_key(call.deps.token_key())
     try:
         ticket = verify_ticket(body.ticket, key=key, now_s=call.now_s)
     except ValueError as error:

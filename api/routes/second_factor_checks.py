@@ -7,7 +7,7 @@ from typing import Annotated
 from msgspec import Meta
 from nacl.exceptions import CryptoError
 
-from api.auth import tokens, totp
+from api.auth import login_tokens, totp
 from api.dispatch.call import Call
 from api.http.errors import AuthenticationFailed, CodeRequired, Conflict, LockedOut, PermissionDenied, translate_refusal
 from consensus.apply.second_factor import LOCKED
@@ -20,7 +20,7 @@ from consensus.queries.security.two_factor import find_second_factor
 Code = Annotated[str, Meta(max_length=64)]
 
 
-async def check_login_code(call: Call, user: User, code: str | None) -> str:
+async def verify_and_consume_login_code(call: Call, user: User, code: str | None) -> str:
     """Verify and consume the 2FA code of a user whose password was correct.
 
     Returns the login method for the audit log, such as `totp` or `recovery-code`.
@@ -33,7 +33,7 @@ async def check_login_code(call: Call, user: User, code: str | None) -> str:
     """
     factor = find_second_factor(call.state, user.id)
     if factor is None:
-        return tokens.PASSWORD_LOGIN
+        return login_tokens.PASSWORD_LOGIN
     if not code:
         raise CodeRequired("code: expected the code of your authenticator app, or a recovery code")
     try:
@@ -41,7 +41,7 @@ async def check_login_code(call: Call, user: User, code: str | None) -> str:
         await _propose_without_identity(call, user.id, UseCode(user.id, proof))
     except PermissionDenied as error:
         refusal = AuthenticationFailed(error.message)
-        call.services.journal.note(
+        call.services.journal.add_record(
             user_id=user.id, address=call.address, action="code", target="", outcome=refusal.code, message=error.message
         )
         raise refusal from None
@@ -86,6 +86,6 @@ async def _propose_without_identity(call: Call, user_id: str, command: AnyComman
 
     A login has no identity yet, and reusing an Idempotency-Key must not stop a wrong guess from being counted.
     """
-    await call.confirm()
+    await call.confirm_state_current()
     committed = await call.deps.proposer.propose(command, timeout_s=call.deps.settings.propose_timeout_s)
     raise_if_code_refused(call, user_id, committed.outcome)

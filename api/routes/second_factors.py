@@ -14,15 +14,15 @@ from api.dispatch.call import Call
 from api.http.errors import Conflict, PermissionDenied, translate_refusal
 from api.http.responses import Message, Response
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.routes import delegation
+from api.resources.subject import RouteTargetRow
+from api.routes import permission_granting
 from api.routes.auth import derive_idempotent_seed
 from api.routes.second_factor_checks import Code, raise_if_code_refused, verify_code
 from api.routes.users import check_own_password
 from consensus.authorization import grants
 from consensus.authorization.access import Access
 from consensus.commands import BeginSecondFactor, ConfirmSecondFactor, RemoveSecondFactor, ReplaceRecoveryCodes
-from consensus.log.features import get_introducing_level
+from consensus.log.feature_levels import get_introducing_level
 from consensus.model.second_factor import Proof, SecondFactor
 from consensus.outcomes import refuse_feature_level
 from consensus.queries.security.two_factor import find_second_factor
@@ -97,12 +97,12 @@ async def confirm_totp(call: Call) -> Response:
     """
     body, identity = await call.decode_body(TotpCodeBody), call.identity
     factor = call.state.second_factors.get(identity.user_id)
-    if factor is None or (factor.is_confirmed and not call.is_repeated):
+    if factor is None or (factor.is_confirmed and not call.is_idempotent_retry):
         raise Conflict("no two-factor setup is pending; POST /api/auth/totp starts one")
     proof, codes = await _verify_code_and_audit(call, factor, body.code), _make_recovery_codes(call, factor.id)
     hashes = tuple(map(totp.hash_recovery_code, codes))
     command = ConfirmSecondFactor(identity.user_id, proof, hashes, identity.token_id or "")
-    raise_if_code_refused(call, identity.user_id, await call.submit(command))
+    raise_if_code_refused(call, identity.user_id, await call.propose_returning_refusal(command))
     return _make_recovery_codes_response(
         call, codes, "Two-factor authentication is on, and your other sessions have ended"
     )
@@ -110,32 +110,34 @@ async def confirm_totp(call: Call) -> Response:
 
 async def replace_recovery_codes(call: Call) -> Response:
     """Replace all your recovery codes with new ones."""
-    proof, user_id = await _verify_both_factors(call), call.identity.user_id
+    proof, user_id = await _verify_password_and_code(call), call.identity.user_id
     codes = _make_recovery_codes(call, proof.factor_id)
     command = ReplaceRecoveryCodes(user_id, proof, tuple(map(totp.hash_recovery_code, codes)))
-    raise_if_code_refused(call, user_id, await call.submit(command))
+    raise_if_code_refused(call, user_id, await call.propose_returning_refusal(command))
     return _make_recovery_codes_response(call, codes, "Your earlier recovery codes no longer work")
 
 
 async def disable_totp(call: Call) -> Response:
     """Disable two-factor authentication. All your sessions end."""
-    proof, user_id = await _verify_both_factors(call), call.identity.user_id
-    raise_if_code_refused(call, user_id, await call.submit(RemoveSecondFactor(user_id, proof)))
+    proof, user_id = await _verify_password_and_code(call), call.identity.user_id
+    raise_if_code_refused(call, user_id, await call.propose_returning_refusal(RemoveSecondFactor(user_id, proof)))
     return Response(Message(id=user_id, message="Two-factor authentication is off; log in again"))
 
 
 async def reset_totp(call: Call) -> Response:
     """Reset two-factor authentication for another user, who has lost the device. That user's sessions end."""
-    user = call.require_row(call.state.users, "user_id", "user")
+    user = call.require_row_named_in_path(call.state.users, "user_id", "user")
     if user.id == call.identity.user_id:
         raise Conflict("turning off your own 2FA needs your password and a code: `hivemind totp disable`")
-    delegation.require_permissions(call, grants.compute_user_grant(call.state, user), what=f"user {user.username}")
-    delegation.require_non_expiring(call, "a login without two-factor authentication")
+    permission_granting.require_granted_permissions_held(
+        call, grants.compute_user_grant(call.state, user), what=f"user {user.username}"
+    )
+    permission_granting.require_non_expiring_credentials(call, "a login without two-factor authentication")
     await call.propose(RemoveSecondFactor(user.id))
     return Response(Message(id=user.id, message="Two-factor authentication reset; the user is logged out"))
 
 
-async def _verify_both_factors(call: Call) -> Proof:
+async def _verify_password_and_code(call: Call) -> Proof:
     body = await call.decode_body(TotpProofBody)
     factor = find_second_factor(call.state, call.identity.user_id)
     if factor is None:
@@ -198,6 +200,6 @@ ROUTES = (
         permission="users:update",
         handler=reset_totp,
         answer=Message,
-        subject=Subject("users", "user_id"),
+        subject=RouteTargetRow("users", "user_id"),
     ),
 )

@@ -15,20 +15,20 @@ from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
 from api.admission.database_passwords import check_database_password
-from api.admission.secret_references import check_content_references
+from api.admission.secret_references import reject_references_in_content
 from api.dispatch.call import Call
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
-from api.repeatable import RANDOM
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.specs import data_body
-from api.specs.secret_values import secret_has_value
-from api.specs.stored_inputs import find_permissions_to_record
-from api.views.versions import (
+from api.resources.subject import RouteTargetRow
+from api.seeded_random import RANDOM
+from api.specs import secret_and_config_decoding
+from api.specs.secret_comparison import secret_has_value
+from api.specs.stored_input_guard import find_author_permissions_to_record
+from api.views.secrets_and_configs import (
     SecretDetail,
     SecretItem,
     VersionItem,
@@ -38,9 +38,9 @@ from api.views.versions import (
 )
 from consensus.authorization.access import Access
 from consensus.commands import CreateSecret, DeleteSecret, UpdateSecret
-from consensus.model.namespace import DEFAULT, Name, Reference, short
+from consensus.model.namespace import DEFAULT, Name, Reference, strip_namespace
 from consensus.model.secret import SealedValue, Secret
-from consensus.model.versions import Encoding
+from consensus.model.secret_and_config_versions import Encoding
 from runtime.pipelines.deploy_keys import generate_key_pair
 
 Host = Annotated[
@@ -120,21 +120,21 @@ SECRET = ResourceType(
     table="secrets",
     item=lambda context, key: make_secret_item(context.state, context.state.secrets[key]),
     detail=lambda context, key: make_secret_detail(context.state, context.state.secrets[key]),
-    listing=Listing("secrets", SecretItem),
+    listing=ListEndpointSpec("secrets", SecretItem),
     type=SecretDetail,
 )
 
 
 async def create(call: Call) -> Response:
     """Create a secret. Its value is encrypted before it is stored."""
-    body = await call.resolve_new_namespace(await call.decode_body(SecretBody))
+    body = await call.with_resolved_namespace(await call.decode_body(SecretBody))
     await _create_secret(call, body)
     return Response(Message(id=body.name, name=body.name, message="Secret created successfully"), status=201)
 
 
 async def create_deploy_key(call: Call) -> Response:
     """Create a secret with a new private SSH key, for the `repository_secret` of pipelines and stacks."""
-    body = await call.resolve_new_namespace(await call.decode_body(DeployKeyBody))
+    body = await call.with_resolved_namespace(await call.decode_body(DeployKeyBody))
     private, public = generate_key_pair(RANDOM.randbytes(32))
     await _create_secret(
         call, SecretBody(name=body.name, namespace=body.namespace, value=private.decode(), description="SSH deploy key")
@@ -144,7 +144,7 @@ async def create_deploy_key(call: Call) -> Response:
 
 
 async def _create_secret(call: Call, body: SecretBody) -> None:
-    value = await data_body.read("value", body.value, body.encoding)
+    value = await secret_and_config_decoding.read("value", body.value, body.encoding)
     if body.type == "registry" and body.host is None:
         raise InvalidRequest("host: required for type registry, but missing")
     for name in ("host", "username"):
@@ -166,9 +166,9 @@ async def _create_secret(call: Call, body: SecretBody) -> None:
     )
     if call.writes_record:
         # If a concurrent request creates the secret first, this request updates it instead.
-        call.depend_on_name("secrets", body.namespace, body.name)
+        call.require_named_row_unchanged("secrets", body.namespace, body.name)
     sealed = await _encrypt_value(call, value, body.namespace, body.name, 1)
-    await call.propose(CreateSecret(row=row, value=sealed, author_rights=find_permissions_to_record(call)))
+    await call.propose(CreateSecret(row=row, value=sealed, author_rights=find_author_permissions_to_record(call)))
 
 
 async def _encrypt_value(call: Call, value: bytes, namespace: str, name: str, version: int) -> SealedValue:
@@ -182,9 +182,9 @@ async def update(call: Call) -> Response:
 
     Apps and jobs that do not pin a version get the new one. An identical value changes nothing.
     """
-    row = call.require_row(call.state.secrets, "secret_name", "secret")
+    row = call.require_row_named_in_path(call.state.secrets, "secret_name", "secret")
     body = await call.decode_body(SecretChange, answer=SecretDetail)
-    value = None if body.value is None else await data_body.read("value", body.value, body.encoding)
+    value = None if body.value is None else await secret_and_config_decoding.read("value", body.value, body.encoding)
     command = UpdateSecret(
         name=row.name,
         by=call.identity.username,
@@ -192,7 +192,7 @@ async def update(call: Call) -> Response:
         labels=body.labels,
         host=body.host,
         username=body.username,
-        author_rights=find_permissions_to_record(call),
+        author_rights=find_author_permissions_to_record(call),
         approve=body.approve,
     )
     message = "Secret updated successfully"
@@ -202,34 +202,34 @@ async def update(call: Call) -> Response:
         version = call.state.secrets.get(row.name, row).version
     else:
         # The state machine cannot compare encrypted values, and a value is encrypted for one version number.
-        row = call.require_row(call.state.secrets, "secret_name", "secret")
-        call.depend_on("secrets", row.name)
+        row = call.require_row_named_in_path(call.state.secrets, "secret_name", "secret")
+        call.require_row_unchanged("secrets", row.name)
         if secret_has_value(call, row, value):
             version, message = row.version, "The secret already has this value"
         else:
-            check_content_references(call.state, "secrets", row.name, "value", value)
+            reject_references_in_content(call.state, "secrets", row.name, "value", value)
             call.warnings += check_database_password(call.state, row, value)
             version = row.version + 1
-            sealed = await _encrypt_value(call, value, row.namespace, short(row.name), version)
+            sealed = await _encrypt_value(call, value, row.namespace, strip_namespace(row.name), version)
             command = replace(command, version=version, value=sealed)
         await call.propose(command)
-    return Response(NewestVersionAnswer(name=short(row.name), version=version, message=message))
+    return Response(NewestVersionAnswer(name=strip_namespace(row.name), version=version, message=message))
 
 
 async def delete(call: Call) -> Response:
     """Delete a secret that no app or job uses."""
     key = call.path["secret_name"]
     await call.propose(DeleteSecret(key))
-    return Response(Message(name=short(key), message="Secret deleted successfully"))
+    return Response(Message(name=strip_namespace(key), message="Secret deleted successfully"))
 
 
 async def list_secret_versions(call: Call) -> Response:
     """List the versions of a secret, newest first, without their values."""
-    row = call.require_row(call.state.secrets, "secret_name", "secret")
+    row = call.require_row_named_in_path(call.state.secrets, "secret_name", "secret")
     return await call.paginate(list_version_items(call.state, "secrets", row), lambda item: item)
 
 
-_SECRET = Subject("secrets", "secret_name")
+_SECRET = RouteTargetRow("secrets", "secret_name")
 _PATH = "/security/secrets"
 ROUTES = (
     make_list_route(SECRET, _PATH, "secrets.list_secrets", "List the secrets, without their values."),
@@ -285,7 +285,7 @@ ROUTES = (
         access=Access.VIEW,
         permission="secrets:read",
         handler=list_secret_versions,
-        listing=Listing("versions", VersionItem),
+        listing=ListEndpointSpec("versions", VersionItem),
         owner=_SECRET,
     ),
 )

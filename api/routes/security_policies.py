@@ -5,14 +5,14 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from api.dispatch.crud_resource import declare_crud_resource, make_crud_routes
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.views.security_policy import SecurityPolicyItem, make_security_policy_item
 from consensus.commands import CreateSecurityPolicy, DeleteSecurityPolicy, UpdateSecurityPolicy
 from consensus.model.security_policy import BUILT_IN, DEFAULT, SecurityPolicy
 from consensus.store.state import State
 
 
-def _map_policies_with_default(state: State) -> dict[str, SecurityPolicy]:
+def _map_policies_including_builtin(state: State) -> dict[str, SecurityPolicy]:
     return {DEFAULT: BUILT_IN, **state.image_policies}
 
 
@@ -30,11 +30,11 @@ SECURITY_POLICY = replace(
         },
         plural="security_policies",
         path="/security/policies",
-        listing=Listing("policies", SecurityPolicyItem),
+        listing=ListEndpointSpec("policies", SecurityPolicyItem),
     ),
-    has=lambda state, key: key in _map_policies_with_default(state),
-    order=lambda state: sorted(_map_policies_with_default(state)),
-    item=lambda context, key: make_security_policy_item(_map_policies_with_default(context.state)[key]),
+    has=lambda state, key: key in _map_policies_including_builtin(state),
+    order=lambda state: sorted(_map_policies_including_builtin(state)),
+    item=lambda context, key: make_security_policy_item(_map_policies_including_builtin(context.state)[key]),
 )
 ROUTES = make_crud_routes(SECURITY_POLICY, CreateSecurityPolicy, UpdateSecurityPolicy, DeleteSecurityPolicy)
 RESOURCE_TYPES = (SECURITY_POLICY,)

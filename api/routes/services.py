@@ -12,17 +12,17 @@ from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from api.views.service import ServiceDetail, ServiceItem, make_service_detail, make_service_item
 from consensus.authorization.access import Access
 from consensus.commands import CreateService, DeleteService, UpdateService
-from consensus.model.namespace import DEFAULT, Name, Reference, short
-from consensus.model.network import Network
-from consensus.model.quantity import duration_problems
+from consensus.model.namespace import DEFAULT, Name, Reference, strip_namespace
+from consensus.model.overlay_network import Network
 from consensus.model.service import ServiceChange, ServiceCheck, Strategy
+from consensus.model.sizes_and_durations import duration_problems
 
 PROTOCOLS = ("http", "https", "tcp", "command")
 
@@ -46,7 +46,7 @@ SERVICE = ResourceType(
     table="services",
     item=lambda context, key: make_service_item(context.state, context.state.services[key]),
     detail=lambda context, key: make_service_detail(context.state, context.state.services[key]),
-    listing=Listing("services", ServiceItem),
+    listing=ListEndpointSpec("services", ServiceItem),
     type=ServiceDetail,
     hidden=frozenset({"apps"}),
 )
@@ -54,9 +54,9 @@ SERVICE = ResourceType(
 
 async def create_service(call: Call) -> Response:
     """Create a service that belongs to no app."""
-    body = await call.resolve_new_namespace(await call.decode_body(CreateBody))
+    body = await call.with_resolved_namespace(await call.decode_body(CreateBody))
     raise_for_problems(_list_service_problems(body, Strategy.ROUND_ROBIN, _get_service_ip_range(call)))
-    await call.propose(CreateService(name=body.name, namespace=body.namespace, **body.given()))
+    await call.propose(CreateService(name=body.name, namespace=body.namespace, **body.get_changed_settings()))
     return Response(Message(name=body.name, message="Service created successfully"), status=201)
 
 
@@ -64,20 +64,20 @@ async def update_service(call: Call) -> Response:
     """Update a service. Omitted fields are unchanged."""
     name = call.path["service_name"]
     body = await call.decode_body(ServiceChange)
-    if not body.given():
+    if not body.get_changed_settings():
         raise InvalidRequest(f"expected at least one of {', '.join(ServiceChange.__struct_fields__)}")
     service = call.state.services.get(name)
     strategy = Strategy.ROUND_ROBIN if service is None else service.load_balancing_strategy
     raise_for_problems(_list_service_problems(body, strategy, _get_service_ip_range(call)))
-    await call.propose(UpdateService(name=name, **body.given()))
-    return Response(Message(name=short(name), message="Service updated successfully"))
+    await call.propose(UpdateService(name=name, **body.get_changed_settings()))
+    return Response(Message(name=strip_namespace(name), message="Service updated successfully"))
 
 
 async def delete_service(call: Call) -> Response:
     """Delete a service that no app uses."""
     name = call.path["service_name"]
     await call.propose(DeleteService(name))
-    return Response(Message(name=short(name), message="Service deleted successfully"))
+    return Response(Message(name=strip_namespace(name), message="Service deleted successfully"))
 
 
 def _get_service_ip_range(call: Call) -> str:
@@ -118,7 +118,7 @@ def _list_health_check_problems(check: ServiceCheck) -> list[tuple[str, str]]:
     return problems + [(f"health_check.{name}", text) for name, text in invalid]
 
 
-_SERVICE = Subject("services", "service_name")
+_SERVICE = RouteTargetRow("services", "service_name")
 ROUTES = (
     make_list_route(SERVICE, "/services", "services.list_services", "List the services."),
     Route(

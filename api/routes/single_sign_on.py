@@ -17,14 +17,14 @@ from api.dispatch.call import Call
 from api.http.errors import ApiError, AuthenticationFailed, NotFound, PermissionDenied, Unavailable, translate_refusal
 from api.http.responses import Response
 from api.resources.route import Route
-from api.routes.auth import LoginAnswer, start_session
+from api.routes.auth import LoginAnswer, issue_session_token
 from consensus.authorization.access import Access
 from consensus.commands import RecordProviderLogin
 from consensus.model.login_provider import LoginProvider
-from consensus.model.quantity import duration_s
+from consensus.model.sizes_and_durations import duration_s
 from consensus.model.user import User
 from consensus.outcomes import Refusal
-from consensus.queries.security.provider_users import find_account
+from consensus.queries.security.sso_users import find_user_by_issuer_and_subject
 
 _Text = Annotated[str, Meta(max_length=16384)]
 _GROUPS_SHOWN = 10
@@ -100,28 +100,30 @@ async def list_sign_on_choices(call: Call) -> Response:
 async def start_sign_on(call: Call) -> Response:
     """Start a single sign-on login."""
     body = await call.decode_body(SignOnStartBody)
-    provider = _find_provider(call, body.provider)
-    metadata = await call.services.get_shared(OidcClient).discover(provider)
-    flow = flows.begin(provider, terminal_port=body.terminal_port, now_s=call.now_s)
+    provider = _require_login_provider(call, body.provider)
+    metadata = await call.services.get_or_create_singleton(OidcClient).discover(provider)
+    flow = flows.begin_login_flow(provider, terminal_port=body.terminal_port, now_s=call.now_s)
     url = flows.format_authorization_url(metadata.authorization_endpoint, provider, flow, metadata.scopes_supported)
-    return Response(SignOnFlow(authorization_url=url, state=flow.state, flow=flows.seal(flow, call.deps.token_key())))
+    return Response(
+        SignOnFlow(authorization_url=url, state=flow.state, flow=flows.encrypt_login_flow(flow, call.deps.token_key()))
+    )
 
 
 async def finish_sign_on(call: Call) -> Response:
     """Finish a single sign-on login, which creates the user or updates their groups and tenants."""
     body = await call.decode_body(SignOnFinishBody)
-    provider = _find_provider(call, body.provider)
+    provider = _require_login_provider(call, body.provider)
     name, login = f"@{provider.name}", f"provider:{provider.name}"
     try:
         flow = _decrypt_and_check_flow(call, provider, body)
-        claims = await call.services.get_shared(OidcClient).exchange_code(
+        claims = await call.services.get_or_create_singleton(OidcClient).exchange_code(
             provider, flow, code=body.code, issuer=body.iss
         )
-        account = find_account(call.state, provider.issuer, claims["sub"])
+        account = find_user_by_issuer_and_subject(call.state, provider.issuer, claims["sub"])
         name = id_token.read_username(claims, provider.username_claim) + name if account is None else account.user_id
         user = await _record_login(call, provider, flow, claims)
     except ApiError as error:
-        call.services.journal.note(
+        call.services.journal.add_record(
             user_id=name,
             address=call.address,
             action=call.route.name,
@@ -131,10 +133,10 @@ async def finish_sign_on(call: Call) -> Response:
             login=login,
         )
         raise
-    return Response(start_session(call, user, login, longest_s=duration_s(provider.session_lifetime)))
+    return Response(issue_session_token(call, user, login, longest_s=duration_s(provider.session_lifetime)))
 
 
-def _find_provider(call: Call, name: str) -> LoginProvider:
+def _require_login_provider(call: Call, name: str) -> LoginProvider:
     """Return the login provider with this name.
 
     Raises NotFound if there is none, and Unavailable while this node's copy of the cluster state must not be used to
@@ -150,7 +152,7 @@ def _find_provider(call: Call, name: str) -> LoginProvider:
 
 def _decrypt_and_check_flow(call: Call, provider: LoginProvider, body: SignOnFinishBody) -> flows.LoginFlow:
     """Decrypt the login flow and check that the provider's response belongs to it. Raises AuthenticationFailed."""
-    flow = flows.unseal(body.flow, call.deps.token_keys(), now_s=call.now_s)
+    flow = flows.decrypt_login_flow(body.flow, call.deps.token_keys(), now_s=call.now_s)
     if flow.issuer != provider.issuer:
         raise AuthenticationFailed("provider: the login began at another provider")
     if flow.state != body.state:
@@ -166,7 +168,10 @@ async def _record_login(call: Call, provider: LoginProvider, flow: flows.LoginFl
     mapped = tuple(sorted(groups & {mapping.provider_group for mapping in provider.mappings}))
     # Anyone can get an account at a public provider, so users without a mapping or an existing account must not cause
     # writes to the Raft log.
-    if provider.match(mapped) or find_account(call.state, provider.issuer, claims["sub"]) is not None:
+    if (
+        provider.match_group_mappings(mapped)
+        or find_user_by_issuer_and_subject(call.state, provider.issuer, claims["sub"]) is not None
+    ):
         command = RecordProviderLogin(
             issuer=provider.issuer,
             subject=claims["sub"],
@@ -179,7 +184,7 @@ async def _record_login(call: Call, provider: LoginProvider, flow: flows.LoginFl
         outcome = (await call.deps.proposer.propose(command, timeout_s=call.deps.settings.propose_timeout_s)).outcome
         if isinstance(outcome, Refusal):
             raise translate_refusal(outcome)
-    account = find_account(call.state, provider.issuer, claims["sub"])
+    account = find_user_by_issuer_and_subject(call.state, provider.issuer, claims["sub"])
     if account is None or account.is_suspended:
         shown = ", ".join(repr(group[:100]) for group in sorted(groups)[:_GROUPS_SHOWN]) or "nothing"
         if provider.groups_claim == "email" and claims.get("email") and not groups:

@@ -16,8 +16,8 @@ async def get_stack_adoption(call: Call) -> Response:
     from api.stacks.adoption.planner import describe_adoption_inputs
 
     name = parse_stack_name(call.path["stack_name"])
-    call.identity.authorise_in(VIEW_ENV, name)
-    services = call.query.words("services")
+    call.identity.authorise_in_namespace(VIEW_ENV, name)
+    services = call.query.parse_comma_list("services")
     return Response(await describe_adoption_inputs(call, name, call.query.text("directory") or "", services))
 
 

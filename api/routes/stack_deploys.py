@@ -5,21 +5,21 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from api.deploy_engine.execution import Deployed, dry_run_plan
+from api.deploy_engine.execution import DeployResult, dry_run_plan
 from api.deploy_engine.submission import Timeout, retry_on_stack_change
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.route import Route
-from api.routes.stacks import require_visible_apps
-from api.stacks.deploying import StackAnswer
+from api.routes.stacks import require_visible_stack_apps
+from api.stacks.compose_deploy import StackAnswer
 from api.stacks.rollbacks import prepare_checkpoint_rollback, prepare_rollback_to_deploy, submit_rollback
 from api.views.stack_deploy import StackDeployDetail, StackDeployItem, make_stack_deploy_detail, make_stack_deploy_item
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import AdvanceStackDeploy
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus, make_deploy_id
-from consensus.queries.stacks.stack_deploys import find_checkpoint, list_deploys
+from consensus.queries.stacks.stack_deploys import find_rollback_checkpoint, list_deploys
 
 
 class StackRedeployBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -30,7 +30,7 @@ class StackRedeployBody(Struct, frozen=True, forbid_unknown_fields=True, omit_de
 
 async def list_stack_deploys(call: Call) -> Response:
     """List the retained deploys of a stack, newest first."""
-    require_visible_apps(call)
+    require_visible_stack_apps(call)
     state, now_s, watch_s = call.state, call.now_s, call.deps.deploy_watch_s
     rows = list_deploys(state, call.path["stack_name"])[::-1]
     return await call.paginate(rows, lambda row: make_stack_deploy_item(state, row, now_s, watch_s))
@@ -44,8 +44,8 @@ async def get_stack_deploy(call: Call) -> Response:
 async def cancel_stack_deploy(call: Call) -> Response:
     """Cancel a deploy in progress, which rolls the stack back. A running migration finishes first."""
     stack = _require_deploy(call).stack
-    call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:update"), stack)
-    await retry_on_stack_change(call, stack, lambda: _cancel(call))
+    call.identity.authorise_in_namespace(RequiredPermission(Access.OPERATE, "apps:update"), stack)
+    await retry_on_stack_change(call, stack, lambda: _cancel_deploy(call))
     return _make_deploy_response(call, _require_deploy(call))
 
 
@@ -56,9 +56,9 @@ async def redeploy_stack(call: Call) -> Response:
     """
     body = await call.decode_body(StackRedeployBody) if await call.has_body() else StackRedeployBody()
     stack = _require_deploy(call).stack
-    call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:update"), stack)
+    call.identity.authorise_in_namespace(RequiredPermission(Access.OPERATE, "apps:update"), stack)
 
-    async def attempt() -> Deployed:
+    async def attempt() -> DeployResult:
         return await submit_rollback(
             call, await prepare_rollback_to_deploy(call, _require_deploy(call)), body.timeout or 0.0
         )
@@ -67,12 +67,12 @@ async def redeploy_stack(call: Call) -> Response:
     return Response(StackAnswer(name=stack, message="Stack rollback started", **asdict(done)))
 
 
-async def _cancel(call: Call) -> None:
+async def _cancel_deploy(call: Call) -> None:
     row = _require_deploy(call)
     if row.status.is_final or row.status is StackDeployStatus.ROLLING_BACK:
         raise Conflict(f"deploy {row.number} of stack {row.stack!r} cannot be cancelled: its status is {row.status}")
     status, message = StackDeployStatus.ROLLING_BACK, f"cancelled by {call.identity.username}"
-    if (known := find_checkpoint(call.state, row)) is None:
+    if (known := find_rollback_checkpoint(call.state, row)) is None:
         status, message = StackDeployStatus.FAILED, f"{message}; there is nothing to roll back to, so its services stay"
     else:
         # The leader rolls back with the permissions of the deploy's author, so check that the caller may make the same
@@ -86,7 +86,7 @@ async def _cancel(call: Call) -> None:
 
 
 def _require_deploy(call: Call) -> StackDeploy:
-    require_visible_apps(call)
+    require_visible_stack_apps(call)
     stack, number = call.path["stack_name"], call.path["number"]
     if not (number.isascii() and number.isdecimal() and len(number) < 19):
         raise InvalidRequest(f"number: expected the number of a deploy, got {number[:40]!r}")
@@ -102,7 +102,7 @@ def require_numbered_deploy(call: Call, stack: str, number: int) -> StackDeploy:
 
 
 def _make_deploy_response(call: Call, row: StackDeploy) -> Response:
-    shows_logs = call.identity.reach(RequiredPermission(Access.VIEW, "logs:read")).holds(row.stack)
+    shows_logs = call.identity.get_allowed_namespaces(RequiredPermission(Access.VIEW, "logs:read")).holds(row.stack)
     return Response(
         make_stack_deploy_detail(call.state, row, call.now_s, call.deps.deploy_watch_s, shows_logs=shows_logs)
     )
@@ -114,7 +114,7 @@ ROUTES = (
         path="/stacks/{stack_name}/deploys",
         access=Access.SELF,
         handler=list_stack_deploys,
-        listing=Listing("deploys", StackDeployItem),
+        listing=ListEndpointSpec("deploys", StackDeployItem),
     ),
     Route(
         method="GET",

@@ -11,14 +11,19 @@ from api.dispatch.call import Call
 from api.http.errors import NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.route import Route
-from api.routes.stacks import require_visible_apps
-from api.views.stack_history import StackHistoryEntry, describe_history_entry, list_closing_lines, list_opening_lines
+from api.routes.stacks import require_visible_stack_apps
+from api.views.stack_history import (
+    StackHistoryEntry,
+    describe_history_entry,
+    list_closing_log_lines,
+    list_opening_log_lines,
+)
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from runtime.container_access import NodeUnreachable
-from runtime.pipelines.logs import MAX_LOG_BYTES, READ_LOG, LogPart, LogRequest
+from runtime.pipelines.logs import MAX_LOG_BYTES, READ_LOG, LogChunk, LogRequest
 
 _OFFSET_AFTER_OPENING, _OFFSET_AFTER_CLOSING = 4 * MAX_LOG_BYTES, 4 * MAX_LOG_BYTES + 1
 """Sentinel log offsets. One is returned after the lines that the API generates at the start of a log, and the other
@@ -47,7 +52,7 @@ class StackHistoryLog(Struct, frozen=True):
 
 async def list_stack_history(call: Call) -> Response:
     """List the retained deploys, failed builds, rollbacks and restores of a stack, newest first."""
-    require_visible_apps(call)
+    require_visible_stack_apps(call)
     state, now_s, watch_s = call.state, call.now_s, call.deps.deploy_watch_s
     entries = list_history_entries(state, call.path["stack_name"])[::-1]
     return await call.paginate(entries, lambda entry: describe_history_entry(state, entry, now_s, watch_s))
@@ -55,24 +60,30 @@ async def list_stack_history(call: Call) -> Response:
 
 async def get_stack_history_entry(call: Call) -> Response:
     """Get an entry of a stack's history."""
-    return Response(describe_history_entry(call.state, _require_entry(call), call.now_s, call.deps.deploy_watch_s))
+    return Response(
+        describe_history_entry(call.state, _require_history_entry(call), call.now_s, call.deps.deploy_watch_s)
+    )
 
 
 async def get_stack_history_log(call: Call) -> Response:
     """Get a chunk of a history entry's log, which covers the git clone, the build and the result."""
-    entry = _require_entry(call)
-    call.identity.authorise_in(RequiredPermission(Access.VIEW, "logs:read"), call.path["stack_name"])
+    entry = _require_history_entry(call)
+    call.identity.authorise_in_namespace(RequiredPermission(Access.VIEW, "logs:read"), call.path["stack_name"])
     item, run = describe_history_entry(call.state, entry, call.now_s, call.deps.deploy_watch_s), entry.run
     offset, has_ended = call.query.integer("offset", least=0) or 0, item.is_final and (run is None or run.status.ended)
-    part = LogPart([], offset) if offset >= _OFFSET_AFTER_OPENING else await _read_run_log(call, entry, item, offset)
+    part = (
+        LogChunk([], offset)
+        if offset >= _OFFSET_AFTER_OPENING
+        else await _read_pipeline_run_log(call, entry, item, offset)
+    )
     if has_ended and not part.lines and offset < _OFFSET_AFTER_CLOSING:
-        part = LogPart(
-            list(list_closing_lines(entry, item, has_run_log=offset < _OFFSET_AFTER_OPENING)), _OFFSET_AFTER_CLOSING
+        part = LogChunk(
+            list(list_closing_log_lines(entry, item, has_run_log=offset < _OFFSET_AFTER_OPENING)), _OFFSET_AFTER_CLOSING
         )
     return Response(StackHistoryLog(part.lines, part.next_offset, has_ended, item.message, run.attempt if run else 0))
 
 
-async def _read_run_log(call: Call, entry: HistoryEntry, item: StackHistoryEntry, offset: int) -> LogPart:
+async def _read_pipeline_run_log(call: Call, entry: HistoryEntry, item: StackHistoryEntry, offset: int) -> LogChunk:
     """Return the next lines of the pipeline run's log.
 
     If the entry has no such log, or the log was lost with its node, return opening lines generated from the cluster
@@ -83,16 +94,16 @@ async def _read_run_log(call: Call, entry: HistoryEntry, item: StackHistoryEntry
         try:
             part = await call.deps.nodes.call(run.node_id, READ_LOG, LogRequest(run.id, offset))
         except NodeUnreachable as error:
-            part, remarks = LogPart([], offset), [f"warning: the output of the build is unavailable: {error}"]
+            part, remarks = LogChunk([], offset), [f"warning: the output of the build is unavailable: {error}"]
         if part.lines or (offset and not remarks):
             return part
     if run is not None and not run.status.ended:
-        return LogPart([], offset)
-    return LogPart([*remarks, *list_opening_lines(entry, item)], _OFFSET_AFTER_OPENING)
+        return LogChunk([], offset)
+    return LogChunk([*remarks, *list_opening_log_lines(entry, item)], _OFFSET_AFTER_OPENING)
 
 
-def _require_entry(call: Call) -> HistoryEntry:
-    require_visible_apps(call)
+def _require_history_entry(call: Call) -> HistoryEntry:
+    require_visible_stack_apps(call)
     stack, wanted = call.path["stack_name"], call.path["entry"]
     for entry in list_history_entries(call.state, stack):
         if wanted == entry.number or (entry.run is not None and wanted == entry.run.id):
@@ -107,7 +118,7 @@ ROUTES = (
         path=_PATH,
         access=Access.SELF,
         handler=list_stack_history,
-        listing=Listing("entries", StackHistoryEntry),
+        listing=ListEndpointSpec("entries", StackHistoryEntry),
     ),
     Route(
         method="GET",

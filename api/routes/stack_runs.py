@@ -7,7 +7,7 @@ from api.formats.compose.stored.stored_variables import list_secret_variables
 from api.http.responses import Response
 from api.resources.route import Route
 from api.routes.stacks import parse_stack_name
-from api.stacks.one_off import OneOffAnswer, OneOffBody, prepare_one_off
+from api.stacks.one_off_container import OneOffAnswer, OneOffBody, prepare_one_off_container
 from consensus.authorization.access import VIEW_ENV, Access
 
 
@@ -19,8 +19,8 @@ async def prepare_run(call: Call) -> Response:
     """
     body = await call.decode_body(OneOffBody)
     name = parse_stack_name(call.path["stack_name"])
-    call.identity.authorise_in(VIEW_ENV, name)
-    return Response(await prepare_one_off(call, name, body, list_secret_variables(call, name)))
+    call.identity.authorise_in_namespace(VIEW_ENV, name)
+    return Response(await prepare_one_off_container(call, name, body, list_secret_variables(call, name)))
 
 
 ROUTES = (

@@ -5,25 +5,25 @@ from __future__ import annotations
 from msgspec import Struct
 
 from api.deploy_engine.settings_patch import StackSettingsChange
-from api.deploy_engine.settings_store import load_settings
+from api.deploy_engine.settings_store import load_settings_for_next_deploy
 from api.dispatch.call import Call, raise_for_problems
 from api.formats.compose.loader.built_images import GENERATED_MARKER
 from api.formats.compose.stored.stored_files import load_files
 from api.http.responses import Response
 from api.resources.route import Route
-from api.routes.stacks import parse_stack_name, require_visible_apps
-from api.stacks.deploying import StackAnswer
+from api.routes.stacks import parse_stack_name, require_visible_stack_apps
+from api.stacks.compose_deploy import StackAnswer
 from api.stacks.settings.change import change_settings
 from api.stacks.settings.view import StackSettingsAnswer, describe_settings
 from api.views.stack import LABEL
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.model.build_settings import BuildSettings
-from consensus.model.missing_database import URL_ENGINES
-from consensus.model.namespace import short
+from consensus.model.database_connection_errors import URL_ENGINES
+from consensus.model.namespace import strip_namespace
 from consensus.model.setting import read_settings_section
-from consensus.model.stack_build import StackBuild
+from consensus.model.stack_build_settings import StackBuild
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.stack_deploys import find_settings_version
+from consensus.queries.stacks.stack_deploys import find_newest_settings_version
 from consensus.store.tables import list_rows_by_label
 
 
@@ -56,10 +56,10 @@ class StackVariablesAnswer(Struct, frozen=True):
 async def get_stack_settings(call: Call) -> Response:
     """Get the variables, routes and other settings of a stack, each with its source. Secret values are null."""
     name = call.path["stack_name"]
-    exists = find_settings_version(call.state, name) or find_stack_pipeline(call.state, name) is not None
-    if not (call.identity.reach(VIEW_ENV).holds(name) and exists):
-        require_visible_apps(call)
-    call.identity.authorise_in(VIEW_ENV, name)
+    exists = find_newest_settings_version(call.state, name) or find_stack_pipeline(call.state, name) is not None
+    if not (call.identity.get_allowed_namespaces(VIEW_ENV).holds(name) and exists):
+        require_visible_stack_apps(call)
+    call.identity.authorise_in_namespace(VIEW_ENV, name)
     return Response(await describe_settings(call, name))
 
 
@@ -74,27 +74,30 @@ async def update_stack_settings(call: Call) -> Response:
     name = parse_stack_name(call.path["stack_name"])
     raise_for_problems(body.problems())
     for need in (VIEW_ENV, RequiredPermission(Access.OPERATE, "apps:update")):
-        call.identity.authorise_in(need, name)
+        call.identity.authorise_in_namespace(need, name)
     return Response(await change_settings(call, name, body))
 
 
 async def get_stack_variables(call: Call) -> Response:
     """Get the variables to interpolate into a stack's files before a deploy. An unknown stack has none."""
     name = parse_stack_name(call.path["stack_name"])
-    if not call.identity.reach(VIEW_ENV).holds(name):
-        require_visible_apps(call)
-    call.identity.authorise_in(VIEW_ENV, name)
-    settings, images = load_settings(call, name), read_settings_section(call.state.settings, BuildSettings)
+    if not call.identity.get_allowed_namespaces(VIEW_ENV).holds(name):
+        require_visible_stack_apps(call)
+    call.identity.authorise_in_namespace(VIEW_ENV, name)
+    settings, images = (
+        load_settings_for_next_deploy(call, name),
+        read_settings_section(call.state.settings, BuildSettings),
+    )
     members = [app.spec.name for app in list_rows_by_label(call.state, "apps", name, LABEL, name)]
     members += [job.spec.name for job in list_rows_by_label(call.state, "jobs", name, LABEL, name)]
-    has_own_files = not settings.added_services.issuperset(map(short, members))
+    has_own_files = not settings.added_services.issuperset(map(strip_namespace, members))
     given = {*settings.all_variables, *(each.variable for each in settings.databases.values())}
     given.update(key for each in settings.services.values() for key in each.variables)
     unset = [] if has_own_files else [key for key in URL_ENGINES if key not in given]
     if has_own_files and (files := await load_files(call, name)) is not None:
         has_own_files = not files.file.startswith(GENERATED_MARKER)
     # Older clients would pass a database's password on to every service that reads `.env`.
-    variables, of_databases = settings.file_variables, settings.database_variables
+    variables, of_databases = settings.interpolation_variables, settings.database_variables
     own = {key: text for key, text in variables.items() if key not in of_databases or key in settings.all_variables}
     return Response(
         StackVariablesAnswer(own, images, has_own_files, of_databases, unset, settings.build, settings.build_secrets)

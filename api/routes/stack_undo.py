@@ -11,8 +11,8 @@ from api.dispatch.call import Call
 from api.http.responses import Response
 from api.resources.route import Route
 from api.routes.stack_deploys import require_numbered_deploy
-from api.routes.stacks import require_visible_apps
-from api.stacks.undo import StackUndoAnswer, undo_change
+from api.routes.stacks import require_visible_stack_apps
+from api.stacks.undo import StackUndoAnswer, undo_last_stack_change
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 
 
@@ -37,14 +37,14 @@ async def undo_stack_change(call: Call) -> Response:
     are not rolled back.
     """
     body = await call.decode_body(StackChangeUndoBody) if await call.has_body() else StackChangeUndoBody()
-    require_visible_apps(call)
+    require_visible_stack_apps(call)
     stack = call.path["stack_name"]
     for need in (VIEW_ENV, RequiredPermission(Access.OPERATE, "apps:update")):
-        call.identity.authorise_in(need, stack)
+        call.identity.authorise_in_namespace(need, stack)
 
     async def attempt() -> StackUndoAnswer:
         chosen = None if body.deploy is None else require_numbered_deploy(call, stack, body.deploy)
-        return await undo_change(call, stack, chosen, body.timeout or 0.0, dry_run=body.dry_run)
+        return await undo_last_stack_change(call, stack, chosen, body.timeout or 0.0, dry_run=body.dry_run)
 
     return Response(await retry_on_stack_change(call, stack, attempt))
 

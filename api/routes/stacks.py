@@ -17,42 +17,42 @@ from msgspec.structs import asdict, replace
 from api.containers.app_logs import LogSource
 from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.execution import DeployedObject
-from api.deploy_engine.layer_data import list_stack_layer_data
 from api.deploy_engine.pipeline_variables import plan_secret_variable_removal
-from api.deploy_engine.removal import StackRemovalPlan
-from api.deploy_engine.settings_store import load_settings
-from api.deploy_engine.stack_jobs import plan_job_starts, plan_job_stops
+from api.deploy_engine.secret_substitution import map_secret_references
+from api.deploy_engine.settings_store import load_settings_for_next_deploy
+from api.deploy_engine.stack_jobs import plan_scheduled_job_resumption, plan_scheduled_job_suspension
+from api.deploy_engine.stack_removal import StackRemovalPlan
 from api.deploy_engine.submission import retry_on_stack_change
-from api.deploy_engine.substitutions import map_secret_references
+from api.deploy_engine.writable_layer_data import list_stack_layer_data
 from api.deps import Deps
-from api.dispatch.batch import Operation, RecordWrite, run_atomically
+from api.dispatch.batch import DeployMetadataWrite, Operation, run_atomically
 from api.dispatch.call import Call
-from api.dispatch.resource_routes import list_page
+from api.dispatch.resource_routes import make_resource_list_page
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
-from api.formats.compose.stored.renderings import collect_deployed_objects, load_settings_and_rendering
-from api.formats.compose.stored.stored_files import load_files, plan_storage
+from api.formats.compose.stored.rendered_specs import collect_deployed_objects, load_settings_and_rendering
+from api.formats.compose.stored.stored_files import load_files, plan_file_storage
 from api.formats.compose.stored.stored_variables import list_secret_variables
-from api.formats.compose.translation import list_existing_objects
+from api.formats.compose.translation import list_existing_stack_objects
 from api.formats.helm.releases import find_release_secret
-from api.formats.helm.secrets import plan_deletion
+from api.formats.helm.storage_secrets import plan_secret_deletion
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Message, RawResponse, Response, Stream
-from api.resources.listing import Listing
-from api.resources.memo import Memo
-from api.resources.names import get_read_permission
+from api.http.responses import Message, RawResponse, Response, StreamedResponse
+from api.resources.identity_cache import SourceIdentityCache
+from api.resources.listing import ListEndpointSpec
+from api.resources.name_resolution import get_read_permission
 from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
 from api.routes.containers import LOG_PARAMETERS, LOG_STREAMS, LogsAnswer, respond_with_logs
-from api.stacks.deploying import StackAnswer, StackBody, authorise_source, deploy_project
+from api.stacks.compose_deploy import StackAnswer, StackBody, authorise_source_files, deploy_project
 from api.stacks.rollbacks import undo_last_deploy
 from api.stacks.settings.export import export_settings_to_files
 from api.views.job import list_stack_jobs
 from api.views.stack import (
     LABEL,
+    LazyStackView,
     StackDetail,
     StackItem,
-    StackView,
     apps_by_stack,
     has_only_settings,
     list_stack_names,
@@ -61,17 +61,17 @@ from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import DeleteAdoption
 from consensus.model.app import App
 from consensus.model.job import Job
-from consensus.model.namespace import Name, short
+from consensus.model.namespace import Name, strip_namespace
 from consensus.model.stack_deploy import MigrationStatus
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.task import Task
-from consensus.queries.apps.dependencies import is_stopped, list_ended_replicas
-from consensus.queries.stacks.adoptions import find_open_adoption
+from consensus.queries.apps.dependencies import is_app_stopped, list_ended_replicas
+from consensus.queries.stacks.adoptions import find_adoption_in_progress
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.owned_objects import list_clone_created_keys
-from consensus.queries.stacks.stack_deploys import find_open_deploy
+from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
 from consensus.queries.stacks.stack_state import list_migration_records, rolls_back_to_stopped
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
 
@@ -93,13 +93,15 @@ class StackRevertBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defa
 
 
 def _may_see_stack(context: ReadContext, name: str) -> bool:
-    return context.identity.reach(get_read_permission("apps")).holds(name)
+    return context.identity.get_allowed_namespaces(get_read_permission("apps")).holds(name)
 
 
-def _make_stack_view(context: ReadContext, name: str, apps: Sequence[App], watch_s: float = 0.0) -> StackView:
-    may_see = context.identity.reach(VIEW_ENV).holds(name)
-    shows_logs = context.identity.reach(RequiredPermission(Access.VIEW, "logs:read")).holds(name)
-    return StackView(context.state, name, apps, context.now_s, watch_s, shows_variables=may_see, shows_logs=shows_logs)
+def _make_stack_view(context: ReadContext, name: str, apps: Sequence[App], watch_s: float = 0.0) -> LazyStackView:
+    may_see = context.identity.get_allowed_namespaces(VIEW_ENV).holds(name)
+    shows_logs = context.identity.get_allowed_namespaces(RequiredPermission(Access.VIEW, "logs:read")).holds(name)
+    return LazyStackView(
+        context.state, name, apps, context.now_s, watch_s, shows_variables=may_see, shows_logs=shows_logs
+    )
 
 
 STACK = ResourceType(
@@ -109,46 +111,49 @@ STACK = ResourceType(
     access=Access.SELF,
     has=lambda state, key: key in apps_by_stack(state),
     order=list_stack_names,
-    item=lambda context, key: _make_stack_view(context, key, context.stacks[key]).make_item(),
+    item=lambda context, key: _make_stack_view(context, key, context.apps_by_stack[key]).make_item(),
     detail=lambda context, key: _make_stack_view(
-        context, key, context.stacks[key], context.deploy_watch_s
+        context, key, context.apps_by_stack[key], context.deploy_watch_s
     ).make_detail(),
     visible=_may_see_stack,
-    listing=Listing("stacks", StackItem),
+    listing=ListEndpointSpec("stacks", StackItem),
     type=StackDetail,
 )
 
 
-def _make_view_cache(_: Deps) -> Memo[State, StackView]:
-    return Memo(one_source=True)
+def _make_view_cache(_: Deps) -> SourceIdentityCache[State, LazyStackView]:
+    return SourceIdentityCache(one_source=True)
 
 
 async def list_stacks(call: Call) -> Response:
     """List the stacks that you may see."""
-    context, used = call.read_context, call.read_list_request().used_fields
+    context, used = call.read_context, call.parse_list_options().used_fields
     # Every open dashboard requests this list after each change, so they share the work.
-    views, readable = call.services.get_shared(_make_view_cache), context.identity.reach(VIEW_ENV)
+    views, readable = (
+        call.services.get_or_create_singleton(_make_view_cache),
+        context.identity.get_allowed_namespaces(VIEW_ENV),
+    )
 
     def show(name: str) -> StackItem:
         key = name, readable.holds(name)
         if (view := views.find(key, context.state)) is None:
-            view = _make_stack_view(context, name, context.stacks[name])
-            if not view.depends_on_time:
-                views.keep(key, context.state, view)
+            view = _make_stack_view(context, name, context.apps_by_stack[name])
+            if not view.can_change_with_time:
+                views.store(key, context.state, view)
         return view.make_item(used)
 
-    return await list_page(call, STACK, context, show)
+    return await make_resource_list_page(call, STACK, context, show)
 
 
 async def get_stack(call: Call) -> Response:
     """Get a stack with its apps."""
     context, name = call.read_context, call.path["stack_name"]
-    apps = require_visible_apps(call)
+    apps = require_visible_stack_apps(call)
     detail = _make_stack_view(context, name, apps, context.deploy_watch_s).make_detail()
     return Response(replace(detail, data_outside_volumes=await list_stack_layer_data(call, name, apps)))
 
 
-def require_visible_apps(call: Call) -> Sequence[App]:
+def require_visible_stack_apps(call: Call) -> Sequence[App]:
     """Return the apps of the stack named in the request path.
 
     Raises NotFound if the stack does not exist or the user may not see it.
@@ -170,7 +175,7 @@ async def deploy_stack(call: Call) -> Response:
     body = await call.decode_body(StackBody)
     name = parse_stack_name(call.path["stack_name"])
     variables = list_secret_variables(call, name)
-    await authorise_source(call, name, body, variables)
+    await authorise_source_files(call, name, body, variables)
     return Response(await deploy_project(call, name, body, variables))
 
 
@@ -190,9 +195,9 @@ async def revert_stack(call: Call) -> Response:
     The data in volumes stays as it is. Without `failed`, a second request undoes the first rollback.
     """
     body = await call.decode_body(StackRevertBody) if await call.has_body() else StackRevertBody()
-    require_visible_apps(call)
+    require_visible_stack_apps(call)
     name = call.path["stack_name"]
-    call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:update"), name)
+    call.identity.authorise_in_namespace(RequiredPermission(Access.OPERATE, "apps:update"), name)
     done = await retry_on_stack_change(call, name, lambda: undo_last_deploy(call, name, body.checkpoint, body.failed))
     if done is None:
         return Response(StackAnswer(name=name, message="There was nothing to roll back", objects=[], warnings=[]))
@@ -201,14 +206,14 @@ async def revert_stack(call: Call) -> Response:
 
 async def read_compose_file(call: Call) -> Response:
     """Parse a Compose file without deploying it."""
-    from api.formats.compose.reading import read_project
+    from api.formats.compose.server_side_parsing import read_project
 
     body = await call.decode_body(ComposeFiles)
     name = parse_stack_name(call.path["stack_name"])
     # Reveal the stack's contents only to users who may deploy it.
-    may_see = call.identity.reach(VIEW_ENV).holds(name)
-    present = list_existing_objects(call.state, name) if may_see else {}
-    variables = load_settings(call, name).file_variables if may_see else {}
+    may_see = call.identity.get_allowed_namespaces(VIEW_ENV).holds(name)
+    present = list_existing_stack_objects(call.state, name) if may_see else {}
+    variables = load_settings_for_next_deploy(call, name).interpolation_variables if may_see else {}
     return Response(
         await trio.to_thread.run_sync(partial(read_project, name, body, present, stack_variables=variables))
     )
@@ -216,9 +221,9 @@ async def read_compose_file(call: Call) -> Response:
 
 async def get_stack_file(call: Call) -> Response:
     """Get the Compose file of a stack's last deploy, with its accompanying files and variables."""
-    require_visible_apps(call)
+    require_visible_stack_apps(call)
     name = call.path["stack_name"]
-    call.identity.authorise_in(VIEW_ENV, name)
+    call.identity.authorise_in_namespace(VIEW_ENV, name)
     files = await load_files(call, name)
     if files is None:
         raise NotFound(f"the last deploy of stack {name!r} came without its compose file")
@@ -248,21 +253,24 @@ async def delete_stack(call: Call) -> Response:
         _may_see_stack(call.read_context, name)
         and any(list_clone_created_keys(call.state, each, name) for each in _STACK_CONTENT_TABLES)
     ):
-        require_visible_apps(call)
+        require_visible_stack_apps(call)
     detachment = plan_git_disconnect(call.state, name)
     removal = StackRemovalPlan(call, name, volumes=call.query.boolean("volumes"), secrets=call.query.boolean("secrets"))
-    more = (await plan_storage(call, name, None)).operations
+    more = (await plan_file_storage(call, name, None)).operations
     if detachment:
-        # Delete the pipeline as a `RecordWrite`, so that its variables are not saved to stack settings that may be
-        # deleted too.
-        detachment = {title: RecordWrite(each.method, each.path) for title, each in detachment.items()}
-        more = {**more, **_plan_other_deletions(call, name), **plan_secret_variable_removal(call, name)}
+        # Delete the pipeline as a `DeployMetadataWrite`, so that its variables are not saved to stack settings that may
+        # be deleted too.
+        detachment = {title: DeployMetadataWrite(each.method, each.path) for title, each in detachment.items()}
+        more = {**more, **_plan_policy_and_helm_deletion(call, name), **plan_secret_variable_removal(call, name)}
     if has_only_settings(call.state, name):
-        more = {**more, "settings": RecordWrite("DELETE", f"/security/secrets/{SETTINGS_SECRET}?namespace={name}")}
+        more = {
+            **more,
+            "settings": DeployMetadataWrite("DELETE", f"/security/secrets/{SETTINGS_SECRET}?namespace={name}"),
+        }
     planned = {**detachment, **removal.operations}
     deleted = {each.path for each in planned.values()}
     planned |= {title: each for title, each in more.items() if each.path not in deleted}
-    last = _plan_adoption_deletion(call, name)
+    last = _plan_adoption_record_deletion(call, name)
     if not (planned or last):
         raise Conflict(
             f"only the volumes of clone {name!r} are left: `hivemind stack rm {name} --volumes` deletes them"
@@ -271,29 +279,33 @@ async def delete_stack(call: Call) -> Response:
     return Response(Message(name=name, message="Stack deleted successfully", warnings=removal.warnings))
 
 
-def _plan_adoption_deletion(call: Call, stack: str) -> list[DeleteAdoption]:
+def _plan_adoption_record_deletion(call: Call, stack: str) -> list[DeleteAdoption]:
     """Return the command that deletes the record of a failed Compose project adoption, if there is one.
 
     The cluster rejects the command while the adoption is in progress.
     """
-    if not call.state.get_indexed_keys(lookups.UNSWITCHED_ADOPTIONS, stack):
+    if not call.state.get_indexed_keys(secondary_indexes.UNSWITCHED_ADOPTIONS, stack):
         return []
-    call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:delete"), stack)
+    call.identity.authorise_in_namespace(RequiredPermission(Access.OPERATE, "apps:delete"), stack)
     # If the rollback was refused, deleting the services is what lets the node restart the project.
-    is_stuck = find_open_deploy(call.state, stack) is None and find_open_adoption(call.state, stack) is not None
+    is_stuck = (
+        find_deploy_in_progress(call.state, stack) is None and find_adoption_in_progress(call.state, stack) is not None
+    )
     return [] if is_stuck else [DeleteAdoption(stack)]
 
 
-def _plan_other_deletions(call: Call, stack: str) -> dict[str, Operation]:
+def _plan_policy_and_helm_deletion(call: Call, stack: str) -> dict[str, Operation]:
     """Plan the deletion of a stack's network policies and Helm release, as far as the user has permission."""
     operations = {}
-    if call.identity.reach(RequiredPermission(Access.OPERATE, "network-policies:delete")).holds(None):
+    if call.identity.get_allowed_namespaces(RequiredPermission(Access.OPERATE, "network-policies:delete")).holds(None):
         for policy in list_rows_by_label(call.state, "network_policies", stack, LABEL, stack):
             path = f"/security/network-policies/{policy.name}"
             operations[f"network-policy {policy.name}"] = Operation("DELETE", path)
     release = find_release_secret(call.state, stack, stack)
-    if release is not None and call.identity.reach(RequiredPermission(Access.OPERATE, "secrets:delete")).holds(stack):
-        operations[f"release {stack}"] = plan_deletion(release)
+    if release is not None and call.identity.get_allowed_namespaces(
+        RequiredPermission(Access.OPERATE, "secrets:delete")
+    ).holds(stack):
+        operations[f"release {stack}"] = plan_secret_deletion(release)
     return operations
 
 
@@ -312,8 +324,11 @@ async def stop_stack(call: Call) -> Response:
 
     The stack's scheduled jobs are suspended, and their runs are stopped.
     """
-    changes = {short(app.name): "none" if is_stopped(call.state, app) else "stop" for app in require_visible_apps(call)}
-    return await _stop_start_or_restart_apps(call, changes, plan_job_stops, "Stack stopped successfully")
+    changes = {
+        strip_namespace(app.name): "none" if is_app_stopped(call.state, app) else "stop"
+        for app in require_visible_stack_apps(call)
+    }
+    return await _stop_start_or_restart_apps(call, changes, plan_scheduled_job_suspension, "Stack stopped successfully")
 
 
 async def start_stack(call: Call) -> Response:
@@ -323,16 +338,22 @@ async def start_stack(call: Call) -> Response:
     """
 
     def is_down(app: App) -> bool:
-        return _may_resume(call.state, app) or bool(list_ended_replicas(call.state, app))
+        return _is_stopped_and_startable(call.state, app) or bool(list_ended_replicas(call.state, app))
 
-    changes = {short(app.name): "start" if is_down(app) else "none" for app in require_visible_apps(call)}
-    return await _stop_start_or_restart_apps(call, changes, plan_job_starts, "Stack started successfully")
+    changes = {
+        strip_namespace(app.name): "start" if is_down(app) else "none" for app in require_visible_stack_apps(call)
+    }
+    return await _stop_start_or_restart_apps(call, changes, plan_scheduled_job_resumption, "Stack started successfully")
 
 
 async def restart_stack(call: Call) -> Response:
     """Replace the replicas of all apps of a stack, and start the apps and schedules that were stopped."""
-    changes = {short(app.name): _choose_restart_action(call.state, app) for app in require_visible_apps(call)}
-    return await _stop_start_or_restart_apps(call, changes, plan_job_starts, "Stack restarted successfully")
+    changes = {
+        strip_namespace(app.name): _choose_restart_action(call.state, app) for app in require_visible_stack_apps(call)
+    }
+    return await _stop_start_or_restart_apps(
+        call, changes, plan_scheduled_job_resumption, "Stack restarted successfully"
+    )
 
 
 def _choose_restart_action(state: State, app: App) -> str:
@@ -341,7 +362,7 @@ def _choose_restart_action(state: State, app: App) -> str:
     An app is skipped while a deploy runs its migration. A second run would hide the failure of the first, or keep
     running after its version was rolled back.
     """
-    if _may_resume(state, app):
+    if _is_stopped_and_startable(state, app):
         return "start"
     return (
         "none"
@@ -350,14 +371,14 @@ def _choose_restart_action(state: State, app: App) -> str:
     )
 
 
-def _may_resume(state: State, app: App) -> bool:
+def _is_stopped_and_startable(state: State, app: App) -> bool:
     """Return whether the app is stopped, or about to be, and may be started again.
 
     An app that has zero replicas in its Compose file stays stopped.
     """
     stopped = state.stopped_apps.get(app.name)
     is_disabled = not state.specs[app.name, app.revision].replicas if stopped is None else stopped.by_spec
-    return not is_disabled if is_stopped(state, app) else rolls_back_to_stopped(state, app)
+    return not is_disabled if is_app_stopped(state, app) else rolls_back_to_stopped(state, app)
 
 
 async def _stop_start_or_restart_apps(
@@ -369,7 +390,7 @@ async def _stop_start_or_restart_apps(
     """
     name = call.path["stack_name"]
     # Check the permission even if there is nothing to do.
-    call.identity.authorise_in(RequiredPermission(Access.OPERATE, "apps:update"), name)
+    call.identity.authorise_in_namespace(RequiredPermission(Access.OPERATE, "apps:update"), name)
     operations = {
         f"app {app}": Operation("POST", f"/restart?namespace={name}", {"name": app})
         if verb == "restart"
@@ -386,18 +407,18 @@ async def _stop_start_or_restart_apps(
     return Response(StackAnswer(name=name, message=message, objects=objects, warnings=[]))
 
 
-async def get_stack_logs(call: Call) -> Response | RawResponse | Stream:
+async def get_stack_logs(call: Call) -> Response | RawResponse | StreamedResponse:
     """Get the logs of all apps and jobs of a stack."""
-    require_visible_apps(call)
+    require_visible_stack_apps(call)
     name = call.path["stack_name"]
-    call.identity.authorise_in(RequiredPermission(Access.VIEW, "logs:read"), name)
+    call.identity.authorise_in_namespace(RequiredPermission(Access.VIEW, "logs:read"), name)
 
     def tasks(state: State) -> list[Task]:
         owners: list[App | Job] = [*apps_by_stack(state).get(name, ()), *list_stack_jobs(state, name)]
         return [task for owner in owners for task in state.list_app_tasks(owner.name)]
 
     source = LogSource(tasks, lambda state: name not in apps_by_stack(state))
-    apps = [(app.spec.namespace, short(app.name)) for app in apps_by_stack(call.state).get(name, ())]
+    apps = [(app.spec.namespace, strip_namespace(app.name)) for app in apps_by_stack(call.state).get(name, ())]
     return await respond_with_logs(call, source, apps=apps)
 
 

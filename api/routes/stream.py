@@ -5,13 +5,13 @@ from __future__ import annotations
 from msgspec import Struct
 
 from api.dispatch.call import Call
-from api.dispatch.sockets import SocketCall, SocketRoute
+from api.dispatch.websocket_routes import SocketCall, SocketRoute
 from api.events import websocket as event_socket
 from api.events.feed import EventFeed, EventFilter, EventItem, list_all_stored_events
-from api.events.sse import EventBody
-from api.http.liveness import require_leader_contact
+from api.events.sse import EventStreamBody
+from api.http.leader_contact import require_leader_contact
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Response, Stream
+from api.http.responses import Response, StreamedResponse
 from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT, Pagination
 from api.resources.route import Route
 from consensus.authorization.access import Access
@@ -39,7 +39,9 @@ class EventsAnswer(Struct, frozen=True):
 async def list_events(call: Call) -> Response:
     """List past events."""
     query = call.query
-    wanted = EventFilter.of(call.state, call.reach, query.words("types"), query.words("resources"))
+    wanted = EventFilter.from_query_parameters(
+        call.state, call.reach, query.parse_comma_list("types"), query.parse_comma_list("resources")
+    )
     since = query.text("since")
     limit = query.integer("limit", least=1, most=MAX_LIMIT) or DEFAULT_LIMIT
     offset = query.integer("offset")
@@ -57,15 +59,17 @@ async def list_events(call: Call) -> Response:
     return Response(EventsAnswer(events[offset : offset + limit], total, pagination))
 
 
-async def stream_events(call: Call) -> Stream:
+async def stream_events(call: Call) -> StreamedResponse:
     """Stream events as they happen."""
-    wanted = EventFilter.of(call.state, call.reach, call.query.words("types"), call.query.words("resources"))
+    wanted = EventFilter.from_query_parameters(
+        call.state, call.reach, call.query.parse_comma_list("types"), call.query.parse_comma_list("resources")
+    )
     require_leader_contact(call.deps.cluster)
     # A browser reconnects with its first URL, so the header is the newer position.
     since = call.headers.get("last-event-id") or call.query.text("since")
     feed = EventFeed(call.deps.replica, since=since, wanted=wanted)
-    return Stream(
-        EventBody(
+    return StreamedResponse(
+        EventStreamBody(
             feed,
             call.services.closing,
             call.deps.cluster,
@@ -79,12 +83,14 @@ async def stream_events(call: Call) -> Stream:
 async def event_websocket(call: SocketCall) -> None:
     """Stream events as they happen, one JSON message each. The schema KnownEvent lists their types."""
     query, deps = call.query, call.services.deps
-    wanted = EventFilter.of(deps.replica.state, call.reach, query.words("types"), query.words("resources"))
+    wanted = EventFilter.from_query_parameters(
+        deps.replica.state, call.reach, query.parse_comma_list("types"), query.parse_comma_list("resources")
+    )
     require_leader_contact(deps.cluster)
     since = call.headers.get("last-event-id") or query.text("since")
     feed = EventFeed(deps.replica, since=since, wanted=wanted)
     await call.socket.accept()
-    await event_socket.run(
+    await event_socket.stream_events(
         call.socket,
         feed,
         call.services.closing,

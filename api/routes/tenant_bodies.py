@@ -9,7 +9,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType, field, structs
 
 from api.routes.users import Password, Username
 from consensus.model.namespace import Name
-from consensus.model.quantity import Memory
+from consensus.model.sizes_and_durations import Memory
 from consensus.model.tenant import Defaults, Isolation, Limit, Quotas, TenantRole
 
 Text = Annotated[str, Meta(max_length=500)]
@@ -38,8 +38,8 @@ class TenantBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield a (field, message) pair for each validation error that the field types cannot catch."""
-        yield from _prefix_problems("resource_quotas", self.resource_quotas)
-        yield from _prefix_problems("defaults", self.defaults)
+        yield from _list_problems_with_prefix("resource_quotas", self.resource_quotas)
+        yield from _list_problems_with_prefix("defaults", self.defaults)
 
 
 class QuotasBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -51,11 +51,11 @@ class QuotasBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     max_containers: Limit | UnsetType | None = UNSET
     max_services: Limit | UnsetType | None = UNSET
 
-    def given(self) -> dict[str, Any]:
+    def get_set_fields(self) -> dict[str, Any]:
         return {name: value for name, value in structs.asdict(self).items() if value is not UNSET}
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        return Quotas(**self.given()).problems()
+        return Quotas(**self.get_set_fields()).problems()
 
 
 class TenantUpdate(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -70,8 +70,8 @@ class TenantUpdate(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     labels: dict[str, str] | None = None
 
     def problems(self) -> Iterator[tuple[str, str]]:
-        yield from _prefix_problems("resource_quotas", self.resource_quotas)
-        yield from _prefix_problems("defaults", self.defaults)
+        yield from _list_problems_with_prefix("resource_quotas", self.resource_quotas)
+        yield from _list_problems_with_prefix("defaults", self.defaults)
 
 
 class NamespaceBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -89,6 +89,6 @@ class MemberBody(Struct, frozen=True, forbid_unknown_fields=True):
     password: Password | None = None
 
 
-def _prefix_problems(field: str, value: Quotas | QuotasBody | Defaults | None) -> Iterator[tuple[str, str]]:
+def _list_problems_with_prefix(field: str, value: Quotas | QuotasBody | Defaults | None) -> Iterator[tuple[str, str]]:
     for path, text in () if value is None else value.problems():
         yield f"{field}.{path}", text

@@ -17,14 +17,14 @@ from api.dispatch.resource_routes import make_list_route
 from api.http.errors import Conflict, NotFound, PermissionDenied
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.routes import delegation
-from api.routes.owners import describe_user_deletion
+from api.resources.subject import RouteTargetRow
+from api.routes import permission_granting
+from api.routes.owners import describe_user_deletion_effects
 from api.routes.tenant_bodies import MemberBody, NamespaceBody, QuotasBody, TenantBody, TenantUpdate
-from api.routes.tenant_contents import plan_tenant_deletions
+from api.routes.tenant_deletion import plan_tenant_deletions
 from api.routes.top_level_domains import is_top_level_domain
 from api.routes.users import make_user
 from api.views.tenant import (
@@ -55,7 +55,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import DEFAULT, make_valid_name
 from consensus.model.tenant import Tenant
 from consensus.model.user import Role
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 _READ = RequiredPermission(Access.VIEW, "tenants:read")
@@ -89,7 +89,11 @@ class TenantMessage(Struct, frozen=True, kw_only=True):
 def _is_tenant_visible(context: ReadContext, key: str) -> bool:
     """Return whether the user is the tenant's owner or a member, or may read tenants cluster-wide."""
     tenant, user_id = context.state.tenants[key], context.identity.user_id
-    return context.identity.reach(_READ).everywhere or user_id == tenant.owner_id or user_id in tenant.members
+    return (
+        context.identity.get_allowed_namespaces(_READ).everywhere
+        or user_id == tenant.owner_id
+        or user_id in tenant.members
+    )
 
 
 TENANT = ResourceType(
@@ -102,7 +106,7 @@ TENANT = ResourceType(
     detail=lambda context, key: make_tenant_detail(context.state, context.state.tenants[key], context.now_s),
     type=TenantDetail,
     visible=_is_tenant_visible,
-    listing=Listing("tenants", TenantItem),
+    listing=ListEndpointSpec("tenants", TenantItem),
 )
 
 
@@ -115,7 +119,7 @@ def _require_visible_tenant(call: Call) -> Tenant:
     return tenant
 
 
-def _require_managed_tenant(call: Call) -> Tenant:
+def _require_tenant_as_owner_or_admin(call: Call) -> Tenant:
     """Return the tenant named in the request path, after checking that the user is its owner or an admin.
 
     Raises NotFound or PermissionDenied.
@@ -138,7 +142,7 @@ def _is_namespace_in_use(state: State, namespace: str) -> bool:
         # Tasks and job runs need no check, because their apps and jobs are checked. Alerts only refer to other rows.
         or any(
             state.get_indexed_keys(each, namespace)
-            for each in (*lookups.IN_NAMESPACE.values(), lookups.PREVIEWS_BY_STACK)
+            for each in (*secondary_indexes.IN_NAMESPACE.values(), secondary_indexes.PREVIEWS_BY_STACK)
         )
     )
 
@@ -153,7 +157,9 @@ def _authorise_namespace_assignment(call: Call, namespaces: Iterable[str]) -> No
         for name in namespaces
         if call.state.find_tenant(name) is not None or _is_namespace_in_use(call.state, name)
     ]
-    delegation.require_permissions(call, grants.make_namespace_grant(Role.ADMIN, used), what="the tenant's owner")
+    permission_granting.require_granted_permissions_held(
+        call, grants.make_namespace_grant(Role.ADMIN, used), what="the tenant's owner"
+    )
 
 
 async def get_tenant(call: Call) -> Response:
@@ -174,7 +180,7 @@ async def create_tenant(call: Call) -> Response:
     )
     _authorise_namespace_assignment(call, tenant.namespaces)
     if tenant.owner_id != call.identity.user_id:
-        delegation.require_non_expiring(call, "the tenant's owner")
+        permission_granting.require_non_expiring_credentials(call, "the tenant's owner")
     await call.propose(CreateTenant(tenant=tenant))
     answer = TenantAnswer(
         id=tenant.id,
@@ -198,11 +204,11 @@ async def update_tenant(call: Call) -> Response:
     tenant_id = call.path["tenant_id"]
     before = call.state.tenants.get(tenant_id)
     if before is not None and body.owner_id not in (None, before.owner_id):
-        delegation.authorise_grant(
+        permission_granting.authorise_permanent_grant(
             call, grants.make_namespace_grant(Role.ADMIN, before.namespaces), what="the tenant's owner"
         )
     changes = {name: value for name, value in structs.asdict(body).items() if name != "resource_quotas"}
-    quotas = None if body.resource_quotas is None else body.resource_quotas.given()
+    quotas = None if body.resource_quotas is None else body.resource_quotas.get_set_fields()
     await call.propose(UpdateTenant(tenant_id=tenant_id, quotas=quotas, **changes))
     tenant = call.state.tenants[tenant_id]
     answer = TenantAnswer(
@@ -217,7 +223,7 @@ async def update_tenant(call: Call) -> Response:
 
 async def delete_tenant(call: Call) -> Response:
     """Delete a tenant. Without `cascade`, its namespaces must be empty."""
-    tenant = call.require_row(call.state.tenants, "tenant_id", "tenant")
+    tenant = call.require_row_named_in_path(call.state.tenants, "tenant_id", "tenant")
     cascade, volumes = call.query.boolean(_CASCADE.name), call.query.boolean(_VOLUMES.name)
     operations = list(plan_tenant_deletions(call.state, tenant, volumes=volumes)) if cascade else []
     command = DeleteTenant(tenant_id=tenant.id, kept=cascade and not volumes)
@@ -234,14 +240,14 @@ async def add_namespace(call: Call) -> Response:
 
     The tenant's owner may only add a namespace that nothing uses or refers to. An admin may add any namespace.
     """
-    tenant, body = _require_managed_tenant(call), await call.decode_body(NamespaceBody)
+    tenant, body = _require_tenant_as_owner_or_admin(call), await call.decode_body(NamespaceBody)
     previous = call.state.find_tenant(body.namespace)
     if body.move:
         call.identity.authorise(_UPDATE)
     if (
         previous is not tenant
         and _is_namespace_in_use(call.state, body.namespace)
-        and call.identity.reach(_UPDATE).nowhere
+        and call.identity.get_allowed_namespaces(_UPDATE).nowhere
     ):
         raise PermissionDenied(
             f"namespace {body.namespace!r} is in use: adding it needs permission {_UPDATE.permission}, which role"
@@ -249,7 +255,11 @@ async def add_namespace(call: Call) -> Response:
         )
     if previous is not None and previous is not tenant and not body.move:
         raise Conflict(f"namespace {body.namespace!r} belongs to another tenant; an admin can move it with `move`")
-    if previous is None and is_top_level_domain(body.namespace) and call.identity.reach(_UPDATE).nowhere:
+    if (
+        previous is None
+        and is_top_level_domain(body.namespace)
+        and call.identity.get_allowed_namespaces(_UPDATE).nowhere
+    ):
         raise PermissionDenied(
             f"namespace {body.namespace!r} is a top-level domain, and its services would shadow names such as"
             f" example.{body.namespace}: choose another name, such as {tenant.id}-dev, or ask an admin"
@@ -279,7 +289,7 @@ async def update_quotas(call: Call) -> Response:
     body = await call.decode_body(QuotasBody)
     raise_for_problems(body.problems())
     tenant_id = call.path["tenant_id"]
-    await call.propose(UpdateTenant(tenant_id=tenant_id, quotas=body.given()))
+    await call.propose(UpdateTenant(tenant_id=tenant_id, quotas=body.get_set_fields()))
     return Response(TenantMessage(tenant_id=tenant_id, message="Resource quotas updated successfully"))
 
 
@@ -291,15 +301,15 @@ async def get_usage(call: Call) -> Response:
 
 async def suspend_tenant(call: Call) -> Response:
     """Suspend a tenant, which stops its containers. Specs and data are kept, and nothing new can be created."""
-    return await _set_suspended(call, suspended=True)
+    return await _set_tenant_suspended(call, suspended=True)
 
 
 async def resume_tenant(call: Call) -> Response:
     """Resume a suspended tenant, which starts its containers again."""
-    return await _set_suspended(call, suspended=False)
+    return await _set_tenant_suspended(call, suspended=False)
 
 
-async def _set_suspended(call: Call, *, suspended: bool) -> Response:
+async def _set_tenant_suspended(call: Call, *, suspended: bool) -> Response:
     tenant_id = call.path["tenant_id"]
     await call.propose(SuspendTenant(tenant_id=tenant_id, suspended=suspended))
     done = "suspended" if suspended else "resumed"
@@ -308,8 +318,10 @@ async def _set_suspended(call: Call, *, suspended: bool) -> Response:
 
 async def set_member(call: Call) -> Response:
     """Give a user a role in a tenant, optionally creating the user."""
-    tenant, body = _require_managed_tenant(call), await call.decode_body(MemberBody)
-    delegation.authorise_grant(call, grants.make_namespace_grant(body.role, tenant.namespaces), what="a member")
+    tenant, body = _require_tenant_as_owner_or_admin(call), await call.decode_body(MemberBody)
+    permission_granting.authorise_permanent_grant(
+        call, grants.make_namespace_grant(body.role, tenant.namespaces), what="a member"
+    )
     commands: list[AnyCommand] = []
     if body.password is not None:
         user = await make_user(call, body.username, body.password, role="", tenant=tenant.id)
@@ -323,20 +335,20 @@ async def set_member(call: Call) -> Response:
 
 async def remove_member(call: Call) -> Response:
     """Remove a member from a tenant. A user who was created for the tenant and has no other permissions is deleted."""
-    tenant, user_id = _require_managed_tenant(call), call.path["user_id"]
+    tenant, user_id = _require_tenant_as_owner_or_admin(call), call.path["user_id"]
     if user_id not in tenant.members:
         raise NotFound(f"tenant {tenant.id!r} has no member {user_id!r}")
     user = call.state.users[user_id]
     own = user.tenant == tenant.id and not has_access_beyond_tenant(call.state, user, tenant.id)
-    fates = describe_user_deletion(call, user_id) if own else []
+    fates = describe_user_deletion_effects(call, user_id) if own else []
     await call.propose(DeleteUser(user_id=user_id) if own else SetMember(tenant_id=tenant.id, user_id=user_id))
     return Response(TenantMessage(tenant_id=tenant.id, message="; ".join([f"{user_id} has left the tenant", *fates])))
 
 
-_TENANT = Subject("tenants", "tenant_id")
+_TENANT = RouteTargetRow("tenants", "tenant_id")
 
 
-def _route(method: str, path: str, handler: Any, **more: Any) -> Route[Call]:
+def _make_tenant_route(method: str, path: str, handler: Any, **more: Any) -> Route[Call]:
     subject = _TENANT if "{tenant_id}" in path else None
     return Route(method=method, path=path, handler=handler, subject=subject, **more)
 
@@ -344,7 +356,7 @@ def _route(method: str, path: str, handler: Any, **more: Any) -> Route[Call]:
 _ADMIN_UPDATES = {"access": Access.ADMIN, "permission": "tenants:update"}
 ROUTES = (
     make_list_route(TENANT, "/tenants", "tenants.list_tenants", "List the tenants that you may see."),
-    _route(
+    _make_tenant_route(
         "POST",
         "/tenants",
         create_tenant,
@@ -354,9 +366,11 @@ ROUTES = (
         answer=TenantAnswer,
         status=201,
     ),
-    _route("GET", "/tenants/{tenant_id}", get_tenant, access=Access.SELF, answer=TenantDetail),
-    _route("PUT", "/tenants/{tenant_id}", update_tenant, body=TenantUpdate, answer=TenantAnswer, **_ADMIN_UPDATES),
-    _route(
+    _make_tenant_route("GET", "/tenants/{tenant_id}", get_tenant, access=Access.SELF, answer=TenantDetail),
+    _make_tenant_route(
+        "PUT", "/tenants/{tenant_id}", update_tenant, body=TenantUpdate, answer=TenantAnswer, **_ADMIN_UPDATES
+    ),
+    _make_tenant_route(
         "DELETE",
         "/tenants/{tenant_id}",
         delete_tenant,
@@ -365,7 +379,7 @@ ROUTES = (
         parameters=(_CASCADE, _VOLUMES),
         answer=Message,
     ),
-    _route(
+    _make_tenant_route(
         "POST",
         "/tenants/{tenant_id}/namespaces",
         add_namespace,
@@ -373,22 +387,24 @@ ROUTES = (
         body=NamespaceBody,
         answer=TenantNamespaceAnswer,
     ),
-    _route(
+    _make_tenant_route(
         "DELETE",
         "/tenants/{tenant_id}/namespaces/{namespace}",
         remove_namespace,
         answer=TenantNamespaceAnswer,
         **_ADMIN_UPDATES,
     ),
-    _route(
+    _make_tenant_route(
         "PUT", "/tenants/{tenant_id}/quotas", update_quotas, body=QuotasBody, answer=TenantMessage, **_ADMIN_UPDATES
     ),
-    _route("GET", "/tenants/{tenant_id}/usage", get_usage, access=Access.SELF, answer=TenantUsage),
-    _route("POST", "/tenants/{tenant_id}/suspend", suspend_tenant, answer=TenantMessage, **_ADMIN_UPDATES),
-    _route("POST", "/tenants/{tenant_id}/resume", resume_tenant, answer=TenantMessage, **_ADMIN_UPDATES),
-    _route(
+    _make_tenant_route("GET", "/tenants/{tenant_id}/usage", get_usage, access=Access.SELF, answer=TenantUsage),
+    _make_tenant_route("POST", "/tenants/{tenant_id}/suspend", suspend_tenant, answer=TenantMessage, **_ADMIN_UPDATES),
+    _make_tenant_route("POST", "/tenants/{tenant_id}/resume", resume_tenant, answer=TenantMessage, **_ADMIN_UPDATES),
+    _make_tenant_route(
         "POST", "/tenants/{tenant_id}/members", set_member, access=Access.SELF, body=MemberBody, answer=TenantMessage
     ),
-    _route("DELETE", "/tenants/{tenant_id}/members/{user_id}", remove_member, access=Access.SELF, answer=TenantMessage),
+    _make_tenant_route(
+        "DELETE", "/tenants/{tenant_id}/members/{user_id}", remove_member, access=Access.SELF, answer=TenantMessage
+    ),
 )
 RESOURCE_TYPES = (TENANT,)

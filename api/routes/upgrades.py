@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.containers.upgrades import find_running_upgrade, list_upgrades
+from api.containers.cluster_upgrades import find_running_upgrade, list_upgrades
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, NotFound, Unavailable
 from api.http.parameter import Parameter
 from api.http.responses import Response
 from api.interfaces.upgrade import CANCEL_UPGRADE, START_UPGRADE, Upgrade, UpgradeRequest
-from api.resources.node_names import resolve_node
+from api.resources.node_names import resolve_node_id
 from api.resources.route import Route
 from consensus.authorization.access import Access
 from consensus.model.node import format_node_ids
@@ -28,7 +28,7 @@ class NewUpgrade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     dry_run: bool = False
 
 
-def _check_source_node(call: Call, source: str | None) -> None:
+def _require_source_node_exists(call: Call, source: str | None) -> None:
     if source is not None and source not in call.state.nodes:
         raise InvalidRequest(
             f"source: expected a node such as {format_node_ids(call.state.nodes)}, got {source[:80]!r}"
@@ -41,8 +41,8 @@ async def start_upgrade(call: Call) -> Response:
     Nodes are upgraded one at a time, the leader last. The upgrade stops at the first node that does not come back.
     """
     body = await call.decode_body(NewUpgrade)
-    source = body.source and resolve_node(call.state, call.identity, body.source)
-    _check_source_node(call, source)
+    source = body.source and resolve_node_id(call.state, call.identity, body.source)
+    _require_source_node_exists(call, source)
     nodes = call.deps.nodes
     request = UpgradeRequest(source=source, dry_run=body.dry_run)
     upgrade = await nodes.call(call.deps.cluster.node_id, START_UPGRADE, request)
@@ -54,7 +54,7 @@ async def start_upgrade(call: Call) -> Response:
 async def get_upgrade(call: Call) -> Response:
     """Get the current or the last upgrade."""
     source = call.query.text("source")
-    _check_source_node(call, source)
+    _require_source_node_exists(call, source)
     found, problems = await list_upgrades(call.state, call.deps.nodes, source)
     if found:
         return Response(found[0])

@@ -6,14 +6,14 @@ import trio
 from msgspec import Struct
 
 from api.dispatch.call import Call
-from api.http.byte_body import ByteBody
 from api.http.errors import Conflict, NotFound
-from api.http.responses import Response, Stream
+from api.http.responses import Response, StreamedResponse
+from api.http.streamed_bodies import StreamedByteBody
 from api.resources.route import Route
 from consensus import clock
 from consensus.authorization.access import Access
 from consensus.commands import RewindTimes
-from consensus.queries.future_times import AHEAD_S, find_future_timestamps
+from consensus.queries.future_timestamps import AHEAD_S, find_future_timestamps
 
 BACKUP_TYPE = "application/octet-stream"
 
@@ -67,10 +67,10 @@ async def transfer_leader(call: Call) -> Response:
     return Response(LeaderAnswer(leader, previous, f"Node {leader} is now the leader"))
 
 
-async def back_up(call: Call) -> Stream:
+async def back_up(call: Call) -> StreamedResponse:
     """Download a backup of the replicated state."""
     call.note()
-    return Stream(ByteBody(call.deps.upkeep.backup(), bytes), BACKUP_TYPE)
+    return StreamedResponse(StreamedByteBody(call.deps.upkeep.stream_state_backup(), bytes), BACKUP_TYPE)
 
 
 ROUTES = (

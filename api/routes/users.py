@@ -16,19 +16,19 @@ from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.errors import AuthenticationFailed, InvalidRequest, PermissionDenied
 from api.http.parameter import Parameter
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.routes import delegation
-from api.routes.owners import authorise_new_owner, describe_user_deletion
+from api.resources.subject import RouteTargetRow
+from api.routes import permission_granting
+from api.routes.owners import authorise_new_owner, describe_user_deletion_effects
 from consensus.apply.user import find_api_key_ids, plan_password_change
 from consensus.authorization import grants
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import CreateUser, DeleteUser, UpdateUser
 from consensus.encoding.timestamp import format_utc
 from consensus.model.user import Role, User
-from consensus.queries.security.provider_users import explain_expired_login
+from consensus.queries.security.sso_users import explain_expired_login
 from consensus.queries.security.two_factor import find_second_factor
 from consensus.store.state import State
 
@@ -99,7 +99,7 @@ def make_user_item(state: State, user: User, now_s: float) -> UserItem:
 
 
 def _require_user(call: Call) -> User:
-    return call.require_row(call.state.users, "user_id", "user")
+    return call.require_row_named_in_path(call.state.users, "user_id", "user")
 
 
 USER = ResourceType(
@@ -109,12 +109,12 @@ USER = ResourceType(
     table="users",
     order=lambda state: sorted(state.users, key=lambda i: state.users[i].username),
     item=lambda context, key: make_user_item(context.state, context.state.users[key], context.now_s),
-    listing=Listing("users", UserItem),
+    listing=ListEndpointSpec("users", UserItem),
     access=Access.ADMIN,
 )
 
 
-async def _hash_password(call: Call, username: str, password: str) -> str:
+async def _validate_and_hash_password(call: Call, username: str, password: str) -> str:
     """Hash a new password. Raises InvalidRequest if the password is weak."""
     if (weakness := find_weakness(password, username)) is not None:
         raise InvalidRequest(f"password: {weakness}")
@@ -131,7 +131,7 @@ async def make_user(call: Call, username: str, password: str, *, role: str, tena
     return User(
         id=username,
         username=username,
-        password_hash=await _hash_password(call, username, password),
+        password_hash=await _validate_and_hash_password(call, username, password),
         role=role,
         credentials_version=(1 << 48) + secrets.randbits(48),
         created_at_s=call.now_s,
@@ -139,15 +139,17 @@ async def make_user(call: Call, username: str, password: str, *, role: str, tena
     )
 
 
-def _require_permissions_of(call: Call, user: User) -> None:
+def _require_all_permissions_of_user(call: Call, user: User) -> None:
     """Raise PermissionDenied if `user` has a permission that the caller lacks."""
-    delegation.require_permissions(call, grants.compute_user_grant(call.state, user), what=f"user {user.username}")
+    permission_granting.require_granted_permissions_held(
+        call, grants.compute_user_grant(call.state, user), what=f"user {user.username}"
+    )
 
 
 async def create_user(call: Call) -> Response:
     """Create a user."""
     body = await call.decode_body(UserBody)
-    delegation.authorise_grant(
+    permission_granting.authorise_permanent_grant(
         call, grants.compute_roles_grant(call.state, [body.role]), what=f"a user of role {body.role}"
     )
     user = await make_user(call, body.username, body.password, role=body.role)
@@ -163,11 +165,11 @@ async def delete_user(call: Call) -> Response:
     """
     user_id, heir = call.path["user_id"], call.query.text("hand_to") or ""
     if user_id in call.state.users:
-        _require_permissions_of(call, _require_user(call))
+        _require_all_permissions_of_user(call, _require_user(call))
     if heir == user_id:
         raise InvalidRequest("parameter 'hand_to': expected a user other than the one being deleted")
     heir = heir and authorise_new_owner(call, heir, field="parameter 'hand_to'")
-    warnings = describe_user_deletion(call, user_id, heir)
+    warnings = describe_user_deletion_effects(call, user_id, heir)
     await call.propose(DeleteUser(user_id=user_id, heir=heir))
     return Response(Message(id=user_id, message="User deleted successfully", warnings=warnings))
 
@@ -182,10 +184,10 @@ async def set_password(call: Call) -> Response:
         await check_own_password(call, body.current_password, field="current_password")
     else:
         call.identity.authorise(_UPDATE)
-        _require_permissions_of(call, _require_user(call))
-        delegation.require_non_expiring(call, "a password")
+        _require_all_permissions_of_user(call, _require_user(call))
+        permission_granting.require_non_expiring_credentials(call, "a password")
     user = _require_user(call)
-    password_hash = await _hash_password(call, user.username, body.password)
+    password_hash = await _validate_and_hash_password(call, user.username, body.password)
     message = "Password changed successfully; existing tokens are no longer valid"
     if body.keep_api_keys:
         await call.propose(UpdateUser(user_id=user.id, password_hash=password_hash))
@@ -213,15 +215,15 @@ async def check_own_password(call: Call, password: str | None, *, field: str) ->
 async def set_role(call: Call) -> Response:
     """Set the role of a user."""
     user, body = _require_user(call), await call.decode_body(RoleBody)
-    _require_permissions_of(call, user)
-    delegation.authorise_grant(
+    _require_all_permissions_of_user(call, user)
+    permission_granting.authorise_permanent_grant(
         call, grants.compute_roles_grant(call.state, [body.role]), what=f"a user of role {body.role}"
     )
     await call.propose(UpdateUser(user_id=user.id, role=body.role))
     return Response(Message(id=user.id, message="Role changed successfully"))
 
 
-_USER = Subject("users", "user_id")
+_USER = RouteTargetRow("users", "user_id")
 ROUTES = (
     make_list_route(USER, "/users", "users.list_users", "List the users."),
     Route(

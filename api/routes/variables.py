@@ -8,13 +8,13 @@ import trio
 from msgspec import Meta, Struct
 
 from api.dispatch.call import Call
-from api.formats.compose.loader.env_file import parse_pasted_variables
+from api.formats.compose.loader.env_file import parse_standalone_env_file
 from api.formats.compose.loader.errors import ComposeError
 from api.http.errors import InvalidRequest
 from api.http.responses import Response
 from api.resources.route import Route
 from consensus.authorization.access import Access
-from consensus.model.versions import MAX_BYTES
+from consensus.model.secret_and_config_versions import MAX_BYTES
 
 
 class EnvFileBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -41,7 +41,7 @@ async def parse_variables(call: Call) -> Response:
     """Parse the text of a ``.env`` file. Nothing is stored."""
     body = await call.decode_body(EnvFileBody)
     try:
-        parsed = await trio.to_thread.run_sync(parse_pasted_variables, body.text, body.keep)
+        parsed = await trio.to_thread.run_sync(parse_standalone_env_file, body.text, body.keep)
     except ComposeError as error:
         raise InvalidRequest(f"text: {error}") from None
     return Response(ParsedVariablesAnswer(*parsed))

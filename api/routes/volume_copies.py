@@ -15,25 +15,25 @@ from api.dispatch.call import Call, raise_for_problems
 from api.http.errors import Conflict, InvalidRequest, PermissionDenied, translate_refusal
 from api.http.responses import Response
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.specs.mirror_warnings import warn_of_replication_policy, warn_of_unenforced_size
-from api.views.replication import VolumeCopyView, list_volume_copy_views
+from api.resources.subject import RouteTargetRow
+from api.specs.replication_warnings import warn_of_replication_policy, warn_of_unenforced_size
+from api.views.volume_replication import VolumeCopyView, list_volume_copy_views
 from consensus.authorization.access import Access
 from consensus.commands import PromoteCopy, SetVolumePolicy
 from consensus.encoding.timestamp import format_utc
-from consensus.model.namespace import short
-from consensus.model.quantity import Duration, Memory, catch_parse_problems, memory_bytes
+from consensus.model.namespace import strip_namespace
+from consensus.model.sizes_and_durations import Duration, Memory, catch_parse_problems, memory_bytes
 from consensus.model.volume import Volume
 from consensus.model.volume_group import MAX_COPIES, PolicyRequest, VolumeGroup, VolumePolicy
 from consensus.outcomes import Refusal
-from consensus.queries.volumes.architectures import warn_of_move
-from consensus.queries.volumes.copy_records import is_lost_or_removed
+from consensus.queries.volumes.architecture_warnings import warn_of_cross_architecture_move
+from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.queries.volumes.volume_groups import (
     find_comounted_volumes,
-    find_group,
-    find_policy,
     find_promotable_group,
-    is_damaged,
+    find_replication_policy,
+    find_volume_group,
+    has_damaged_data_on_node,
     is_in_pool,
 )
 from consensus.store.state import State
@@ -43,7 +43,7 @@ FailoverMode = Literal["auto", "manual"]
 _POLICY_FIELDS = ("copies", "pooled", "max_loss", "failover", "sync_interval")
 
 
-class PolicyFields(Protocol):
+class ReplicationPolicyFields(Protocol):
     """The request body fields that define a volume's replication policy. None leaves a value unchanged."""
 
     @property
@@ -122,7 +122,7 @@ class PromotionAnswer(Struct, frozen=True, kw_only=True):
     message: str
 
 
-def parse_replication_policy(body: PolicyFields, volume: Volume, base: VolumePolicy) -> VolumePolicy | None:
+def parse_replication_policy(body: ReplicationPolicyFields, volume: Volume, base: VolumePolicy) -> VolumePolicy | None:
     """Return the policy `base` with the fields set in `body` applied, or None if `body` sets none.
 
     Raises InvalidRequest if the result is invalid, or the volume cannot have a policy.
@@ -134,7 +134,7 @@ def parse_replication_policy(body: PolicyFields, volume: Volume, base: VolumePol
         kind = "a snapshot" if volume.snapshot else f"of type {volume.type}"
         raise_for_problems((name, f"only local volumes have it, and this one is {kind}") for name in given)
     request = PolicyRequest(**given)
-    raise_for_problems(request.list_unreadable())
+    raise_for_problems(request.list_invalid_durations())
     policy = request.apply_to(base)
     raise_for_problems(policy.problems())
     return policy
@@ -146,8 +146,8 @@ async def update_volume(call: Call) -> Response:
     Data that is not in the storage pool yet moves there when replication is enabled, which restarts its apps once.
     """
     body = await call.decode_body(VolumeChangeBody)
-    volume = call.require_row(call.state.volumes, "volume_name", "volume")
-    before = find_policy(call.state, volume.name)
+    volume = call.require_row_named_in_path(call.state.volumes, "volume_name", "volume")
+    before = find_replication_policy(call.state, volume.name)
     policy = parse_replication_policy(body, volume, before)
     if body.size is not None:
         raise_for_problems(catch_parse_problems("size", memory_bytes, body.size))
@@ -155,12 +155,14 @@ async def update_volume(call: Call) -> Response:
         raise InvalidRequest(f"expected at least one of the fields {', '.join(VolumeChangeBody.__struct_fields__)}")
     authorise_co_mounted_volumes(call, volume)
     # The command sets every field, so without this check it would overwrite a concurrent change.
-    call.depend_on("volume_policies", volume.name)
+    call.require_row_unchanged("volume_policies", volume.name)
     await call.propose(SetVolumePolicy(policy or before, size=body.size))
     warnings = list(_list_update_warnings(call.state, volume, body))
     if policy is not None:
-        warnings += warn_of_replication_policy(call.state, volume, sees_nodes=call.read_context.sees_nodes)
-    return Response(VolumeChanged(name=short(volume.name), message="Volume updated successfully", warnings=warnings))
+        warnings += warn_of_replication_policy(call.state, volume, sees_nodes=call.read_context.may_read_nodes)
+    return Response(
+        VolumeChanged(name=strip_namespace(volume.name), message="Volume updated successfully", warnings=warnings)
+    )
 
 
 def _list_update_warnings(state: State, volume: Volume, body: VolumeChangeBody) -> Iterator[str]:
@@ -182,11 +184,11 @@ def authorise_co_mounted_volumes(call: Call, volume: Volume) -> None:
     """
     if call.reach.everywhere:
         return
-    state, group = call.state, find_group(call.state, volume.name)
+    state, group = call.state, find_volume_group(call.state, volume.name)
     names = find_comounted_volumes(state, volume.name).union(() if group is None else group.keys)
     if not all(call.reach.holds(state.volumes[name].namespace) for name in names):
         raise PermissionDenied(
-            f"volume {short(volume.name)!r} is mounted together with a volume of another namespace, so this needs"
+            f"volume {strip_namespace(volume.name)!r} is mounted together with a volume of another namespace, so this needs"
             f" permission {call.route.permission} there, too"
         )
 
@@ -199,24 +201,26 @@ async def promote_volume(call: Call) -> Response:
     """
     body = await call.decode_body(PromotionBody) if await call.has_body() else PromotionBody()
     context = call.read_context
-    state, volume = context.state, call.require_row(context.state.volumes, "volume_name", "volume")
+    state, volume = context.state, call.require_row_named_in_path(context.state.volumes, "volume_name", "volume")
     authorise_co_mounted_volumes(call, volume)
     group = find_promotable_group(state, volume.name, body.node)
     if isinstance(group, Refusal):
         raise translate_refusal(group)
     context.mirrors.read(group)
-    await context.ask_nodes()
-    copies = list_volume_copy_views(state, group, context.mirrors.read, with_zones=context.sees_nodes)
+    await context.fetch_live_statuses()
+    copies = list_volume_copy_views(state, group, context.mirrors.read, with_zones=context.may_read_nodes)
     candidates = [copy for copy in copies if copy.role == "copy" and body.node in ("", copy.node_id)]
     if all(copy.state == "unreachable" for copy in candidates):
         away = ", ".join(copy.node_id for copy in candidates)
-        raise Conflict(f"no replica of volume {short(volume.name)!r} is reachable: start {away} or {group.writer}")
+        raise Conflict(
+            f"no replica of volume {strip_namespace(volume.name)!r} is reachable: start {away} or {group.writer}"
+        )
     answer = PromotionAnswer(
-        name=short(volume.name),
+        name=strip_namespace(volume.name),
         namespace=volume.namespace,
         former_node_id=group.writer,
         copies=copies,
-        loss=_describe_loss(state, group, candidates),
+        loss=_describe_promotion_data_loss(state, group, candidates),
         warnings=list(_list_promotion_warnings(state, group, copies, body.node)),
         message="Nothing was changed",
     )
@@ -234,17 +238,19 @@ def _find_newest_replica(copies: Sequence[VolumeCopyView]) -> VolumeCopyView | N
 def _prefer_undamaged_replicas(
     state: State, group: VolumeGroup, copies: Sequence[VolumeCopyView]
 ) -> Sequence[VolumeCopyView]:
-    return [copy for copy in copies if copy.data_at and not is_damaged(state, group.keys, copy.node_id)] or copies
+    return [
+        copy for copy in copies if copy.data_at and not has_damaged_data_on_node(state, group.keys, copy.node_id)
+    ] or copies
 
 
-def _describe_loss(state: State, group: VolumeGroup, candidates: Sequence[VolumeCopyView]) -> str:
-    names = f"volume{'s' * (len(group.keys) > 1)} {', '.join(map(short, group.volumes))}"
+def _describe_promotion_data_loss(state: State, group: VolumeGroup, candidates: Sequence[VolumeCopyView]) -> str:
+    names = f"volume{'s' * (len(group.keys) > 1)} {', '.join(map(strip_namespace, group.volumes))}"
     newest = _find_newest_replica(_prefer_undamaged_replicas(state, group, candidates))
     if newest is None:
         loss = f"No node has reported a complete replica of {names}, so it is unknown how much would be lost."
     else:
         loss = f"The replica on node {newest.node_id} lacks what was written to {names} after {newest.data_at}."
-    if not is_lost_or_removed(state, group.writer):
+    if not is_node_lost_or_removed(state, group.writer):
         return f"{loss} Node {group.writer} does not find the data."
     node = state.nodes.get(group.writer)
     since = "has left the cluster" if node is None else f"has been unreachable since {format_utc(node.status_since_s)}"
@@ -254,23 +260,23 @@ def _describe_loss(state: State, group: VolumeGroup, candidates: Sequence[Volume
 def _list_promotion_warnings(
     state: State, group: VolumeGroup, copies: Sequence[VolumeCopyView], chosen: str
 ) -> Iterator[str]:
-    if group.fence != "armed" and is_lost_or_removed(state, group.writer):
+    if group.fence != "armed" and is_node_lost_or_removed(state, group.writer):
         yield (
             f"node {group.writer} is not fenced: if that machine still runs, its containers keep accepting writes that"
             " the replica never gets. Turn it off first"
         )
     candidates = [copy for copy in copies if copy.role == "copy" and chosen in ("", copy.node_id)]
     for copy in _prefer_undamaged_replicas(state, group, candidates):
-        if is_damaged(state, group.keys, copy.node_id):
+        if has_damaged_data_on_node(state, group.keys, copy.node_id):
             yield f"the replica on node {copy.node_id} has unreadable files, which `hivemind alert ls` names"
-        yield from warn_of_move(state, group.keys, group.writer, copy.node_id)
+        yield from warn_of_cross_architecture_move(state, group.keys, group.writer, copy.node_id)
     newest = _find_newest_replica(_prefer_undamaged_replicas(state, group, copies))
     own = _find_newest_replica([copy for copy in copies if copy.node_id == chosen])
     if newest is not None and own is not None and newest.data_at != own.data_at:
         yield f"the replica on node {newest.node_id} is newer, with the data up to {newest.data_at}"
 
 
-_VOLUME = Subject("volumes", "volume_name")
+_VOLUME = RouteTargetRow("volumes", "volume_name")
 ROUTES = (
     Route(
         method="PATCH",

@@ -17,39 +17,39 @@ from msgspec import Struct, field
 from api.admission.data_placement import may_store_namespace_data, require_allowed_node
 from api.dispatch.call import Call
 from api.dispatch.operation_lock import lock_volume
-from api.http.byte_body import VolumeArchiveBody
 from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Kind, Parameter
-from api.http.responses import Message, Response, Stream
-from api.resources.listing import Listing
+from api.http.responses import Message, Response, StreamedResponse
+from api.http.streamed_bodies import VolumeArchiveBody
+from api.resources.listing import ListEndpointSpec
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.routes.stored_dumps import choose_newest_backup, is_dump, require_dump_loader_app, restore_dump
-from api.routes.volume_moves import hand_over, needs_live_move, suggest_live_move
+from api.resources.subject import RouteTargetRow
+from api.routes.dump_restore import choose_newest_backup, is_dump, require_dump_loader_app, restore_dump
+from api.routes.volume_moves import needs_live_move, run_live_move, suggest_live_move
 from api.routes.wal_archive_hint import describe_newer_wal_archive
 from api.views.volume import VolumeItem, make_volume_item, map_tasks_by_volume
 from consensus.authorization.access import Access
 from consensus.commands import BindVolume, CreateVolume, ResetVolume
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupSchedule
-from consensus.model.namespace import Name, short
+from consensus.model.namespace import Name, strip_namespace
 from consensus.model.node import NodeStatus
-from consensus.model.operation import Activity
+from consensus.model.operation import OperationStage
 from consensus.model.volume import BEFORE_UPDATE, Volume
-from consensus.queries.backups.recovery import suggest_wal_archive
-from consensus.queries.backups.undo import describe_retention, supports_undo
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.queries.volumes.architectures import warn_of_move
+from consensus.queries.backups.recovery_options import suggest_wal_archive
+from consensus.queries.backups.undo_copies import describe_retention, supports_undo
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.queries.volumes.architecture_warnings import warn_of_cross_architecture_move
 from consensus.queries.volumes.copy_records import (
     describe_unreachable_data,
     find_live_copy,
     list_kept_copies,
-    list_tasks_blocking_replace,
+    list_tasks_blocking_data_replacement,
     tracks_volume_copies,
 )
 from consensus.queries.volumes.volume_groups import can_have_pool
-from consensus.store import lookups
-from consensus.store.names import find_or_make_key
+from consensus.store import secondary_indexes
+from consensus.store.name_resolution import find_or_make_row_key
 from runtime.volumes.gateway import (
     ARRIVED,
     COPY,
@@ -57,8 +57,8 @@ from runtime.volumes.gateway import (
     RESTORE_STORED,
     USAGE,
     CopyRequest,
-    FetchRequest,
-    RestoreStoredRequest,
+    FetchVolumeRequest,
+    RestoreStoredBackupRequest,
 )
 from runtime.volumes.results import (
     ArrivedData,
@@ -131,19 +131,19 @@ async def catch_up_before_volume_write(call: Call, volume: str) -> None:
     If this node had missed a failover, the files would go to the former writer and be lost.
     """
     if volume in call.state.group_by_volume:
-        await call.services.catch_up.prepare_write()
+        await call.services.catch_up.catch_up_before_write()
 
 
 def require_local_volume(call: Call) -> Volume:
     """Return the volume named in the request path. Raises NotFound, or Conflict if its type is not `local`."""
-    volume = call.require_row(call.state.volumes, "volume_name", "volume")
+    volume = call.require_row_named_in_path(call.state.volumes, "volume_name", "volume")
     if volume.type != "local":
         limit = "the cluster manages only the data of local volumes"
         raise Conflict(f"volume {volume.name!r} is of type {volume.type}: {limit}")
     return volume
 
 
-def require_node_id(volume: Volume) -> str:
+def require_volume_node_id(volume: Volume) -> str:
     """Return the node that has the data. Raises Conflict if there is none yet."""
     if volume.node_id is None:
         raise Conflict(f"volume {volume.name!r} has no data yet: no container has mounted it")
@@ -155,17 +155,17 @@ def require_backup_schedule(call: Call, name: str) -> BackupSchedule:
 
     Raises InvalidRequest if there is no such schedule, or PermissionDenied.
     """
-    schedule = call.state.backup_schedules.get(call.resolve_key("backup_schedules", name))
+    schedule = call.state.backup_schedules.get(call.resolve_name_to_row_key("backup_schedules", name))
     if schedule is None:
         raise InvalidRequest(f"schedule: there is no backup schedule {name!r}")
-    call.require(call.state.volumes[schedule.spec.volume].namespace)
+    call.require_permission_in_namespace(call.state.volumes[schedule.spec.volume].namespace)
     return schedule
 
 
 def require_snapshot(call: Call, volume: Volume, name: str) -> Volume:
     """Return the volume's snapshot of that name. Raises InvalidRequest."""
     home = make_namespace_lookup(call.state, "volumes")
-    snapshot = call.state.volumes.get(find_or_make_key(home, volume.namespace, short(name)))
+    snapshot = call.state.volumes.get(find_or_make_row_key(home, volume.namespace, strip_namespace(name)))
     if snapshot is None or not snapshot.is_snapshot_of(volume.name):
         raise InvalidRequest(f"snapshot: expected a snapshot of {volume.name!r}, got {name!r}")
     return snapshot
@@ -176,9 +176,9 @@ def _require_volume_unused(call: Call, volume: Volume, node_id: str | None, *, o
 
     `other_way` is text that suggests an alternative to stopping the apps, and is appended to the error message.
     """
-    name, users = volume.name, list_tasks_blocking_replace(call.state, volume, node_id)
-    if users and all(task.is_ended_attempt for task in users):
-        argument = f"{short(users[0].app)} {users[0].run} -n {volume.namespace}"
+    name, users = volume.name, list_tasks_blocking_data_replacement(call.state, volume, node_id)
+    if users and all(task.is_finished_job_attempt for task in users):
+        argument = f"{strip_namespace(users[0].app)} {users[0].run} -n {volume.namespace}"
         if tracks_volume_copies(call.state):
             raise Conflict(
                 f"volume {name!r} is used by run {users[0].run}, whose next attempt is about to start: wait for it to"
@@ -189,7 +189,7 @@ def _require_volume_unused(call: Call, volume: Volume, node_id: str | None, *, o
             f" delete each as with `hivemind job delete {argument}`, or the whole job"
         )
     if users:
-        containers = ", ".join([task.id for task in users if not task.is_ended_attempt][:5])
+        containers = ", ".join([task.id for task in users if not task.is_finished_job_attempt][:5])
         raise Conflict(f"volume {name!r} is used by {containers}: scale its apps to 0 first{other_way}")
 
 
@@ -202,7 +202,7 @@ def _require_volume_unchanged(call: Call, volume: Volume, node_id: str) -> None:
 
 
 @asynccontextmanager
-async def _incoming_data_scope(call: Call, node_id: str, name: str) -> AsyncIterator[None]:
+async def _notify_node_when_transfer_ends(call: Call, node_id: str, name: str) -> AsyncIterator[None]:
     try:
         yield
     finally:
@@ -216,11 +216,11 @@ async def _incoming_data_scope(call: Call, node_id: str, name: str) -> AsyncIter
 async def usage(call: Call) -> Response:
     """Get the size of the data in a volume."""
     volume = require_local_volume(call)
-    node_id = require_node_id(volume)
+    node_id = require_volume_node_id(volume)
     contents = await call.deps.nodes.call(node_id, USAGE, volume.name)
     return Response(
         UsageAnswer(
-            name=short(volume.name),
+            name=strip_namespace(volume.name),
             node_id=node_id,
             bytes=contents.size_bytes,
             files=contents.files,
@@ -230,7 +230,7 @@ async def usage(call: Call) -> Response:
     )
 
 
-def read_compression(call: Call) -> Compression:
+def parse_compression_parameter(call: Call) -> Compression:
     """Parse the `compression` query parameter. Raises InvalidRequest if it is not gzip or zstd."""
     text = call.query.text("compression") or "zstd"
     compression = next((name for name in MEDIA_TYPES if name == text), None)
@@ -239,22 +239,24 @@ def read_compression(call: Call) -> Compression:
     return compression
 
 
-async def backup(call: Call) -> Stream:
+async def backup(call: Call) -> StreamedResponse:
     """Download the data of a volume as a compressed tar archive."""
     volume = require_local_volume(call)
-    compression = read_compression(call)
-    pieces = call.deps.volumes.backup(require_node_id(volume), volume.name, compression)
+    compression = parse_compression_parameter(call)
+    pieces = call.deps.volumes.backup(require_volume_node_id(volume), volume.name, compression)
     call.note()
-    return Stream(VolumeArchiveBody(pieces, call.services.closing), MEDIA_TYPES[compression])
+    return StreamedResponse(VolumeArchiveBody(pieces, call.services.closing), MEDIA_TYPES[compression])
 
 
 async def restore(call: Call) -> Response:
     """Replace the data of a volume with an archive."""
     volume = require_local_volume(call)
-    node_id = choose_data_node(call, volume, call.query.text("node"))
+    node_id = choose_restore_node(call, volume, call.query.text("node"))
     _require_volume_unused(call, volume, node_id)
-    fill = partial(call.deps.volumes.restore, node_id, volume.name, call.pieces)
-    return await _replace_data(call, volume, node_id, fill, "Volume restored successfully", "the restore of a file")
+    fill = partial(call.deps.volumes.restore, node_id, volume.name, call.upload_chunks)
+    return await _replace_volume_data(
+        call, volume, node_id, fill, "Volume restored successfully", "the restore of a file"
+    )
 
 
 async def sync(call: Call) -> Response:
@@ -265,14 +267,14 @@ async def sync(call: Call) -> Response:
     """
     if not (dry_run := call.query.boolean("dry_run")):
         await catch_up_before_volume_write(call, call.path["volume_name"])
-    volume = call.require_row(call.state.volumes, "volume_name", "volume")
+    volume = call.require_row_named_in_path(call.state.volumes, "volume_name", "volume")
     if volume.snapshot:
         raise Conflict(f"volume {volume.name!r} is a snapshot, whose files do not change")
     if volume.type == "folder":
-        report = await call.deps.folders.sync(volume, call.pieces, dry_run=dry_run)
+        report = await call.deps.folders.sync(volume, call.upload_chunks, dry_run=dry_run)
     else:
         report = await call.deps.volumes.sync(
-            require_node_id(require_local_volume(call)), volume.name, call.pieces, dry_run=dry_run
+            require_volume_node_id(require_local_volume(call)), volume.name, call.upload_chunks, dry_run=dry_run
         )
     if not (dry_run or report.conflicts):
         call.note(f"{len(report.copied)} files copied, {len(report.removed)} removed")
@@ -287,25 +289,25 @@ async def restore_stored(call: Call) -> Response:
     """
     volume, body = require_local_volume(call), await call.decode_body(RestoreBody)
     schedule = require_backup_schedule(call, body.schedule)
-    node_id, backup = choose_data_node(call, volume, body.node), body.backup
+    node_id, backup = choose_restore_node(call, volume, body.node), body.backup
     describe_reach = partial(describe_newer_wal_archive, call, volume, schedule.spec, node_id=node_id)
     if is_dump(schedule.spec, backup):
         app = require_dump_loader_app(call, schedule.spec, volume, node_id, backup)
         backup = backup or await choose_newest_backup(call, schedule.spec, node_id)
         reach = await describe_reach(backup)
-        title = f"the restore of dump {backup} to volume {short(volume.name)}"
-        async with lock_volume(call, volume.name, node_id, title, activity=Activity.DUMP_LOAD):
+        title = f"the restore of dump {backup} to volume {strip_namespace(volume.name)}"
+        async with lock_volume(call, volume.name, node_id, title, activity=OperationStage.DUMP_LOAD):
             loaded = await restore_dump(call, schedule.spec, volume, app, backup, bool(body.require_undo))
-        return _make_data_response(
+        return _audit_and_make_data_response(
             call, volume.name, node_id, loaded, _join_sentences(f"Dump {backup} restored", loaded.remark, reach)
         )
     _require_volume_unused(call, volume, node_id)
     backup = backup or await choose_newest_backup(call, schedule.spec, node_id)
     fill = partial(
-        call.deps.nodes.call, node_id, RESTORE_STORED, RestoreStoredRequest(schedule.name, backup, volume.name)
+        call.deps.nodes.call, node_id, RESTORE_STORED, RestoreStoredBackupRequest(schedule.name, backup, volume.name)
     )
     message, cause = f"Volume restored from {backup}", f"the restore of {backup}"
-    return await _replace_data(call, volume, node_id, fill, message, cause, remark=await describe_reach(backup))
+    return await _replace_volume_data(call, volume, node_id, fill, message, cause, remark=await describe_reach(backup))
 
 
 def _join_sentences(*sentences: str) -> str:
@@ -314,7 +316,7 @@ def _join_sentences(*sentences: str) -> str:
     return ". ".join([*(each.removesuffix(".") for each in earlier), last])
 
 
-async def _replace_data(
+async def _replace_volume_data(
     call: Call,
     volume: Volume,
     node_id: str,
@@ -328,8 +330,11 @@ async def _replace_data(
 
     `cause` describes the operation, and is stored in the `Undo` record.
     """
-    title = f"{cause} for volume {short(volume.name)}"
-    async with lock_volume(call, volume.name, node_id, title), _incoming_data_scope(call, node_id, volume.name):
+    title = f"{cause} for volume {strip_namespace(volume.name)}"
+    async with (
+        lock_volume(call, volume.name, node_id, title),
+        _notify_node_when_transfer_ends(call, node_id, volume.name),
+    ):
         _require_volume_unchanged(call, volume, node_id)
         note, before = describe_unreachable_data(call.state, volume), call.state.kept_copies
         try:
@@ -344,7 +349,7 @@ async def _replace_data(
             await call.propose(BindVolume(volume.name, volume.node_id, node_id, done.engine_name, cause=cause))
     if not note and any(copy.id not in before for copy in list_kept_copies(call.state, volume)):
         note = f"The previous data is kept {describe_retention(call.state, volume)}"
-    return _make_data_response(call, volume.name, node_id, done, _join_sentences(message, note, remark))
+    return _audit_and_make_data_response(call, volume.name, node_id, done, _join_sentences(message, note, remark))
 
 
 async def reset_volume(call: Call) -> Response:
@@ -354,10 +359,10 @@ async def reset_volume(call: Call) -> Response:
         "Volume starts empty.", describe_unreachable_data(call.state, volume), suggest_wal_archive(call.state, volume)
     )
     await call.propose(ResetVolume(volume.name))
-    return Response(Message(name=short(volume.name), message=message))
+    return Response(Message(name=strip_namespace(volume.name), message=message))
 
 
-def choose_data_node(call: Call, volume: Volume, requested: str | None) -> str:
+def choose_restore_node(call: Call, volume: Volume, requested: str | None) -> str:
     """Return the node on which to restore a volume's data.
 
     This is normally the node that has the data. If there is no such node, or it is lost or has left, the `requested`
@@ -371,7 +376,7 @@ def choose_data_node(call: Call, volume: Volume, requested: str | None) -> str:
         raise InvalidRequest(f"node: there is no node {requested!r}")
     home = None if volume.node_id is None else nodes.get(volume.node_id)
     if home is None or home.status in (NodeStatus.LOST, NodeStatus.LEFT):
-        node_id = requested or _choose_any_node(call, volume)
+        node_id = requested or _choose_node_for_unplaced_volume(call, volume)
         require_allowed_node(call.state, volume.namespace, node_id)
         return node_id
     if requested is not None and requested != home.id:
@@ -383,7 +388,7 @@ def choose_data_node(call: Call, volume: Volume, requested: str | None) -> str:
     return home.id
 
 
-def _choose_any_node(call: Call, volume: Volume) -> str:
+def _choose_node_for_unplaced_volume(call: Call, volume: Volume) -> str:
     """Choose a node for a volume that has none, preferring the local node.
 
     Skip nodes that the volume's tenant may not use, and avoid nodes that cannot have a storage pool: a deploy uploads
@@ -412,9 +417,9 @@ async def take_snapshot(call: Call) -> Response:
 
 
 async def _copy_volume(call: Call, source: Volume, body: CopyBody, *, snapshot: bool) -> Response:
-    node_id = require_node_id(source)
+    node_id = require_volume_node_id(source)
     # The data is copied before the volume's row is created, so compute its key now.
-    name = find_or_make_key(make_namespace_lookup(call.state, "volumes"), source.namespace, body.name)
+    name = find_or_make_row_key(make_namespace_lookup(call.state, "volumes"), source.namespace, body.name)
     if name in call.state.volumes:
         raise Conflict(f"volume {body.name!r} already exists")
     copy = Volume(
@@ -428,12 +433,12 @@ async def _copy_volume(call: Call, source: Volume, body: CopyBody, *, snapshot: 
         cloned_from=source.name,
         snapshot=snapshot,
     )
-    async with _incoming_data_scope(call, node_id, name):
+    async with _notify_node_when_transfer_ends(call, node_id, name):
         done = await call.deps.nodes.call(node_id, COPY, CopyRequest(source.name, name))
         await call.propose(CreateVolume(volume=copy, engine_name=done.engine_name))
     noun = "Snapshot" if snapshot else "Volume"
-    return _make_data_response(
-        call, name, node_id, done, f"{noun} of {short(source.name)} created successfully", status=201
+    return _audit_and_make_data_response(
+        call, name, node_id, done, f"{noun} of {strip_namespace(source.name)} created successfully", status=201
     )
 
 
@@ -442,7 +447,9 @@ async def list_snapshots(call: Call) -> Response:
     volume, state = require_local_volume(call), call.state
     users = map_tasks_by_volume(state)
     snapshots = [
-        state.volumes[key] for key in state.find(lookups.VOLUMES_BY_SOURCE, volume.name) if state.volumes[key].snapshot
+        state.volumes[key]
+        for key in state.find(secondary_indexes.VOLUMES_BY_SOURCE, volume.name)
+        if state.volumes[key].snapshot
     ]
     snapshots.sort(key=lambda v: (v.created_at_s, v.name))
     return await call.paginate(snapshots, lambda v: make_volume_item(state, v, users.get(v.name, [])))
@@ -452,17 +459,22 @@ async def roll_back(call: Call) -> Response:
     """Restore a volume to one of its snapshots."""
     volume, body = require_local_volume(call), await call.decode_body(RollbackBody)
     snapshot = require_snapshot(call, volume, body.snapshot)
-    node_id = require_node_id(volume)
+    node_id = require_volume_node_id(volume)
     _require_volume_unused(call, volume, node_id)
     fill = partial(call.deps.nodes.call, node_id, COPY, CopyRequest(snapshot.name, volume.name))
     if snapshot.node_id != node_id:
         if not tracks_volume_copies(call.state):
             raise Conflict(f"snapshot {snapshot.name!r} is on node {snapshot.node_id}, the volume on {node_id}")
         fill = partial(
-            call.deps.nodes.call, node_id, FETCH, FetchRequest(volume.name, require_node_id(snapshot), snapshot.name)
+            call.deps.nodes.call,
+            node_id,
+            FETCH,
+            FetchVolumeRequest(volume.name, require_volume_node_id(snapshot), snapshot.name),
         )
-    target = f"snapshot {short(snapshot.name)}"
-    return await _replace_data(call, volume, node_id, fill, f"Volume restored to {target}", f"the rollback to {target}")
+    target = f"snapshot {strip_namespace(snapshot.name)}"
+    return await _replace_volume_data(
+        call, volume, node_id, fill, f"Volume restored to {target}", f"the rollback to {target}"
+    )
 
 
 async def move(call: Call) -> Response:
@@ -472,7 +484,7 @@ async def move(call: Call) -> Response:
     move continues if the request ends. Any other volume must not be mounted by a container.
     """
     volume, body = require_local_volume(call), await call.decode_body(MoveBody)
-    source = require_node_id(volume)
+    source = require_volume_node_id(volume)
     node = call.state.nodes.get(body.node)
     if node is None or node.status is not NodeStatus.READY:
         raise InvalidRequest(f"node: expected a node that is ready, got {body.node!r}")
@@ -482,34 +494,39 @@ async def move(call: Call) -> Response:
     if needs_live_move(call.state, volume, node.id):
         return await _move_volume_live(call, volume, node.id)
     _require_volume_unused(call, volume, node.id, other_way=suggest_live_move(call.state, volume))
-    title = f"the move of volume {short(volume.name)}"
-    async with lock_volume(call, volume.name, node.id, title), _incoming_data_scope(call, node.id, volume.name):
+    title = f"the move of volume {strip_namespace(volume.name)}"
+    async with (
+        lock_volume(call, volume.name, node.id, title),
+        _notify_node_when_transfer_ends(call, node.id, volume.name),
+    ):
         _require_volume_unchanged(call, volume, node.id)
-        done = await call.deps.nodes.call(node.id, FETCH, FetchRequest(volume.name, source))
+        done = await call.deps.nodes.call(node.id, FETCH, FetchVolumeRequest(volume.name, source))
         await call.propose(BindVolume(volume.name, source, node.id, done.engine_name, moved=bool(done.engine_name)))
-    return _make_data_response(
+    return _audit_and_make_data_response(
         call,
         volume.name,
         node.id,
         done,
         f"Volume moved from {source}",
-        warnings=warn_of_move(call.state, [volume.name], source, node.id),
+        warnings=warn_of_cross_architecture_move(call.state, [volume.name], source, node.id),
     )
 
 
 async def _move_volume_live(call: Call, volume: Volume, node_id: str) -> Response:
-    others = await hand_over(call, volume, node_id)
-    message = f"Volume moved from {volume.node_id}" + (f", with {', '.join(map(short, others))}" if others else "")
+    others = await run_live_move(call, volume, node_id)
+    message = f"Volume moved from {volume.node_id}" + (
+        f", with {', '.join(map(strip_namespace, others))}" if others else ""
+    )
     try:
         contents = await call.deps.nodes.call(node_id, USAGE, volume.name)
     except VolumeError as error:
         # The move has succeeded anyway.
         contents, message = VolumeContents(0, 0), f"{message}. Its size is unknown: {error}"
-    warnings = warn_of_move(call.state, [volume.name, *others], volume.node_id, node_id)
-    return _make_data_response(call, volume.name, node_id, contents, message, warnings=warnings)
+    warnings = warn_of_cross_architecture_move(call.state, [volume.name, *others], volume.node_id, node_id)
+    return _audit_and_make_data_response(call, volume.name, node_id, contents, message, warnings=warnings)
 
 
-def _make_data_response(
+def _audit_and_make_data_response(
     call: Call,
     name: str,
     node_id: str,
@@ -521,7 +538,7 @@ def _make_data_response(
 ) -> Response:
     call.note(message)
     answer = DataAnswer(
-        name=short(name),
+        name=strip_namespace(name),
         node_id=node_id,
         bytes=contents.size_bytes,
         files=contents.files,
@@ -531,7 +548,7 @@ def _make_data_response(
     return Response(answer, status=status)
 
 
-_VOLUME = Subject("volumes", "volume_name")
+_VOLUME = RouteTargetRow("volumes", "volume_name")
 COMPRESSION = Parameter("compression", description="zstd (default) or gzip")
 _NODE = Parameter("node", description="the node for a volume that has no data yet, or whose node is gone")
 ROUTES = (
@@ -620,7 +637,7 @@ ROUTES = (
         permission="volumes:read",
         handler=list_snapshots,
         owner=_VOLUME,
-        listing=Listing("snapshots", VolumeItem),
+        listing=ListEndpointSpec("snapshots", VolumeItem),
     ),
     Route(
         method="POST",

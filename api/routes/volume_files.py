@@ -10,17 +10,17 @@ from typing import Literal
 from msgspec import Struct
 
 from api.dispatch.call import Call
-from api.http.byte_body import VolumeArchiveBody
 from api.http.errors import Conflict
 from api.http.parameter import Parameter
-from api.http.responses import Response, Stream
+from api.http.responses import Response, StreamedResponse
+from api.http.streamed_bodies import VolumeArchiveBody
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.routes.volume_data import catch_up_before_volume_write, require_local_volume, require_node_id
+from api.resources.subject import RouteTargetRow
+from api.routes.volume_data import catch_up_before_volume_write, require_local_volume, require_volume_node_id
 from consensus.authorization.access import Access
 from consensus.encoding.timestamp import format_utc
 from consensus.model.volume import Volume
-from runtime.volumes.browsing import FileEntry, split_path
+from runtime.volumes.file_access import FileEntry, split_path
 from runtime.volumes.gateway import LIST_FILES, FileRequest
 
 _OCTET_STREAM = "application/octet-stream"
@@ -86,16 +86,16 @@ def _parse_path_parameter(call: Call, parameter: str = "path") -> str:
 async def list_volume_files(call: Call) -> Response:
     """List a directory of a volume or a snapshot."""
     volume, path = require_local_volume(call), _parse_path_parameter(call, "directory")
-    found = await call.deps.nodes.call(require_node_id(volume), LIST_FILES, FileRequest(volume.name, path))
+    found = await call.deps.nodes.call(require_volume_node_id(volume), LIST_FILES, FileRequest(volume.name, path))
     return Response(VolumeDirectory(path=path, files=list(map(_to_volume_file, found.entries)), total=found.total))
 
 
-async def download_volume_file(call: Call) -> Stream:
+async def download_volume_file(call: Call) -> StreamedResponse:
     """Download a file from a volume or a snapshot."""
     volume, path = require_local_volume(call), _parse_path_parameter(call)
-    pieces = call.deps.volumes.read_file(require_node_id(volume), volume.name, path)
+    pieces = call.deps.volumes.read_file(require_volume_node_id(volume), volume.name, path)
     call.note(f"read {path}")
-    return Stream(VolumeArchiveBody(pieces, call.services.closing), _OCTET_STREAM)
+    return StreamedResponse(VolumeArchiveBody(pieces, call.services.closing), _OCTET_STREAM)
 
 
 async def upload_volume_file(call: Call) -> Response:
@@ -107,19 +107,21 @@ async def upload_volume_file(call: Call) -> Response:
     request = FileRequest(
         volume.name, path, call.query.text("version") or "", _is_single_file_mount(call, volume, path)
     )
-    done = await call.deps.volumes.write_file(require_node_id(volume), request, call.pieces)
+    done = await call.deps.volumes.write_file(require_volume_node_id(volume), request, call.upload_chunks)
     call.note(f"wrote {path}")
     message = f"{path} was replaced; {done.remark}" if done.remark else f"{path} was created"
     return Response(UploadedFile(file=_to_volume_file(done.entry), message=message))
 
 
 def _is_single_file_mount(call: Call, volume: Volume, path: str) -> bool:
-    tasks = map(call.state.tasks.get, call.read_context.volume_users.get(volume.name, ()))
-    mounts = (mount for task in tasks if task is not None for mount in call.state.resolve_spec(task).all_volumes)
+    tasks = map(call.state.tasks.get, call.read_context.containers_by_volume.get(volume.name, ()))
+    mounts = (
+        mount for task in tasks if task is not None for mount in call.state.resolve_task_spec(task).all_volume_mounts
+    )
     return any(each.name == volume.name and split_path(each.sub_path or "") == split_path(path) for each in mounts)
 
 
-_VOLUME = Subject("volumes", "volume_name")
+_VOLUME = RouteTargetRow("volumes", "volume_name")
 _PATH = Parameter("path", description="from the volume's root, such as /conf/app.ini")
 _VERSION = Parameter(
     "version", description="the version that the present file must have; none if there must be no file"

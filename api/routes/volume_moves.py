@@ -11,17 +11,17 @@ from api.dispatch.call import Call
 from api.http.errors import Conflict, Unavailable
 from api.http.responses import Message, Response
 from api.resources.route import Route
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from api.routes.volume_copies import authorise_co_mounted_volumes
 from consensus.authorization.access import Access
 from consensus.commands import BeginHandover, CancelHandover
-from consensus.model.namespace import format_for_command, short
+from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.volume import Volume
 from consensus.queries.volumes.copy_records import list_tasks_using_volume, tracks_volume_copies
 from consensus.queries.volumes.volume_groups import (
     can_have_pool,
     find_comounted_volumes,
-    find_group,
+    find_volume_group,
     is_in_pool,
     list_volumes_with_data_on,
 )
@@ -33,7 +33,7 @@ def needs_live_move(state: State, volume: Volume, to: str) -> bool:
 
     Otherwise it is transferred as an archive, which requires stopping its apps.
     """
-    group = find_group(state, volume.name)
+    group = find_volume_group(state, volume.name)
     if group is not None and (group.mirrors or group.handover is not None):
         return True
     if volume.snapshot or not is_in_pool(state, volume.name) or _list_volumes_outside_pool(state, volume):
@@ -62,7 +62,7 @@ def _list_volumes_outside_pool(state: State, volume: Volume) -> list[str]:
     return [name for name in names if not is_in_pool(state, name)]
 
 
-async def hand_over(call: Call, volume: Volume, to: str) -> list[str]:
+async def run_live_move(call: Call, volume: Volume, to: str) -> list[str]:
     """Move the volume and the volumes grouped with it to node `to`, and wait until the move has finished.
 
     Returns the names of the other volumes that moved.
@@ -74,13 +74,13 @@ async def hand_over(call: Call, volume: Volume, to: str) -> list[str]:
     """
     authorise_co_mounted_volumes(call, volume)
     await call.propose(BeginHandover(volume.name, to))
-    replica, name = call.deps.replica, short(volume.name)
-    group = find_group(replica.state, volume.name)
+    replica, name = call.deps.replica, strip_namespace(volume.name)
+    group = find_volume_group(replica.state, volume.name)
     others = [] if group is None else [each for each in group.volumes if each != volume.name]
     with call.services.closing.wait_scope(math.inf):
         while group is not None and group.handover is not None and group.handover.to == to:
-            await replica.watch.wait_past(replica.watch.index)
-            group = find_group(replica.state, volume.name)
+            await replica.watch.wait_past_index(replica.watch.index)
+            group = find_volume_group(replica.state, volume.name)
         moved = replica.state.volumes.get(volume.name)
         if moved is not None and moved.node_id == to:
             return others
@@ -96,9 +96,9 @@ async def cancel_volume_move(call: Call) -> Response:
 
     The volume stays on its current node, and any apps that the move had stopped restart there.
     """
-    volume = call.require_row(call.state.volumes, "volume_name", "volume")
+    volume = call.require_row_named_in_path(call.state.volumes, "volume_name", "volume")
     authorise_co_mounted_volumes(call, volume)
-    name, group = short(volume.name), find_group(call.state, volume.name)
+    name, group = strip_namespace(volume.name), find_volume_group(call.state, volume.name)
     if group is None or group.handover is None:
         raise Conflict(f"volume {name!r} is not being moved")
     if group.handover.reason == "drain":
@@ -117,6 +117,6 @@ ROUTES = (
         permission="volumes:update",
         handler=cancel_volume_move,
         answer=Message,
-        subject=Subject("volumes", "volume_name"),
+        subject=RouteTargetRow("volumes", "volume_name"),
     ),
 )

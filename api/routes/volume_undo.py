@@ -10,35 +10,40 @@ from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Parameter
 from api.http.responses import Message, Response
 from api.resources.route import Route
-from api.resources.subject import Subject
-from api.routes.earlier_backups import warn_about_earlier_backups
-from api.routes.stored_dumps import choose_newest_backup, is_dump
+from api.resources.subject import RouteTargetRow
+from api.routes.dump_restore import choose_newest_backup, is_dump
+from api.routes.foreign_backup_warning import warn_about_earlier_backups
 from api.routes.volume_data import (
-    choose_data_node,
+    choose_restore_node,
     require_backup_schedule,
     require_local_volume,
-    require_node_id,
     require_snapshot,
+    require_volume_node_id,
 )
 from api.routes.wal_archive_hint import describe_newer_wal_archive
 from consensus.authorization.access import Access
 from consensus.commands import DeleteKeptCopy, UndoVolume
 from consensus.encoding.timestamp import format_utc
-from consensus.model.copy_record import KeptCopy
-from consensus.model.namespace import short
-from consensus.model.operation import Step
-from consensus.model.quantity import format_duration, format_size
+from consensus.model.namespace import strip_namespace
+from consensus.model.operation import OperationStep
+from consensus.model.sizes_and_durations import format_duration, format_size
 from consensus.model.volume import Volume
-from consensus.queries.backups.recovery import suggest_wal_archive
-from consensus.queries.backups.undo import describe_retention, find_undo_copy, get_undo_retention_s, supports_undo
+from consensus.model.volume_copies import KeptCopy
+from consensus.queries.backups.recovery_options import suggest_wal_archive
+from consensus.queries.backups.undo_copies import (
+    describe_retention,
+    find_undo_copy,
+    get_undo_retention_s,
+    supports_undo,
+)
 from consensus.queries.volumes.copy_records import (
     describe_unreachable_data,
     find_live_copy,
-    is_lost_or_removed,
+    is_node_lost_or_removed,
     list_tasks_using_volume,
     tracks_volume_copies,
 )
-from runtime.volumes.backups.names import parse_name
+from runtime.volumes.backups.naming_and_retention import parse_backup_name
 from runtime.volumes.gateway import EXPLAIN_NO_UNDO_COPY, UNDO_SYNC, UndoSyncRequest
 from runtime.volumes.results import VolumeUnreachable
 
@@ -122,14 +127,14 @@ async def preview_replacement(call: Call) -> Response:
         if source is not None and source.is_partial:
             lost = "later changes to these files, and the files that were added with them; all others stay"
         kept = f"cannot be kept: {lack}" if lack else f"is kept {describe_retention(state, volume)}"
-        sentences += [f"Volume {short(volume.name)} loses {lost}.", f"Its current data {kept}."]
+        sentences += [f"Volume {strip_namespace(volume.name)} loses {lost}.", f"Its current data {kept}."]
         sentences += [source.remark] if source is not None and source.remark else []
     if source is not None:
         sentences.append(source.reach)
     elif absent or not has_data:
         sentences.append(suggest_wal_archive(state, volume))
     answer = ReplacementAnswer(
-        name=short(volume.name),
+        name=strip_namespace(volume.name),
         namespace=volume.namespace,
         source=None if source is None else source.name,
         data_at=None if source is None else format_utc(source.at_s),
@@ -157,15 +162,17 @@ async def _find_replacement_source(call: Call, volume: Volume, order: str) -> _R
         return _ReplacementSource(copy.id, title, copy.kept_at_s, remark=apps and remark, is_partial=copy.is_partial)
     if order == "rollback":
         snapshot = require_snapshot(call, volume, call.query.text("snapshot") or "")
-        return _ReplacementSource(short(snapshot.name), f"Snapshot {short(snapshot.name)}", snapshot.created_at_s)
+        return _ReplacementSource(
+            strip_namespace(snapshot.name), f"Snapshot {strip_namespace(snapshot.name)}", snapshot.created_at_s
+        )
     if order == "reset" or (schedule := call.query.text("schedule")) is None:
         return None
     spec, node_id = (
         require_backup_schedule(call, schedule).spec,
-        choose_data_node(call, volume, call.query.text("node")),
+        choose_restore_node(call, volume, call.query.text("node")),
     )
     backup = call.query.text("backup") or await choose_newest_backup(call, spec, node_id)
-    if (name := parse_name(backup)) is None:
+    if (name := parse_backup_name(backup)) is None:
         raise InvalidRequest(f"backup: expected the name of a stored backup, got {backup[:200]!r}")
     reach = await describe_newer_wal_archive(call, volume, spec, backup, node_id)
     if not call.query.text("backup") and not (name.line and name.line == volume.restored_line):
@@ -194,7 +201,9 @@ def _require_undo_copy(call: Call, volume: Volume, copy_id: str | None) -> KeptC
     if copy is not None and copy.volume == volume.name:
         return copy
     if copy_id is not None:
-        raise InvalidRequest(f"kept_copy: expected a kept copy of volume {short(volume.name)!r}, got {copy_id[:40]!r}")
+        raise InvalidRequest(
+            f"kept_copy: expected a kept copy of volume {strip_namespace(volume.name)!r}, got {copy_id[:40]!r}"
+        )
     raise Conflict(
         f"volume {volume.name!r} has nothing to undo: no restore, rollback or deploy has replaced its data in"
         f" the last {format_duration(get_undo_retention_s(call.state))}"
@@ -203,7 +212,7 @@ def _require_undo_copy(call: Call, volume: Volume, copy_id: str | None) -> KeptC
 
 def _format_apps_using_volume(call: Call, volume: Volume) -> str:
     return ", ".join(
-        sorted({short(task.app) for task in list_tasks_using_volume(call.state, volume.name) if not task.run})
+        sorted({strip_namespace(task.app) for task in list_tasks_using_volume(call.state, volume.name) if not task.run})
     )
 
 
@@ -217,27 +226,29 @@ async def undo_volume(call: Call) -> Response:
     volume = require_local_volume(call)
     body = await call.decode_body(UndoBody) if await call.has_body() else UndoBody()
     copy, apps = _require_undo_copy(call, volume, body.kept_copy), _format_apps_using_volume(call, volume)
-    async with lock_volume(call, volume.name, copy.node_id, f"the undo of volume {short(volume.name)}", step=Step.UNDO):
+    async with lock_volume(
+        call, volume.name, copy.node_id, f"the undo of volume {strip_namespace(volume.name)}", step=OperationStep.UNDO
+    ):
         if copy.is_partial:
-            await _revert_files(call, volume, copy)
+            await _revert_synced_files(call, volume, copy)
         else:
             await call.propose(UndoVolume(volume.name, copy.id))
     what = "the changed files" if copy.is_partial else "its data"
     message = f"Volume has {what} from before {copy.undo and copy.undo.cause}{apps and f', and {apps} restarts'}"
-    return Response(Message(name=short(volume.name), message=f"{message}. A second undo reverses this one"))
+    return Response(Message(name=strip_namespace(volume.name), message=f"{message}. A second undo reverses this one"))
 
 
-async def _revert_files(call: Call, volume: Volume, copy: KeptCopy) -> None:
-    if call.begin_external_step("the undo of a deploy outside the storage pool"):
-        if is_lost_or_removed(call.state, copy.node_id):
+async def _revert_synced_files(call: Call, volume: Volume, copy: KeptCopy) -> None:
+    if call.check_before_side_effect("the undo of a deploy outside the storage pool"):
+        if is_node_lost_or_removed(call.state, copy.node_id):
             raise Conflict(f"the earlier files are on node {copy.node_id}, which is offline")
         request = UndoSyncRequest(volume.name, copy.node_id, copy.engine_name)
-        await call.deps.nodes.call(require_node_id(volume), UNDO_SYNC, request)
+        await call.deps.nodes.call(require_volume_node_id(volume), UNDO_SYNC, request)
     # The files are back in the volume, so the retained copy is no longer needed.
     await call.propose(DeleteKeptCopy(copy.id))
 
 
-_VOLUME = Subject("volumes", "volume_name")
+_VOLUME = RouteTargetRow("volumes", "volume_name")
 ROUTES = (
     Route(
         method="GET",

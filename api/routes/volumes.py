@@ -11,24 +11,24 @@ from api.dispatch.call import Call, raise_for_problems
 from api.dispatch.resource_routes import make_detail_route, make_list_route
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.resource_type import ReadContext, ResourceType
 from api.resources.route import Route
-from api.resources.subject import Subject
+from api.resources.subject import RouteTargetRow
 from api.routes.volume_copies import Copies, FailoverMode, VolumeChanged, parse_replication_policy
-from api.specs.mirror_warnings import warn_of_replication_policy, warn_of_unenforced_size
-from api.views.replication import make_replication_view
+from api.specs.replication_warnings import warn_of_replication_policy, warn_of_unenforced_size
 from api.views.volume import VolumeItem, make_volume_item
+from api.views.volume_replication import make_replication_view
 from consensus.authorization.access import Access
 from consensus.commands import CreateVolume, DeleteVolume
-from consensus.log.features import FIELDS_SINCE, GUARDED_SERVERS
-from consensus.model.namespace import DEFAULT, Name, Reference, short
-from consensus.model.quantity import Duration, Memory
+from consensus.log.feature_levels import FIELDS_SINCE, GUARDED_SERVERS
+from consensus.model.namespace import DEFAULT, Name, Reference, strip_namespace
+from consensus.model.sizes_and_durations import Duration, Memory
 from consensus.model.volume import ServerAccess, Volume
-from consensus.queries.namespaces import make_namespace_lookup
+from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.volumes.copy_records import describe_unreachable_data
 from consensus.queries.volumes.volume_groups import make_default_policy
-from consensus.store.names import find_or_make_key
+from consensus.store.name_resolution import find_or_make_row_key
 
 
 class CreateBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -76,8 +76,8 @@ _MAYBE_FENCED = (
 
 
 def _make_volume_item(context: ReadContext, key: str) -> VolumeItem:
-    state, volume, users = context.state, context.state.volumes[key], context.volume_users
-    replication = make_replication_view(state, volume, users, context.mirrors.read, with_zones=context.sees_nodes)
+    state, volume, users = context.state, context.state.volumes[key], context.containers_by_volume
+    replication = make_replication_view(state, volume, users, context.mirrors.read, with_zones=context.may_read_nodes)
     item = make_volume_item(state, volume, users.get(key, []), replication)
     if replication is None or not replication.fenced or context.cluster.leader_id is not None:
         return item
@@ -92,13 +92,13 @@ VOLUME = ResourceType(
     permission="volumes:read",
     table="volumes",
     item=_make_volume_item,
-    listing=Listing("volumes", VolumeItem),
+    listing=ListEndpointSpec("volumes", VolumeItem),
 )
 
 
 async def create(call: Call) -> Response:
     """Create a volume."""
-    body = await call.resolve_new_namespace(await call.decode_body(CreateBody))
+    body = await call.with_resolved_namespace(await call.decode_body(CreateBody))
     volume = Volume(
         name=body.name,
         namespace=body.namespace,
@@ -115,16 +115,16 @@ async def create(call: Call) -> Response:
     )
     raise_for_problems(volume.problems())
     policy = parse_replication_policy(body, volume, make_default_policy(call.state, body.name))
-    if volume.is_remote and not call.author.may_change_nodes and call.state.feature_level >= GUARDED_SERVERS:
+    if volume.is_remote and not call.author.may_grant_node_access and call.state.feature_level >= GUARDED_SERVERS:
         volume = replace(volume, access=ServerAccess(guarded=True))
     await call.propose(CreateVolume(volume=_encrypt_mount_passwords(call, volume), policy=policy))
     created = call.state.volumes.get(
-        find_or_make_key(make_namespace_lookup(call.state, "volumes"), body.namespace, body.name)
+        find_or_make_row_key(make_namespace_lookup(call.state, "volumes"), body.namespace, body.name)
     )
     warnings = (
         []
         if created is None
-        else warn_of_replication_policy(call.state, created, sees_nodes=call.read_context.sees_nodes)
+        else warn_of_replication_policy(call.state, created, sees_nodes=call.read_context.may_read_nodes)
     )
     warnings += [] if created is None else warn_of_unenforced_size(call.state, created.name)
     return Response(VolumeChanged(name=body.name, message="Volume created successfully", warnings=warnings), status=201)
@@ -136,7 +136,7 @@ def _encrypt_mount_passwords(call: Call, volume: Volume) -> Volume:
     This keeps the plaintext out of the Raft log and backups.
     """
     seal = call.deps.seal
-    if call.state.feature_level < FIELDS_SINCE[Volume, "access"] or not volume.has_password_to_seal:
+    if call.state.feature_level < FIELDS_SINCE[Volume, "access"] or not volume.has_password_to_encrypt:
         return volume
     return volume.with_sealed_options(seal((volume.mount_options or "").encode()))
 
@@ -144,7 +144,7 @@ def _encrypt_mount_passwords(call: Call, volume: Volume) -> Volume:
 async def delete(call: Call) -> Response:
     """Delete a volume. With `force`, even if containers still use it."""
     body = await call.decode_body(DeleteBody)
-    return await _delete(call, call.resolve_key("volumes", body.name), force=body.force)
+    return await _delete(call, call.resolve_name_to_row_key("volumes", body.name), force=body.force)
 
 
 async def delete_by_path(call: Call) -> Response:
@@ -156,10 +156,10 @@ async def _delete(call: Call, name: str, *, force: bool) -> Response:
     volume, message = call.state.volumes.get(name), "Volume deleted successfully"
     note = "" if volume is None else describe_unreachable_data(call.state, volume)
     await call.propose(DeleteVolume(name=name, force=force), about=("volumes", name))
-    return Response(Message(name=short(name), message=f"{message}. {note}" if note else message))
+    return Response(Message(name=strip_namespace(name), message=f"{message}. {note}" if note else message))
 
 
-_VOLUME = Subject("volumes", "volume_name")
+_VOLUME = RouteTargetRow("volumes", "volume_name")
 ROUTES = (
     make_list_route(VOLUME, "/volumes", "volumes.list_volumes", "List the volumes."),
     make_detail_route(VOLUME, "/volumes/{volume_name}", _VOLUME, "volumes.get_volume", "Get a volume."),

@@ -8,12 +8,12 @@ import trio
 from api.dispatch.call import Call
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupSpec
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
-from consensus.queries.backups.recovery import format_archive_restore, suggest_wal_archive
-from consensus.queries.volumes.databases import list_readable_archives, list_volume_databases
-from runtime.databases.services import RANGES
-from runtime.volumes.backups.names import parse_name
+from consensus.queries.backups.recovery_options import format_wal_restore_command, suggest_wal_archive
+from consensus.queries.volumes.databases import list_readable_wal_archives, list_volume_databases
+from runtime.databases.peer_calls import RANGES
+from runtime.volumes.backups.naming_and_retention import parse_backup_name
 from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
@@ -27,11 +27,11 @@ async def describe_newer_wal_archive(call: Call, volume: Volume, spec: BackupSpe
 
     Call this before the restore, because afterwards the archive also contains the restored data.
     """
-    state, name = call.state, parse_name(backup)
+    state, name = call.state, parse_backup_name(backup)
     database = next(iter(list_volume_databases(state, volume.name)), None)
     if name is None or spec.volume != volume.name or database is None or database.data is None:
         return ""
-    if not list_readable_archives(state, database.data):
+    if not list_readable_wal_archives(state, database.data):
         return ""
     found = None
     with trio.move_on_after(_LISTING_TIMEOUT_S):
@@ -45,5 +45,5 @@ async def describe_newer_wal_archive(call: Call, volume: Volume, spec: BackupSpe
         return suggest_wal_archive(state, volume) if found is None or found.problems else ""
     best = max(meant, key=lambda each: each.last_s)
     until = f"{format_utc(best.last_s)[:19]}Z"
-    command = format_archive_restore(database.app, volume.namespace, to=until, history=best.history)
-    return f"The WAL archive of database {short(database.app)} reaches further, to {until}: `{command}` restores that."
+    command = format_wal_restore_command(database.app, volume.namespace, to=until, history=best.history)
+    return f"The WAL archive of database {strip_namespace(database.app)} reaches further, to {until}: `{command}` restores that."

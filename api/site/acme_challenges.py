@@ -8,10 +8,10 @@ from __future__ import annotations
 from api.http.errors import MethodNotAllowed, NotFound
 from api.http.request import Request
 from api.http.responses import Reply, make_reply
-from consensus.replica.acme_challenges import AcmeChallenges
+from consensus.replica.acme_challenges import AcmeChallengeResponder
 
 
-async def serve_acme_challenge(challenges: AcmeChallenges, request: Request) -> Reply:
+async def serve_acme_challenge(challenges: AcmeChallengeResponder, request: Request) -> Reply:
     """Return the response to an ACME challenge. Raises NotFound, MethodNotAllowed."""
     if request.method not in ("GET", "HEAD"):
         raise MethodNotAllowed("this path does not support this method", headers={"Allow": "GET, HEAD"})

@@ -14,8 +14,12 @@ from api.http.proxies import came_via_api_domain, find_client_address, find_clie
 from api.http.request import Request
 from api.http.responses import Reply, make_reply
 from api.interfaces.installer import Installer
-from consensus.queries.nodes.machine_progress import STAGES, find_reporting_machine, plan_progress_update
-from runtime.user_urls import Network
+from consensus.queries.nodes.machine_install_progress import (
+    STAGES,
+    authenticate_reporting_machine,
+    plan_progress_update,
+)
+from runtime.ssrf_protection import Network
 
 SCRIPT = "/install"
 PROGRAM = "/install/program"
@@ -40,7 +44,7 @@ async def serve_installer(installer: Installer, request: Request, trusted_proxie
         if came_via_api_domain(request.scope):
             # The script pins the cluster's CA and joins on the peer port. The domain may offer neither, so use the
             # node's own address.
-            script = installer.script_for_own_address()
+            script = installer.render_script_for_own_address()
         else:
             script = installer.script(find_client_scheme(request.scope, trusted_proxies), host)
         return make_reply(200, script, "text/x-shellscript; charset=utf-8", {"Cache-Control": "no-store"})
@@ -70,7 +74,7 @@ async def record_install_progress(deps: Deps, request: Request, trusted_proxies:
         raise InvalidRequest(f"stage: expected one of {', '.join(STAGES)}")
     if len(text) > _MAX_PROGRESS_TEXT_CHARACTERS:
         raise InvalidRequest(f"text: expected at most {_MAX_PROGRESS_TEXT_CHARACTERS} characters")
-    machine = find_reporting_machine(deps.replica.state, stage=stage, text=text, proof=proof)
+    machine = authenticate_reporting_machine(deps.replica.state, stage=stage, text=text, proof=proof)
     if machine is None:
         raise PermissionDenied("proof: expected a keyed hash by the join token of a cloud machine")
     if (report := plan_progress_update(deps.replica.state, machine, STAGES[stage], text)) is not None:

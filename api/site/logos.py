@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hmac
 
-from api.dispatch.call import Services
+from api.dispatch.call import SharedApiServices
 from api.http.errors import NotFound
 from api.http.request import Request
 from api.http.responses import Reply, make_reply
@@ -21,7 +21,7 @@ _HEADERS = {
 }
 
 
-async def serve_logo(services: Services, request: Request) -> Reply | None:
+async def serve_template_logo(services: SharedApiServices, request: Request) -> Reply | None:
     """Serve the requested logo. Return None for other paths and for a wrong key. Raises ApiError."""
     parts = request.path.split("/")
     if len(parts) != 5 or parts[1] != "logos" or request.method not in ("GET", "HEAD"):
@@ -31,12 +31,12 @@ async def serve_logo(services: Services, request: Request) -> Reply | None:
         source is None
         or not source.files
         or not parts[3].isascii()
-        or not hmac.compare_digest(parts[3], source.logo_key)
+        or not hmac.compare_digest(parts[3], source.logo_url_token)
     ):
         return None
-    from api.stacks.catalog import logo_files, logos
+    from api.stacks.catalog import logo_cache, logo_files
 
-    data = await services.get_shared(logos.LogoCache).read(services, source, parts[4])
+    data = await services.get_or_create_singleton(logo_cache.LogoCache).read(services, source, parts[4])
     if (media_type := logo_files.detect_media_type(data)) is None:
         raise NotFound(f"this node has no logo of template {parts[4]!r}")
     return make_reply(200, data, media_type, dict(_HEADERS))

@@ -10,16 +10,16 @@ from collections.abc import AsyncIterator
 
 import trio
 
-from api.admission.pipeline_runs import authorise_run_request
+from api.admission.pipeline_run_limits import authorise_pipeline_run_request
 from api.auth.authenticator import parse_basic
 from api.auth.identity import Identity
 from api.dispatch.dispatcher import Caller, Dispatcher
-from api.http.errors import ApiError, RequestTimeout, translate
+from api.http.errors import ApiError, RequestTimeout, to_api_error
 from api.http.request import Request
 from api.http.responses import Reply
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.model.namespace import Reach
-from consensus.model.origin import Origin
+from consensus.model.request_origin import Origin
 from consensus.store.state import State
 from runtime.registry.messages import TOKEN_USER, RegistryCaller, RegistryRequest, RegistryResponse, error_response
 
@@ -47,7 +47,7 @@ async def serve_registry_http(dispatcher: Dispatcher, request: Request, caller: 
             headers=request.headers,
             body=_IdleTimeoutBody(request.body),
         )
-        found = await serve(dispatcher, asked, caller)
+        found = await serve_registry_request(dispatcher, asked, caller)
     return Reply(found.status, found.headers, found.body)
 
 
@@ -66,12 +66,12 @@ class _IdleTimeoutBody(AsyncIterator[bytes]):
         raise RequestTimeout(f"the request's body did not continue for {BODY_IDLE_S:g} s")
 
 
-async def serve(dispatcher: Dispatcher, request: RegistryRequest, caller: Caller) -> RegistryResponse:
+async def serve_registry_request(dispatcher: Dispatcher, request: RegistryRequest, caller: Caller) -> RegistryResponse:
     """Authenticate and serve a registry request. Errors are returned as registry error responses."""
     try:
         return await _authenticate_and_serve(dispatcher, request, caller)
     except (ApiError, Exception) as error:
-        return _make_error_response(translate(error))
+        return _make_error_response(to_api_error(error))
 
 
 async def _authenticate_and_serve(dispatcher: Dispatcher, request: RegistryRequest, caller: Caller) -> RegistryResponse:
@@ -79,19 +79,19 @@ async def _authenticate_and_serve(dispatcher: Dispatcher, request: RegistryReque
     dispatcher.require_usable_state()
     is_manifest_push = request.method == "PUT" and "/manifests/" in request.path
     if is_manifest_push:
-        await dispatcher.services.catch_up.prepare_write()
+        await dispatcher.services.catch_up.catch_up_before_write()
     elif request.method != "PATCH":
         # Catch up for reads too: a failed pull is not retried, and one extra round trip is cheap compared with an
         # image.
         await dispatcher.services.catch_up.catch_up_best_effort()
     authorization = _convert_basic_to_bearer(request.headers.get("authorization"))
     identity = await dispatcher.services.authenticator.identify(authorization, caller.address)
-    authorise_run_request(identity, "the registry")
+    authorise_pipeline_run_request(identity, "the registry")
     identity.require_second_factor()
     # A push sends several requests per layer, so only the final manifest upload counts against the rate limit.
     cost = int(is_manifest_push)
-    dispatcher.admit(caller, "writes", cost=cost)
-    dispatcher.charge(caller, identity, "writes", cost=cost)
+    dispatcher.charge_address_rate_limit(caller, "writes", cost=cost)
+    dispatcher.charge_user_rate_limit(caller, identity, "writes", cost=cost)
     return await registry(
         request, _make_registry_caller(identity, caller.address, request, dispatcher.services.deps.replica.state)
     )
@@ -108,14 +108,16 @@ def _convert_basic_to_bearer(authorization: str | None) -> str | None:
 
 def _make_registry_caller(identity: Identity, address: str, request: RegistryRequest, state: State) -> RegistryCaller:
     def origin(image: str) -> Origin:
-        namespaces = identity.reach(PUSH).namespaces
+        namespaces = identity.get_allowed_namespaces(PUSH).namespaces
         reach = () if namespaces is None else (Reach(PUSH.permission, tuple(sorted(namespaces))),)
         push = Origin(
             user_id=identity.user_id, address=address, action="push image", target=request.path[:500], reach=reach
         )
         return identity.bind(push, state)
 
-    return RegistryCaller(identity.reach(PULL).holds, identity.reach(PUSH).holds, origin)
+    return RegistryCaller(
+        identity.get_allowed_namespaces(PULL).holds, identity.get_allowed_namespaces(PUSH).holds, origin
+    )
 
 
 def _make_error_response(error: ApiError) -> RegistryResponse:

@@ -29,7 +29,7 @@ _compressed = lru_cache(512)(compression.compress_sync)
 """Cached compression, because the same files are served repeatedly."""
 
 
-class LazyFiles:
+class LazyStaticFiles:
     """Static files that are built lazily, by calling `make` in a worker thread on the first request.
 
     The files take up megabytes, and most nodes never serve them.

@@ -7,19 +7,19 @@ from msgspec.structs import replace
 
 from api.dispatch.call import Call
 from api.http.errors import InternalError
-from api.specs import image_pins
-from api.specs.anonymous_data import warn_of_anonymous_volumes, warn_of_forced_rolling_update
-from api.specs.data_access import authorise_data_access
+from api.specs import image_digest_pinning
+from api.specs.anonymous_volume_warnings import warn_of_anonymous_volumes, warn_of_forced_rolling_update
 from api.specs.engine_warnings import list_engine_warnings
 from api.specs.identical_images import keep_digests_if_identical
-from api.specs.image_pins import ResolvedDigests
-from api.specs.retained_digests import RunningImages, changes_only_routes, is_from_catalog
+from api.specs.image_digest_pinning import ResolvedDigests
+from api.specs.retained_digests import RunningImageDigests, changes_only_routes, is_from_catalog
+from api.specs.secret_and_config_access import authorise_secret_and_config_use
 from consensus.commands import CreateDeployment
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.deployment import Change
-from consensus.model.strategy import Strategy
+from consensus.model.update_strategy import Strategy
 from consensus.outcomes import Recorded
-from consensus.queries.volumes.writers import warn_of_violated_update_limit
+from consensus.queries.volumes.single_writer_rule import warn_of_violated_update_limit
 
 
 class AppUpdateResult(Struct, frozen=True):
@@ -29,26 +29,29 @@ class AppUpdateResult(Struct, frozen=True):
     warnings: list[str]
 
 
-async def pin_images(
+async def pin_images_to_digests(
     call: Call, spec: AppSpec, before: AppSpec | None, *, pulls: bool = False
 ) -> tuple[AppSpec, ResolvedDigests]:
     """Resolve the images of `spec` to digests. Return the pinned spec, and the digests for its hooks.
 
     `pulls` says whether the user asked to pull new images.
     """
-    state, spec = call.state, image_pins.drop_stale_digests(spec, before)
-    running, kept, warnings = RunningImages(state, [] if before is None else [before]), {}, []
+    state, spec = call.state, image_digest_pinning.drop_stale_digests(spec, before)
+    running, kept, warnings = RunningImageDigests(state, [] if before is None else [before]), {}, []
     if before is not None and not pulls:
         if STACK_LABEL in before.labels and changes_only_routes(state, before, spec):
-            kept = running.find(spec)
+            kept = running.find_digests(spec)
         elif is_from_catalog(state, before):
-            kept, advice = running.find(spec), f"`hivemind catalog upgrade {before.namespace}` gets newer images"
+            kept, advice = (
+                running.find_digests(spec),
+                f"`hivemind catalog upgrade {before.namespace}` gets newer images",
+            )
             warnings = [f"{tag} keeps its running digest; {advice}" for tag in kept if kept[tag].digest]
-    tags = [tag for tag in image_pins.list_unresolved_images(spec, spec.update_strategy) if tag not in kept]
-    pins = await image_pins.resolve(call, tags, spec.namespace, before)
-    pinned = running.pin(spec, pins.resolved | kept, retries=pulls)
+    tags = [tag for tag in image_digest_pinning.list_unresolved_images(spec, spec.update_strategy) if tag not in kept]
+    pins = await image_digest_pinning.resolve_digests(call, tags, spec.namespace, before)
+    pinned = running.pin_to_resolved(spec, pins.resolved | kept, retries=pulls)
     spec = pinned if before is None else await keep_digests_if_identical(call, spec, pinned, before)
-    return spec, image_pins.add_spec_digests(
+    return spec, image_digest_pinning.merge_in_spec_digests(
         ResolvedDigests(pins.resolved, [*pins.warnings, *warnings, *running.warnings]), spec
     )
 
@@ -57,18 +60,18 @@ async def update(
     call: Call, name: str, spec: AppSpec, before: AppSpec | None, *, pulls: bool = False
 ) -> AppUpdateResult:
     """Replace the spec of the app with the key `name`. Raises ApiError."""
-    authorise_data_access(call, spec)
-    spec, pins = await pin_images(call, replace(spec, name=name), before, pulls=pulls)
-    strategy = pins.pin_strategy(None, spec.update_strategy)
+    authorise_secret_and_config_use(call, spec)
+    spec, pins = await pin_images_to_digests(call, replace(spec, name=name), before, pulls=pulls)
+    strategy = pins.pin_strategy_images(None, spec.update_strategy)
     command = CreateDeployment(app=name, change=Change(spec=spec), strategy=strategy, execute=True)
     state = call.state
-    recorded = await record_deployment(call, command)
+    recorded = await propose_deployment(call, command)
     warnings = list_update_warnings(call, recorded, pins, spec.update_strategy)
     warnings += [*list_engine_warnings(call, spec), *await warn_of_anonymous_volumes(call, state, [spec])]
     return AppUpdateResult(recorded.deployment_id, warnings)
 
 
-async def record_deployment(call: Call, command: CreateDeployment) -> Recorded:
+async def propose_deployment(call: Call, command: CreateDeployment) -> Recorded:
     outcome = await call.propose(command)
     if not isinstance(outcome, Recorded):
         raise InternalError(f"unexpected outcome of a deployment: {type(outcome).__name__}")

@@ -5,23 +5,23 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from api.dispatch.call import Call
-from api.specs.port_warnings import warn_of_host_mode
-from api.views.guard_warnings import warn_of_unenforced_placement
+from api.specs.port_warnings import warn_of_host_mode_ports
+from api.views.network_restriction_warnings import warn_of_unenforceable_restrictions
 from consensus.model.app_spec import AppSpec
-from consensus.model.engine_support import PROCESS, list_ignored_by_process_engine
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import ConditionKind, NodeStatus
+from consensus.model.process_engine_support import PROCESS, list_ignored_by_process_engine
 from consensus.model.published_port import PublishedPort
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.apps import data_uses
+from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.network.domains import get_domain_ports
-from consensus.queries.runnable_images import explain_unrunnable_image
+from consensus.queries.unrunnable_images import explain_unrunnable_image
 
 
 def list_engine_warnings(call: Call, spec: WorkloadSpec) -> list[str]:
     """Return the engine, placement and port warnings for running `spec` on the current nodes."""
-    ignored = [*warn_of_ignored_settings(call, [spec]), *warn_of_unenforced_placement(call.state, [spec])]
-    of_ports = [*warn_of_domain_port_conflicts(call, [spec]), *warn_of_host_mode(call.state, [spec])]
+    ignored = [*warn_of_ignored_settings(call, [spec]), *warn_of_unenforceable_restrictions(call.state, [spec])]
+    of_ports = [*warn_of_domain_port_conflicts(call, [spec]), *warn_of_host_mode_ports(call.state, [spec])]
     of_image = filter(None, [explain_unrunnable_image(call.state, spec)])
     return [*of_image, *_warn_of_secret_env_variables(call, spec), *ignored, *of_ports]
 
@@ -31,7 +31,7 @@ def warn_of_domain_port_conflicts(call: Call, specs: Iterable[WorkloadSpec]) -> 
 
     The check applies only if one of `specs` has a route with a domain.
     """
-    apps = {(spec.namespace, short(spec.name)): spec for spec in specs if isinstance(spec, AppSpec)}
+    apps = {(spec.namespace, strip_namespace(spec.name)): spec for spec in specs if isinstance(spec, AppSpec)}
     if not any(spec.routes for spec in apps.values()):
         return []
 
@@ -42,7 +42,7 @@ def warn_of_domain_port_conflicts(call: Call, specs: Iterable[WorkloadSpec]) -> 
         """
         key = call.state.find_app_publishing_port(PublishedPort(port, "tcp"))
         app = None if key is None else call.state.apps.get(key)
-        coming = None if app is None else apps.get((app.spec.namespace, short(app.name)))
+        coming = None if app is None else apps.get((app.spec.namespace, strip_namespace(app.name)))
         return key if coming is None or (port, "tcp") in coming.published_addresses else None
 
     return [
@@ -75,7 +75,11 @@ def warn_of_ignored_settings(call: Call, specs: Iterable[WorkloadSpec]) -> list[
 def _warn_of_secret_env_variables(call: Call, spec: WorkloadSpec) -> list[str]:
     """Warn about secrets passed as environment variables, which container engines store on disk."""
     variables = sorted(
-        {short(mount.name) for mount in data_uses.list_data_mounts(spec, "secrets") if mount.env is not None}
+        {
+            strip_namespace(mount.name)
+            for mount in secret_and_config_usage.list_secret_or_config_mounts(spec, "secrets")
+            if mount.env is not None
+        }
     )
     if not variables or all(node.facts.engine == PROCESS for node in call.state.nodes.values()):
         return []

@@ -10,18 +10,18 @@ from msgspec.structs import replace
 
 from api.deps import CompareImages
 from api.dispatch.call import Call
-from api.specs.image_pins import ResolvedDigests, W, list_unresolved_images, strip_image_digests
-from consensus.apply.naming import to_user_facing_spec
+from api.specs.image_digest_pinning import ResolvedDigests, W, list_unresolved_images, strip_image_digests
+from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.apply.rollout import are_replicas_compatible
 from consensus.model.anonymous_volume import upgrade_legacy_volumes
 from consensus.model.app_spec import AppSpec
-from consensus.model.architecture import architecture
+from consensus.model.architecture import normalize_architecture
 from consensus.model.image_pin import digests_by_image
 from consensus.model.workload import WorkloadSpec
 from consensus.store.state import State
 
 
-def list_architectures(state: State, stored: WorkloadSpec, *, may_move: bool = False) -> frozenset[str]:
+def list_replica_architectures(state: State, stored: WorkloadSpec, *, may_move: bool = False) -> frozenset[str]:
     """Return the CPU architectures on which the workload's replicas run.
 
     If any node may get a replica, return the architectures of all nodes.
@@ -31,12 +31,12 @@ def list_architectures(state: State, stored: WorkloadSpec, *, may_move: bool = F
     nodes = [node for node in state.nodes.values() if node.id in node_ids]
     if not nodes or len(nodes) < len(node_ids):
         nodes = list(state.nodes.values())
-    return frozenset(architecture(node.facts.architecture) for node in nodes)
+    return frozenset(normalize_architecture(node.facts.architecture) for node in nodes)
 
 
-async def is_identical(compare: CompareImages, state: State, stored: AppSpec, tag: str, old: str, new: str) -> bool:
+async def is_same_image(compare: CompareImages, state: State, stored: AppSpec, tag: str, old: str, new: str) -> bool:
     """Return whether two digests of `tag` resolve to the same image for all replicas of the app."""
-    return old == new or await compare(tag, stored.namespace, old, new, list_architectures(state, stored))
+    return old == new or await compare(tag, stored.namespace, old, new, list_replica_architectures(state, stored))
 
 
 async def keep_digests_if_identical(call: Call, requested: W, pinned: W, stored: WorkloadSpec) -> W:
@@ -50,7 +50,9 @@ async def keep_digests_if_identical(call: Call, requested: W, pinned: W, stored:
     moved = {tag: running[tag] for tag in tags if tag in running and found[tag].digest not in ("", running[tag].digest)}
     if not moved or not all(old.digest for old in moved.values()):
         return pinned
-    architectures = list_architectures(state, stored, may_move=not _update_keeps_replicas(state, stored, requested))
+    architectures = list_replica_architectures(
+        state, stored, may_move=not _update_keeps_replicas(state, stored, requested)
+    )
     for tag, old in moved.items():
         if not await call.deps.compare_images(tag, stored.namespace, old.digest, found[tag].digest, architectures):
             return pinned

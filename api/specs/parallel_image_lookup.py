@@ -10,7 +10,7 @@ import trio
 T = TypeVar("T")
 
 
-async def run_for_each(function: Callable[[T], Awaitable[None]], items: Collection[T]) -> None:
+async def run_concurrently_for_each(function: Callable[[T], Awaitable[None]], items: Collection[T]) -> None:
     """Call `function` on all `items` concurrently.
 
     A single item is awaited directly, without a new task, because most deploys have only one image.

@@ -9,18 +9,21 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import NodeStatus, format_node_ids
 from consensus.model.workload import WorkloadSpec
 from consensus.store.state import State
 
 
-def warn_of_host_mode(state: State, specs: Iterable[WorkloadSpec]) -> Iterator[str]:
+def warn_of_host_mode_ports(state: State, specs: Iterable[WorkloadSpec]) -> Iterator[str]:
     """Yield the warnings for the specs that publish a port in `host` mode."""
     for spec in specs:
         if not isinstance(spec, AppSpec) or not spec.has_host_mode_port:
             continue
-        name, nodes = short(spec.name), [node for node in state.nodes.values() if node.status is not NodeStatus.LEFT]
+        name, nodes = (
+            strip_namespace(spec.name),
+            [node for node in state.nodes.values() if node.status is not NodeStatus.LEFT],
+        )
         if len(nodes) > 1 and not spec.is_global and not spec.node_affinity:
             yield (
                 f"{name} has a port with mode host, at which only the nodes of its replicas listen: run it on all"

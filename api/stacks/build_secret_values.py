@@ -8,12 +8,12 @@ import msgspec
 from msgspec.structs import replace
 
 from api.deploy_engine.database_specs import make_password_mount
-from api.deploy_engine.settings_store import load_settings
+from api.deploy_engine.settings_store import load_settings_for_next_deploy
 from api.dispatch.call import Call
 from api.formats.compose.stored.stored_variables import open_secret
-from consensus.model.database_logins import format_password_reference, name_password_reference
+from consensus.model.database_connections import format_password_reference, make_password_reference_name
 from consensus.model.secret_references import PREFIX
-from consensus.model.stack_build import SECRETS_ARGUMENT
+from consensus.model.stack_build_settings import SECRETS_ARGUMENT
 from runtime.engine.image_build import BuildRequest
 
 _NO_PASSWORD = b"not-created-yet"
@@ -24,17 +24,18 @@ works.
 """
 
 
-def list_build_passwords(call: Call, stack: str) -> list[tuple[str, str]]:
+def list_build_database_passwords(call: Call, stack: str) -> list[tuple[str, str]]:
     """Return the database passwords that the stack's build secrets refer to, as (variable name, value) pairs.
 
     Raises ApiError.
     """
-    settings = load_settings(call, stack)
+    settings = load_settings_for_next_deploy(call, stack)
     texts = settings.build_secrets.values()
     names = (name for name in settings.databases if any(format_password_reference(name) in text for text in texts))
     found = ((name, open_secret(call, stack, make_password_mount(name).name) or _NO_PASSWORD) for name in names)
     return [
-        (name_password_reference(name).removeprefix(PREFIX), value.decode(errors="replace")) for name, value in found
+        (make_password_reference_name(name).removeprefix(PREFIX), value.decode(errors="replace"))
+        for name, value in found
     ]
 
 

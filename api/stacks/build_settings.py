@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
 from api.deploy_engine.settings_patch import StackSettingsChange
 from api.dispatch.call import Call, raise_for_problems
 from api.formats.compose.files import ComposeFiles
@@ -26,7 +26,7 @@ def validate_build_settings(body: StackSettingsChange, changed: StackSettings) -
             )
 
 
-def warn_of_next_build(
+def list_rebuild_hints(
     call: Call,
     stack: str,
     body: StackSettingsChange,
@@ -38,7 +38,7 @@ def warn_of_next_build(
     `settings` holds the settings before and after the change.
     """
     present, changed = settings
-    names = [name for name in changed.build.list_differences(present.build) if name != "secrets"]
+    names = [name for name in changed.build.list_differing_fields(present.build) if name != "secrets"]
     secrets = {*present.build.secrets} ^ {*changed.build.secrets} | body.variables.keys() & {*changed.build.secrets}
     pipeline = find_stack_pipeline(call.state, stack)
     config = None if pipeline is None else pipeline.spec.stack_config
@@ -67,7 +67,7 @@ def warn_of_next_build(
         )
 
 
-def warn_about_ignored_settings(files: ComposeFiles | None, settings: StackSettings) -> list[Note]:
+def warn_if_client_ignored_settings(files: ComposeFiles | None, settings: StackSettings) -> list[DeployNote]:
     """Return a warning if the client ignored the stack's build settings, as clients before 0.8.0 do."""
     if files is None:
         return []
@@ -76,4 +76,4 @@ def warn_about_ignored_settings(files: ComposeFiles | None, settings: StackSetti
         return []
     cause = "the project was built without" if files.file.startswith(GENERATED_MARKER) else "these files do not follow"
     advice = "they stay saved for `hivemind stack deploy`, from version 0.8.0 on, and `hivemind set web` lists them"
-    return [Note("build", f"{cause} the stack's present build settings; {advice}")]
+    return [DeployNote("build", f"{cause} the stack's present build settings; {advice}")]

@@ -15,54 +15,54 @@ from msgspec.structs import replace
 
 from api.auth.deploy_identity import build_author_identity, build_rollback_identity
 from api.auth.identity import Identity
-from api.deploy_engine.changes import DISMISS, PlannedChange, convert_pins_for_request, to_request_spec
-from api.deploy_engine.checkpoints import make_checkpoint, plan_checkpoint
-from api.deploy_engine.deploy_rows import MEMBER_KINDS, describe_changes, plan_rendering_write
-from api.deploy_engine.execution import execute
+from api.deploy_engine.changes import DISMISS, PlannedChange, convert_pinned_versions_for_request, to_request_spec
+from api.deploy_engine.checkpoints import make_checkpoint, plan_checkpoint_write
+from api.deploy_engine.deploy_records import MEMBER_KINDS, describe_changes, plan_rendering_write
+from api.deploy_engine.execution import execute_plan
 from api.deploy_engine.restoring import omit_objects, plan_object_restore
 from api.deploy_engine.stages import DeployPlan, FirstStage, plan_adoption_stage
-from api.deploy_engine.submission import plan_first_changes
-from api.dispatch.call import Call, Services
+from api.deploy_engine.submission import validate_and_split_plan
+from api.dispatch.call import Call, SharedApiServices
 from api.formats.compose.stored.stored_files import plan_restore_files
 from api.http.errors import Conflict
 from api.http.query import Query
 from api.stacks.rollbacks import mark_newer_objects_deleted, prepare_checkpoint_rollback
-from api.stacks.settings.rollback import restore_exact_settings, restore_settings
-from consensus.apply.stack_rollouts import find_target_spec
+from api.stacks.settings.rollback import plan_exact_settings_restore, plan_settings_rollback
+from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.authorization.namespace_scope import EVERYWHERE
 from consensus.commands import AdvanceStackDeploy, AnyCommand
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployStatus
-from consensus.queries.apps import data_uses
+from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.backups.restores import was_restored_while_queued
-from consensus.queries.stacks.stack_deploys import find_checkpoint, find_row_by_name, is_migration
+from consensus.queries.stacks.stack_deploys import find_rollback_checkpoint, find_row_by_name, is_migration
 from consensus.store.state import State
 
 
-async def start(services: Services, row: StackDeploy) -> None:
+async def start_queued_deploy(services: SharedApiServices, row: StackDeploy) -> None:
     """Apply the first stage of a queued deploy."""
     call = _make_deploy_call(
         services, row, build_author_identity(services.deps.replica.state, row, services.deps.now_s())
     )
     if was_restored_while_queued(call.state, row):
-        await _start_after_restore(call, row)
+        await _start_deploy_after_restore(call, row)
         return
     if row.is_queued_rollback:
         # This rollback was queued until the interrupted deploy's migration ended, so the migration must not run again.
-        await _return_to_checkpoint(call, row, StackDeployStatus.APPLYING)
+        await _roll_back_to_checkpoint(call, row, StackDeployStatus.APPLYING)
         return
     plan = await trio.to_thread.run_sync(
-        _plan_first_stage, call.state, row, call.identity.reach(DISMISS).holds(row.stack)
+        _plan_first_stage, call.state, row, call.identity.get_allowed_namespaces(DISMISS).holds(row.stack)
     )
     if row.adoption is None:
-        now, first = await plan_first_changes(call, plan)
+        now, first = await validate_and_split_plan(call, plan)
     else:
         first = plan_adoption_stage(plan)
         now = await trio.to_thread.run_sync(plan.replan, first.wanted)
     await _commit_deploy_step(call, row, plan, now, first, StackDeployStatus.APPLYING)
 
 
-async def _start_after_restore(call: Call, row: StackDeploy) -> None:
+async def _start_deploy_after_restore(call: Call, row: StackDeploy) -> None:
     """Start a deploy that was queued behind a restore.
 
     The restore has replaced all objects, secrets and files since the request, so everything is deployed, not only the
@@ -71,25 +71,31 @@ async def _start_after_restore(call: Call, row: StackDeploy) -> None:
     state, stack = call.state, row.stack
     objects = omit_objects(mark_newer_objects_deleted(state, stack, row.objects), row.overridden)
     # A deploy that recorded no settings keeps the domains and the added services from the restore.
-    settings = await (restore_exact_settings if objects.settings_version else restore_settings)(call, stack, objects)
+    settings = await (plan_exact_settings_restore if objects.settings_version else plan_settings_rollback)(
+        call, stack, objects
+    )
     objects = settings.objects
-    apps = {name: spec and convert_pins_for_request(state, spec) for name, spec in objects.apps.items()}
+    apps = {name: spec and convert_pinned_versions_for_request(state, spec) for name, spec in objects.apps.items()}
     repeated = frozenset(each.name for each in row.changes if (each.kind, each.change) == ("job", "create"))
     make_plan = partial(plan_object_restore, state, stack, replace(objects, apps=apps), pins=True, repeated=repeated)
     plan = await trio.to_thread.run_sync(
         partial(make_plan, unsized=row.unsized, completed=frozenset(objects.completed))
     )
-    now, first = await plan_first_changes(call, plan)
+    now, first = await validate_and_split_plan(call, plan)
     record = partial(make_checkpoint, state, stack, now, first=first, is_of_run=bool(row.source.run_id), has_more=True)
     checkpoint = await trio.to_thread.run_sync(record) if row.checkpoint else None
-    records: list[AnyCommand] = [*plan_checkpoint(state, stack, checkpoint and replace(checkpoint, id=row.checkpoint))]
+    records: list[AnyCommand] = [
+        *plan_checkpoint_write(state, stack, checkpoint and replace(checkpoint, id=row.checkpoint))
+    ]
     applied = await trio.to_thread.run_sync(describe_changes, state, plan.changes, first.deferred if first else ())
     files = {**await plan_restore_files(call, stack, row.objects.files_version), **settings.operations}
     records += plan_rendering_write(plan, first)
-    await execute(call, now, files, [*records, _make_advance_command(row, StackDeployStatus.APPLYING, plan, applied)])
+    await execute_plan(
+        call, now, files, [*records, _make_advance_deploy_command(row, StackDeployStatus.APPLYING, plan, applied)]
+    )
 
 
-async def finish_deploy(services: Services, row: StackDeploy) -> None:
+async def finish_deploy(services: SharedApiServices, row: StackDeploy) -> None:
     """Apply the last stage of a deploy: delete the old services, and move their ports and domains to the new ones."""
     call = _make_deploy_call(
         services, row, build_author_identity(services.deps.replica.state, row, services.deps.now_s())
@@ -98,21 +104,21 @@ async def finish_deploy(services: Services, row: StackDeploy) -> None:
     await _commit_deploy_step(call, row, plan, plan.changes, None, StackDeployStatus.FINISHING)
 
 
-async def roll_back(services: Services, row: StackDeploy) -> None:
+async def roll_back(services: SharedApiServices, row: StackDeploy) -> None:
     """Roll back a failed deploy: restore the objects replaced by it and by any deploys that it superseded."""
     call = _make_deploy_call(services, row, build_rollback_identity(services.deps.replica.state, row))
     call.is_recovery = True
-    await _return_to_checkpoint(call, row, StackDeployStatus.ROLLING_BACK)
+    await _roll_back_to_checkpoint(call, row, StackDeployStatus.ROLLING_BACK)
 
 
-async def _return_to_checkpoint(call: Call, row: StackDeploy, status: StackDeployStatus) -> None:
-    known = find_checkpoint(call.state, row)
+async def _roll_back_to_checkpoint(call: Call, row: StackDeploy, status: StackDeployStatus) -> None:
+    known = find_rollback_checkpoint(call.state, row)
     if known is None:
         raise Conflict("the previous version is no longer on record")
     rollback = await prepare_checkpoint_rollback(call, known, [each.name for each in row.failures], row)
     applied = await trio.to_thread.run_sync(describe_changes, rollback.plan.state, rollback.plan.changes)
-    step = _make_advance_command(row, status, rollback.plan, applied, rollback.warnings)
-    await execute(
+    step = _make_advance_deploy_command(row, status, rollback.plan, applied, rollback.warnings)
+    await execute_plan(
         call, rollback.plan.changes, rollback.files, [rollback.record, *plan_rendering_write(rollback.plan), step]
     )
 
@@ -130,7 +136,8 @@ def _plan_first_stage(state: State, row: StackDeploy, dismisses: bool) -> Deploy
     objects = _select_desired_objects(row, (each for each in row.changes if each.change != "none"))
     # As in the request, mounts without a version get the newest one.
     apps = {
-        name: spec and data_uses.map_data_mounts(spec, lambda _, mount: replace(mount, pinned=0))
+        name: spec
+        and secret_and_config_usage.transform_secret_and_config_mounts(spec, lambda _, mount: replace(mount, pinned=0))
         for name, spec in objects.apps.items()
     }
     # Users scale a hung migration to zero to unblock the queued deploy, which must still run its own migration.
@@ -180,16 +187,19 @@ async def _commit_deploy_step(
 ) -> None:
     state = plan.state
     records: list[AnyCommand] = []
-    if (known := find_checkpoint(state, row)) is not None:
+    if (known := find_rollback_checkpoint(state, row)) is not None:
         extend = partial(make_checkpoint, state, row.stack, now, first=first, is_of_run=known.is_of_run, extends=True)
-        records += plan_checkpoint(state, row.stack, await trio.to_thread.run_sync(extend))
+        records += plan_checkpoint_write(state, row.stack, await trio.to_thread.run_sync(extend))
     applied = await trio.to_thread.run_sync(describe_changes, state, plan.changes, first.deferred if first else ())
-    await execute(
-        call, now, {}, [*records, *plan_rendering_write(plan, first), _make_advance_command(row, status, plan, applied)]
+    await execute_plan(
+        call,
+        now,
+        {},
+        [*records, *plan_rendering_write(plan, first), _make_advance_deploy_command(row, status, plan, applied)],
     )
 
 
-def _make_advance_command(
+def _make_advance_deploy_command(
     row: StackDeploy,
     status: StackDeployStatus,
     plan: DeployPlan,
@@ -207,11 +217,11 @@ def _make_advance_command(
     )
 
 
-def _make_deploy_call(services: Services, row: StackDeploy, identity: Identity) -> Call:
-    return make_stack_call(services, row.stack, f"deploys/{row.number}", identity)
+def _make_deploy_call(services: SharedApiServices, row: StackDeploy, identity: Identity) -> Call:
+    return make_synthetic_stack_request(services, row.stack, f"deploys/{row.number}", identity)
 
 
-def make_stack_call(services: Services, stack: str, subject: str, identity: Identity) -> Call:
+def make_synthetic_stack_request(services: SharedApiServices, stack: str, subject: str, identity: Identity) -> Call:
     """Build the synthetic API request under which a deploy step is admitted and audited.
 
     `subject` is a path relative to the stack's path.

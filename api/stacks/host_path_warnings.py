@@ -11,10 +11,10 @@ from collections.abc import Iterable
 
 import trio
 
-from api.containers.fan_out import call_nodes
+from api.containers.fan_out import call_service_on_nodes
 from api.dispatch.call import Call
 from consensus.model.mounts import normalize_path
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import MAX_HOST_PATHS
 from consensus.model.workload import WorkloadSpec
 from runtime.volumes.mounting.host_paths import FIND_PATHS
@@ -29,14 +29,14 @@ async def warn_about_host_paths(call: Call, apps: Iterable[WorkloadSpec]) -> lis
     users: dict[str, list[str]] = {}
     for app in apps:
         for path in sorted(app.host_paths):
-            users.setdefault(path, []).append(short(app.name))
+            users.setdefault(path, []).append(strip_namespace(app.name))
     if not users:
         return []
     paths = list(users)[:MAX_HOST_PATHS]
     found: dict[str, list[str]] = {}
     is_known = False
     with trio.move_on_after(_LOOKUP_TIMEOUT_S):
-        found, silent = await call_nodes(call.state, call.deps.nodes, None, FIND_PATHS, paths)
+        found, silent = await call_service_on_nodes(call.state, call.deps.nodes, None, FIND_PATHS, paths)
         is_known = not silent
     warnings = []
     for path in paths:

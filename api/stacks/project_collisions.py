@@ -13,14 +13,14 @@ from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import PROJECT_LABEL, DesiredObjects
 from api.views.stack import LABEL
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
 
 _KINDS = ("app", "job")
 
 
-def protect_other_projects(
+def exempt_other_projects_from_prune(
     state: State, stack: str, wanted: DesiredObjects, *, is_asked: bool
 ) -> tuple[DesiredObjects, list[str]]:
     """Label the desired objects with their project number, and exempt other projects' services from pruning.
@@ -30,7 +30,7 @@ def protect_other_projects(
     Returns the updated objects and the names of the exempted services.
     """
     rows = [row for table in ("apps", "jobs") for row in list_rows_by_label(state, table, stack, LABEL, stack)]
-    numbers = {short(row.name): row.spec.labels.get(PROJECT_LABEL, "") for row in rows}
+    numbers = {strip_namespace(row.name): row.spec.labels.get(PROJECT_LABEL, "") for row in rows}
     known = {*wanted.apps, *wanted.jobs, *(name for kind, name in wanted.spared if kind in _KINDS)}
     # Services added through settings belong to no project, and may predate the first project.
     services = {} if wanted.settings is None else wanted.settings.services

@@ -12,38 +12,54 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.checkpoints import capture_objects, list_changed_names, make_checkpoint_id
-from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_deploy_record, plan_deploy_start, plan_rendering_write
-from api.deploy_engine.execution import Deployed, describe_object, dry_run_plan, execute
-from api.deploy_engine.layer_data import warn_of_layer_data
+from api.deploy_engine.checkpoints import capture_objects_for_rollback, list_changed_names, make_checkpoint_id
+from api.deploy_engine.deploy_records import (
+    MEMBER_KINDS,
+    make_begin_deploy_command,
+    make_deploy_record,
+    plan_rendering_write,
+)
+from api.deploy_engine.execution import DeployResult, describe_object_change, dry_run_plan, execute_plan
 from api.deploy_engine.outdated_jobs import warn_of_outdated_jobs
-from api.deploy_engine.restoring import keep_rotated_versions, keep_started_services, omit_objects, plan_rollback
-from api.deploy_engine.reverts import warn_of_lost_routes
+from api.deploy_engine.replacement_checks import check_replacements_can_start
+from api.deploy_engine.restoring import (
+    keep_rotated_secrets_and_configs,
+    keep_started_services,
+    omit_objects,
+    plan_rollback,
+)
+from api.deploy_engine.revert_warnings import warn_of_lost_routes
 from api.deploy_engine.stages import DeployPlan
-from api.deploy_engine.submission import SubmitOptions, awaits_restore, is_migrating, must_queue, submit
-from api.deploy_engine.successors import check_replacements_can_start
+from api.deploy_engine.submission import (
+    SubmitOptions,
+    awaits_restore,
+    is_migration_running,
+    must_queue_deploy,
+    submit_deploy,
+)
+from api.deploy_engine.writable_layer_data import warn_of_layer_data
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.stored.stored_files import plan_restore_files
 from api.http.errors import Conflict
-from api.resources.names import get_read_permission
-from api.specs.stored_inputs import limit_to_author_permissions
+from api.resources.name_resolution import get_read_permission
+from api.specs.stored_input_guard import limit_to_author_permissions
 from api.stacks.settings.rollback import (
     RestoredSettings,
-    restore_exact_settings,
-    restore_settings,
-    revert_deploy_settings,
+    plan_exact_settings_restore,
+    plan_failed_deploy_settings_revert,
+    plan_settings_rollback,
 )
-from api.views.stack import find_files_secret
+from api.views.stack import find_stack_files_secret
 from consensus.apply.stack_objects import map_stopped_replica_counts
 from consensus.authorization.access import VIEW_ENV
 from consensus.commands import AnyCommand, SetStackCheckpoint
-from consensus.log.features import STACK_DEPLOYS, STORED_SOURCES
+from consensus.log.feature_levels import STACK_DEPLOYS, STORED_SOURCES
 from consensus.model.app_spec import HOOK_LABEL
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import FailedDeploy, ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import DeploySource, StackDeploy, StackDeployStatus
-from consensus.queries.apps import data_uses
+from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.security.delegates import has_node_privileges
 from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys
 from consensus.queries.stacks.stack_drift import list_stack_objects
@@ -79,15 +95,15 @@ async def prepare_checkpoint_rollback(
     replaced = replaced if row is None else omit_objects(replaced, row.overridden)
     deploys = (each for each in list_deploys(state, stack) if each.checkpoint == known.id)
     if (undone := next(deploys, None) or find_current_deploy(state, stack)) is not None:
-        replaced = await trio.to_thread.run_sync(keep_rotated_versions, state, stack, replaced, undone)
+        replaced = await trio.to_thread.run_sync(keep_rotated_secrets_and_configs, state, stack, replaced, undone)
     if is_by_person := failed is None or (row is not None and row.is_queued_rollback):
         replaced = keep_started_services(state, stack, replaced)
     if failed is None:
-        settings = await restore_settings(call, stack, replaced)
+        settings = await plan_settings_rollback(call, stack, replaced)
     elif is_by_person or state.feature_level < STORED_SOURCES or not isinstance(undone := row or undone, StackDeploy):
-        settings = await restore_exact_settings(call, stack, replaced)
+        settings = await plan_exact_settings_restore(call, stack, replaced)
     else:
-        settings = await revert_deploy_settings(call, replaced, undone)
+        settings = await plan_failed_deploy_settings_revert(call, replaced, undone)
     plan, warnings = await trio.to_thread.run_sync(
         partial(
             plan_rollback,
@@ -104,11 +120,15 @@ async def prepare_checkpoint_rollback(
     warnings += settings.warnings
     if failed is None:
         warnings += await trio.to_thread.run_sync(list, warn_of_lost_routes(state, stack, plan.changes))
-    before = capture_objects(state, stack, list_changed_names(plan.changes)) if failed is None else known.earlier
+    before = (
+        capture_objects_for_rollback(state, stack, list_changed_names(plan.changes))
+        if failed is None
+        else known.earlier
+    )
     checkpoint = None if before is None else StackCheckpoint(stack=stack, id=make_checkpoint_id(), before=before)
     # A git-deployed stack records no failure here, since its status already shows the failed pipeline run.
     if failed and not known.is_of_run:
-        secret = find_files_secret(state, stack)
+        secret = find_stack_files_secret(state, stack)
         failure = FailedDeploy(names=list(failed), began_at_s=0.0 if secret is None else secret.updated_at_s)
         checkpoint = StackCheckpoint(
             stack=stack, id=make_checkpoint_id(), before=before or ReplacedObjects(), failure=failure
@@ -135,7 +155,9 @@ def _add_last_good_one_shot_specs(state: State, stack: str, before: ReplacedObje
     return replace(before, apps=apps, completed=[*before.completed, *names], rendering=rendering)
 
 
-async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, failed: list[str] | None) -> Deployed | None:
+async def undo_last_deploy(
+    call: Call, stack: str, checkpoint: str | None, failed: list[str] | None
+) -> DeployResult | None:
     """Roll the stack back to its checkpoint. Returns None if there is nothing to roll back. Raises ApiError."""
     known = call.state.last_deploys.get(stack)
     if (known is None or (known.has_nothing_to_roll_back and known.failure is not None)) and failed is None:
@@ -153,28 +175,30 @@ async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, faile
     rollback = await prepare_checkpoint_rollback(call, known, failed)
     plan, row, record = rollback.plan, None, rollback.record
     of_layers = await warn_of_layer_data(call, plan) if failed is None else []
-    if is_migrating(plan) or (failed is None and awaits_restore(plan)):
+    if is_migration_running(plan) or (failed is None and awaits_restore(plan)):
         return replace(await _queue_rollback(call, known, plan), warnings=of_layers)
     records: list[AnyCommand] = [record, *plan_rendering_write(plan)]
     if plan.state.feature_level >= STACK_DEPLOYS:
         row = make_deploy_record(plan, call.author, DeploySource(), mode="immediate", warnings=tuple(rollback.warnings))
         # Only a requested rollback can be undone.
         own = "" if record.checkpoint is None or failed is not None else record.checkpoint.id
-        records.append(plan_deploy_start(plan, replace(row, source=DeploySource(kind="rollback"), checkpoint=own)))
+        records.append(
+            make_begin_deploy_command(plan, replace(row, source=DeploySource(kind="rollback"), checkpoint=own))
+        )
     call.is_recovery = failed is not None
-    done = await execute(call, plan.changes, rollback.files, records)
+    done = await execute_plan(call, plan.changes, rollback.files, records)
     warnings = [*of_layers, *rollback.warnings, *done.warnings, *_list_outdated_job_warnings(call, plan)]
-    return Deployed(done.objects, warnings, deploy=None if row is None else row.number)
+    return DeployResult(done.objects, warnings, deploy=None if row is None else row.number)
 
 
-async def _queue_rollback(call: Call, known: StackCheckpoint, plan: DeployPlan) -> Deployed:
+async def _queue_rollback(call: Call, known: StackCheckpoint, plan: DeployPlan) -> DeployResult:
     """Queue the rollback for the leader, which plans it again once the running migration or restore ends."""
     await dry_run_plan(call, plan.changes, applied=False)
     row = make_deploy_record(plan, call.author, DeploySource(), mode="immediate", status=StackDeployStatus.QUEUED)
     pending = [each for each in plan.changes if each.kind in MEMBER_KINDS and each.verb != "none"]
     row = replace(row, source=DeploySource(kind="rollback"), checkpoint=known.id)
-    await execute(call, [], {}, [plan_deploy_start(plan, row, pending)])
-    return Deployed(list(map(describe_object, plan.changes)), [], deploy=row.number)
+    await execute_plan(call, [], {}, [make_begin_deploy_command(plan, row, pending)])
+    return DeployResult(list(map(describe_object_change, plan.changes)), [], deploy=row.number)
 
 
 class DeployRollback(Struct, frozen=True):
@@ -194,10 +218,10 @@ async def prepare_rollback_to_deploy(call: Call, row: StackDeploy, *, restores_a
     also reverted.
     """
     state, stack = call.state, row.stack
-    call.identity.authorise_in(VIEW_ENV, stack)
-    limit_to_mounted_data_authors(call, stack, row.objects)
+    call.identity.authorise_in_namespace(VIEW_ENV, stack)
+    cap_permissions_at_data_authors(call, stack, row.objects)
     objects = keep_started_services(state, stack, mark_newer_objects_deleted(state, stack, row.objects))
-    settings = await restore_settings(call, stack, objects, row, restores_added=restores_added)
+    settings = await plan_settings_rollback(call, stack, objects, row, restores_added=restores_added)
     plan, warnings = await trio.to_thread.run_sync(
         partial(
             plan_rollback,
@@ -222,23 +246,25 @@ async def prepare_rollback_to_deploy(call: Call, row: StackDeploy, *, restores_a
     return DeployRollback(row, plan, settings, warnings, files)
 
 
-async def submit_rollback(call: Call, rollback: DeployRollback, timeout_s: float, *, dry_run: bool = False) -> Deployed:
+async def submit_rollback(
+    call: Call, rollback: DeployRollback, timeout_s: float, *, dry_run: bool = False
+) -> DeployResult:
     """Submit a rollback as an atomic deploy with the caller's permissions. Raises ApiError."""
     row, plan, more = rollback.row, rollback.plan, {**rollback.files, **rollback.settings.operations}
     source = DeploySource(kind="rollback", restores=row.number, commit=row.source.commit, template=row.source.template)
     submission = SubmitOptions(atomic=True, timeout_s=timeout_s, source=source)
     if dry_run:
-        await dry_run_plan(call, plan.changes, more, applied=not must_queue(plan, submission))
-        done = Deployed(
-            list(map(describe_object, plan.changes)), [each.warning for each in plan.changes if each.warning]
+        await dry_run_plan(call, plan.changes, more, applied=not must_queue_deploy(plan, submission))
+        done = DeployResult(
+            list(map(describe_object_change, plan.changes)), [each.warning for each in plan.changes if each.warning]
         )
     else:
-        done = await submit(call, plan, submission, more)
+        done = await submit_deploy(call, plan, submission, more)
     return replace(done, warnings=[*rollback.warnings, *done.warnings, *_list_outdated_job_warnings(call, plan)])
 
 
 def _list_outdated_job_warnings(call: Call, plan: DeployPlan) -> list[str]:
-    may_read = call.identity.reach(get_read_permission("jobs")).holds
+    may_read = call.identity.get_allowed_namespaces(get_read_permission("jobs")).holds
     return list(map(str, warn_of_outdated_jobs(plan.state, plan.stack, plan.changes, may_read)))
 
 
@@ -247,20 +273,22 @@ def mark_newer_objects_deleted(state: State, stack: str, recorded: ReplacedObjec
     objects = {field: dict(getattr(recorded, field)) for field in MEMBER_KINDS.values()}
     for kind, spec in list_stack_objects(state, stack):
         if HOOK_LABEL not in spec.labels:
-            objects[MEMBER_KINDS[kind]].setdefault(short(spec.name), None)
+            objects[MEMBER_KINDS[kind]].setdefault(strip_namespace(spec.name), None)
     return replace(recorded, **objects)
 
 
-def limit_to_mounted_data_authors(call: Call, stack: str, objects: ReplacedObjects) -> None:
+def cap_permissions_at_data_authors(call: Call, stack: str, objects: ReplacedObjects) -> None:
     """Limit the request's permissions to those of the users who wrote the secrets and config files that privileged
     services mount.
 
     Once a privileged service is deleted, any member can overwrite the secrets and config files that it mounted.
     """
     for spec in (*objects.apps.values(), *objects.jobs.values()):
-        for table in data_uses.FIELDS if spec is not None and has_node_privileges(call.state, spec) else ():
+        for table in (
+            secret_and_config_usage.FIELDS if spec is not None and has_node_privileges(call.state, spec) else ()
+        ):
             assert spec is not None
-            for mount in data_uses.list_data_mounts(spec, table):
+            for mount in secret_and_config_usage.list_secret_or_config_mounts(spec, table):
                 data = find_row_by_name(call.state, table, stack, mount.name)
                 if data is not None and (mount.used_version or data.version) in data.versions:
                     limit_to_author_permissions(call, data, stack, mount.used_version or 0)

@@ -7,23 +7,23 @@ from collections.abc import Iterator
 from msgspec.structs import asdict, replace
 
 from api.deploy_engine.changes import PlannedChange
-from api.deploy_engine.losses import warn_of_unmounted_volumes
+from api.deploy_engine.loss_warnings import warn_of_unmounted_volumes
 from api.deploy_engine.rollback_settings import list_changed_variables, list_volume_mounts, merge_rollback_settings
 from api.deploy_engine.route_guards import format_route
 from api.deploy_engine.settings_store import load_own_settings, load_settings_version
 from api.dispatch.call import Call
 from api.http.errors import Conflict
-from api.stacks.deploying import StackAnswer
+from api.stacks.compose_deploy import StackAnswer
 from api.stacks.rollbacks import prepare_rollback_to_deploy, submit_rollback
-from api.views.stack_history import describe_history_entry, describe_version
+from api.views.stack_history import describe_history_entry, describe_version_origin
 from consensus.apply.manual_changes import list_changed_fields, map_manual_changes
-from consensus.apply.naming import to_user_facing_spec
+from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.model.restore import Restore
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import StackSettings
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.stacks.git_stacks import find_stack_pipeline, list_newest_runs
+from consensus.queries.stacks.git_stacks import find_stack_pipeline, list_runs_newest_first
 from consensus.queries.stacks.stack_deploys import list_deploys
 from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from consensus.queries.stacks.stack_state import find_current_deploy
@@ -51,12 +51,12 @@ class StackUndoAnswer(StackAnswer, frozen=True, kw_only=True):
     skips: list[int]
 
 
-async def undo_change(
+async def undo_last_stack_change(
     call: Call, stack: str, chosen: StackDeploy | None, timeout_s: float, *, dry_run: bool
 ) -> StackUndoAnswer:
     """Roll back to the `chosen` deploy, or by default to the deploy before the last change. Raises ApiError."""
     state = call.state
-    undone, target = _find_last_change(call, stack) if chosen is None else (None, chosen)
+    undone, target = _find_deploy_to_undo_and_previous(call, stack) if chosen is None else (None, chosen)
     today = load_own_settings(call, stack)
     rollback = await prepare_rollback_to_deploy(call, target, restores_added=chosen is None)
     settings = rollback.settings.settings or today
@@ -75,7 +75,7 @@ async def undo_change(
         message="Nothing was changed" if dry_run else "Stack rollback started",
         restores=target.number,
         undoes=undoes,
-        changes=list(_describe_changes(state, target, planned, today, settings)),
+        changes=list(_describe_rollback_changes(state, target, planned, today, settings)),
         keeps=list(_describe_kept_objects(settings, rollback.settings.kept)),
         skips=skips,
         **asdict(replace(done, warnings=[*done.warnings, *warnings])),
@@ -84,7 +84,7 @@ async def undo_change(
 
 def _warn_about_running_builds(state: State, stack: str) -> Iterator[str]:
     pipeline = find_stack_pipeline(state, stack)
-    for run in () if pipeline is None else list_newest_runs(state, pipeline):
+    for run in () if pipeline is None else list_runs_newest_first(state, pipeline):
         if not run.status.ended and run.reason != "rollback":
             yield (
                 f"run {run.number} has not ended, and can replace this rollback; `hivemind pipeline cancel {stack} -n"
@@ -92,7 +92,7 @@ def _warn_about_running_builds(state: State, stack: str) -> Iterator[str]:
             )
 
 
-def _find_last_change(call: Call, stack: str) -> tuple[StackDeploy, StackDeploy]:
+def _find_deploy_to_undo_and_previous(call: Call, stack: str) -> tuple[StackDeploy, StackDeploy]:
     """Return the deploy to undo and the deploy that preceded it. Raises Conflict if there is no clear choice."""
     rows, current = list_deploys(call.state, stack), find_current_deploy(call.state, stack)
     if current is None:
@@ -104,7 +104,7 @@ def _find_last_change(call: Call, stack: str) -> tuple[StackDeploy, StackDeploy]
     if rows and rows[-1].status not in _SETTLED_STATUSES:
         undone = rows[-1]
     while target is not None and (
-        undone is None or (undone.status in _SETTLED_STATUSES and _survives_rollback(call, target, undone))
+        undone is None or (undone.status in _SETTLED_STATUSES and _are_changes_kept_by_rollback(call, target, undone))
     ):
         if restores and (restores[-1].position or ()) > (target.number, 0):
             undone = None
@@ -152,12 +152,14 @@ def _explain_nothing_to_undo(last: HistoryEntry, undone: StackDeploy) -> str:
 def _explain_undeployed_settings(call: Call, newest: StackDeploy) -> str:
     """Return an explanation if the last change only saved build settings without a deploy, or "" otherwise."""
     deployed = load_settings_version(call, newest.stack, newest.objects.settings_version)
-    names = [] if deployed is None else load_own_settings(call, newest.stack).build.list_differences(deployed.build)
+    names = (
+        [] if deployed is None else load_own_settings(call, newest.stack).build.list_differing_fields(deployed.build)
+    )
     reason = f"the last change is of the build settings ({', '.join(names)}), and was not deployed"
     return f"{reason}; `hivemind set` and `unset` revert it" if names else ""
 
 
-def _survives_rollback(call: Call, before: StackDeploy, row: StackDeploy) -> bool:
+def _are_changes_kept_by_rollback(call: Call, before: StackDeploy, row: StackDeploy) -> bool:
     """Return whether the deploy `row` changed only things that a rollback to `before` would keep."""
     old, new = before.objects.rendering, row.objects.rendering
     if old is not None and new is not None:
@@ -189,15 +191,15 @@ def _format_deploy_title(call: Call, row: StackDeploy) -> str:
     return f"deploy {row.number} ({'rollback ' * (entry.kind == 'rollback')}{entry.title})"
 
 
-def _describe_changes(
+def _describe_rollback_changes(
     state: State, target: StackDeploy, planned: list[PlannedChange], today: StackSettings, settings: StackSettings
 ) -> Iterator[str]:
     stack, current = target.stack, find_current_deploy(state, target.stack)
     if target.source.commit and (current is None or current.source.commit != target.source.commit):
-        yield f"code: {describe_version(state, stack, target.source)}"
+        yield f"code: {describe_version_origin(state, stack, target.source)}"
     if variables := ", ".join(list_changed_variables(today, settings)):
         yield f"variables: {variables}"
-    if names := ", ".join(settings.build.list_differences(today.build)):
+    if names := ", ".join(settings.build.list_differing_fields(today.build)):
         yield f"build settings: {names}"
     manual = map_manual_changes(state, stack)
     for each in (each for each in planned if each.kind in ("app", "job") and each.verb != "none"):

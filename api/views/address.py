@@ -8,12 +8,12 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct, field
 
 from consensus.encoding.timestamp import format_utc
-from consensus.model.address import FloatingAddress
 from consensus.model.alert import AlertKind
+from consensus.model.floating_address import FloatingAddress
 from consensus.model.node import Node, NodeStatus, format_node_ids
-from consensus.queries.network.addresses import is_preferred_holder, list_candidate_nodes
+from consensus.queries.network.floating_addresses import is_preferred_holder, list_candidate_nodes
 from consensus.store.state import State
-from runtime.addresses.services import AddressStatus
+from runtime.addresses.rpcs import AddressStatus
 
 
 class NewAddressBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

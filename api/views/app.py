@@ -12,55 +12,55 @@ from api.views.container import (
     MountView,
     PortView,
     ResourcesView,
-    describe_task_state,
-    display_health,
-    display_status,
+    explain_task_state,
     find_revision_number,
     format_optional_time,
+    get_display_health,
+    get_display_status,
     is_engine_down,
-    is_node_restarting,
+    is_node_daemon_restarting,
     is_state_unknown,
-    list_observed_findings,
+    list_container_diagnoses,
     make_mount_views,
     make_port_views,
     make_resources_view,
 )
+from api.views.container_findings import FindingView
 from api.views.deployment import deployment_message
 from api.views.durable_responses import DurabilityView, make_durability_view
-from api.views.fields import extract_struct_fields
-from api.views.findings import FindingView
-from api.views.guard_warnings import warn_of_unrestricted_replicas
-from api.views.image_scan import ImageScanView, list_app_scans
-from api.views.image_update import ImageCheckView, describe_image_check
-from api.views.port_warnings import warn_of_closed_port
-from consensus.apply.naming import to_user_facing_spec
+from api.views.image_scan import ImageScanView, list_app_image_scans
+from api.views.image_update import ImageCheckView, make_image_update_check_view
+from api.views.network_restriction_warnings import warn_of_unrestricted_replicas
+from api.views.port_warnings import warn_if_web_port_not_listening
+from api.views.struct_fields import extract_struct_fields
+from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec, EndpointMode, VirtualService
+from consensus.model.container_findings import ABOUT_PORTS
 from consensus.model.container_settings import LogRotation, ReplicaFact, Ulimit
 from consensus.model.database import DatabaseKind, WithoutCopy
 from consensus.model.devices import GpuCount
-from consensus.model.findings import ABOUT_PORTS
 from consensus.model.health_check import GrpcProbe, HealthCheck, HttpProbe, LifecycleAction, TcpProbe
 from consensus.model.http_route import HttpRoute
 from consensus.model.image import known_digest
 from consensus.model.image_update import ImageUpdates
 from consensus.model.mounts import AbsolutePath, BindMount, DataDirectory, DataMount, Id, ScratchMount
-from consensus.model.namespace import short
-from consensus.model.quantity import Duration, Memory
+from consensus.model.namespace import strip_namespace
 from consensus.model.side_container import SideContainer
-from consensus.model.strategy import Amount, Strategy
+from consensus.model.sizes_and_durations import Duration, Memory
 from consensus.model.task import Health, Task, TaskState
+from consensus.model.update_strategy import Amount, Strategy
 from consensus.model.workload import Toleration
 from consensus.queries.apps.dependencies import find_failed_dependency
+from consensus.queries.apps.dependency_restarts import has_pending_dependency_restart
 from consensus.queries.apps.first_start import choose_monitor_period_s
-from consensus.queries.apps.followed_apps import awaits_restart
-from consensus.queries.apps.new_versions import find_new_versions
+from consensus.queries.apps.secret_and_config_rollouts import find_versions_to_roll_out
 from consensus.queries.backups.restores import is_held
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.queries.nodes.stranded import list_stranded_volumes
-from consensus.store.anonymous_volumes import warn_about_data_loss_risk
-from consensus.store.names import make_shortest_reference
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.queries.nodes.stranded_tasks import list_stranded_volumes
+from consensus.store.anonymous_volumes import describe_node_loss_data_risk
+from consensus.store.name_resolution import make_shortest_reference
 from consensus.store.state import State
 
 V = TypeVar("V", bound=Struct)
@@ -167,16 +167,16 @@ class AppContainer(Struct, frozen=True, omit_defaults=True):
     unchecked: bool = False
 
 
-def _container(state: State, task: Task) -> AppContainer:
-    health = display_health(state, task)
+def _make_app_container(state: State, task: Task) -> AppContainer:
+    health = get_display_health(state, task)
     return AppContainer(
         id=task.id,
         node_id=task.node_id,
-        status=display_status(state, task),
+        status=get_display_status(state, task),
         health=Health.HEALTHY.value if health == Health.NONE else health,
         unchecked=health == Health.NONE,
-        message=describe_task_state(state, task),
-        findings=list_observed_findings(state, task, task.status),
+        message=explain_task_state(state, task),
+        findings=list_container_diagnoses(state, task, task.status),
         restart_count=task.status.restart_count,
         unexpected_restarts=task.status.unexpected_restarts,
         started_at=format_optional_time(task.status.started_at_s),
@@ -326,42 +326,44 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
     warnings: list[str] = field(default_factory=list)
 
 
-def _running(state: State, task: Task) -> bool:
+def _is_replica_running(state: State, task: Task) -> bool:
     return task.wanted and task.status.state is TaskState.RUNNING and not is_state_unknown(state, task)
 
 
-def _is_recycling(state: State, task: Task) -> bool:
+def _is_restarting_cleanly(state: State, task: Task) -> bool:
     return task.status.is_restarting_cleanly and not is_state_unknown(state, task)
 
 
-def _has_failed(task: Task) -> bool:
-    return task.status.state is TaskState.FAILED or task.status.keeps_crashing or task.status.has_wrong_port
+def _has_replica_failed(task: Task) -> bool:
+    return task.status.state is TaskState.FAILED or task.status.keeps_crashing or task.status.listens_on_wrong_port
 
 
-def _is_malfunctioning(task: Task) -> bool:
+def _is_crashing_or_not_listening(task: Task) -> bool:
     """Return whether a running replica is crash-looping or not listening on its ports."""
     return task.status.keeps_crashing or task.status.find(*ABOUT_PORTS) is not None
 
 
 def _compute_app_status(state: State, app: App, tasks: Sequence[Task]) -> str:
     wanted = app.spec.replicas
-    if state.is_suspended(app.spec.namespace) or is_held(state, app.spec):
+    if state.is_namespace_suspended(app.spec.namespace) or is_held(state, app.spec):
         return "suspended"
     if not wanted and (not app.spec.is_global or app.name in state.stopped_apps):
         return "scaled_down"
     replicas = [task for task in tasks if task.wanted]
     working = sum(
-        (_running(state, task) and not _is_malfunctioning(task)) or _is_recycling(state, task) for task in replicas
+        (_is_replica_running(state, task) and not _is_crashing_or_not_listening(task))
+        or _is_restarting_cleanly(state, task)
+        for task in replicas
     )
     if wanted and working >= wanted:
         return "running"
-    failed = [task for task in replicas if _has_failed(task) or is_state_unknown(state, task)]
+    failed = [task for task in replicas if _has_replica_failed(task) or is_state_unknown(state, task)]
     failed += [task for task in replicas if task.is_unschedulable and list_stranded_volumes(state, task)]
     # A replica of an earlier version keeps receiving requests even though a port is closed.
-    if failed and (working or any(task.serving and task.status.has_wrong_port for task in failed)):
+    if failed and (working or any(task.serving and task.status.listens_on_wrong_port for task in failed)):
         return "degraded"
     if failed:
-        may_run = all(is_node_restarting(state, task) or is_engine_down(state, task) for task in failed)
+        may_run = all(is_node_daemon_restarting(state, task) or is_engine_down(state, task) for task in failed)
         return UNKNOWN if may_run else "failed"
     completed = sum(task.status.state is TaskState.COMPLETED for task in replicas)
     return "completed" if completed >= wanted > 0 else "deploying"
@@ -370,17 +372,17 @@ def _compute_app_status(state: State, app: App, tasks: Sequence[Task]) -> str:
 def make_app_item(state: State, app: App) -> AppItem:
     tasks = [state.tasks[task_id] for task_id in state.task_ids_by_app.get(app.name, ())]
     tasks = [task for task in tasks if not state.is_on_standby(task)]
-    running = sum(_running(state, task) for task in tasks)
+    running = sum(_is_replica_running(state, task) for task in tasks)
     wanted = app.spec.replicas
     return AppItem(
-        name=short(app.name),
+        name=strip_namespace(app.name),
         namespace=app.spec.namespace,
         image=app.spec.image,
         image_digest=known_digest(app.spec.image, app.spec.image_digest),
         replicas=wanted,
         running_replicas=running,
         status=_compute_app_status(state, app, tasks),
-        service=short(app.service_name),
+        service=strip_namespace(app.service_name),
         created_at=format_utc(app.created_at_s),
         updated_at=format_utc(app.updated_at_s),
         ports=make_port_views(app.spec.ports),
@@ -402,7 +404,11 @@ def _find_failed_dependency_name(state: State, app: App) -> str | None:
 def app_detail(state: State, app: App, now_s: float, deploy_watch_s: float) -> AppDetail:
     tasks = state.list_app_tasks(app.name)
     wanted = [task for task in tasks if task.wanted and not state.is_on_standby(task)]
-    item, spec, deployment = make_app_item(state, app), to_user_facing_spec(state, app.spec), state.find_deployment(app)
+    item, spec, deployment = (
+        make_app_item(state, app),
+        to_user_facing_spec(state, app.spec),
+        state.find_active_deployment(app),
+    )
     check = spec.health_check
     settings = {name: getattr(spec, name) for name in AppDetail.__struct_fields__ if name in AppSpec.__struct_fields__}
     views = {
@@ -413,11 +419,11 @@ def app_detail(state: State, app: App, now_s: float, deploy_watch_s: float) -> A
         "depends_on": [_copy_to_view(DependencyView, dependency) for dependency in spec.depends_on],
         "autoscale": _make_autoscale_view(app),
     }
-    awaits_update = awaits_restart(state, app) or find_new_versions(state, app) is not None
-    loss = warn_about_data_loss_risk(state, app.name, spec) if app.name in state.app_volumes else None
+    awaits_update = has_pending_dependency_restart(state, app) or find_versions_to_roll_out(state, app) is not None
+    loss = describe_node_loss_data_risk(state, app.name, spec) if app.name in state.app_volumes else None
     return AppDetail(
         **{**settings, **extract_struct_fields(AppItem, item), **views},
-        containers=[_container(state, task) for task in tasks],
+        containers=[_make_app_container(state, task) for task in tasks],
         outdated_replicas=len(wanted) if awaits_update else sum(map(state.is_outdated, wanted)),
         failed_dependency=_find_failed_dependency_name(state, app),
         deployment_id=app.rollout or None,
@@ -425,12 +431,12 @@ def app_detail(state: State, app: App, now_s: float, deploy_watch_s: float) -> A
         deploy_watch_s=choose_monitor_period_s(app, deploy_watch_s),
         revision=app.revision,
         generation=app.generation,
-        image_check=describe_image_check(state, app),
+        image_check=make_image_update_check_view(state, app),
         durable_responses=make_durability_view(state, spec.namespace) if spec.has_durable_routes else None,
-        image_scans=list_app_scans(state, app, now_s),
+        image_scans=list_app_image_scans(state, app, now_s),
         warnings=[
             *([loss] if loss else []),
             *warn_of_unrestricted_replicas(state, app),
-            *warn_of_closed_port(state, app, now_s),
+            *warn_if_web_port_not_listening(state, app, now_s),
         ],
     )

@@ -9,7 +9,7 @@ from msgspec import Struct
 from api.views.container import format_optional_time
 from consensus.encoding.timestamp import format_utc
 from consensus.model.certificate import Certificate, Source
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 
 Status = Literal["valid", "expired", "pending"]
 
@@ -47,14 +47,14 @@ class CertificateDetail(CertificateItem, frozen=True, kw_only=True):
     chain: str
 
 
-def _fields(row: Certificate, now_s: float) -> dict[str, object]:
+def _collect_view_fields(row: Certificate, now_s: float) -> dict[str, object]:
     issued = row.issued
-    status, reason = _state(row, now_s)
+    status, reason = _compute_status_and_reason(row, now_s)
     return {
-        "id": short(row.name),
-        "name": short(row.name),
+        "id": strip_namespace(row.name),
+        "name": strip_namespace(row.name),
         "namespace": row.namespace,
-        "domains": [short(row.name)] if issued is None else list(issued.domains),
+        "domains": [strip_namespace(row.name)] if issued is None else list(issued.domains),
         "source": row.source,
         "status": status,
         "reason": reason,
@@ -66,7 +66,7 @@ def _fields(row: Certificate, now_s: float) -> dict[str, object]:
     }
 
 
-def _state(row: Certificate, now_s: float) -> tuple[Status, str]:
+def _compute_status_and_reason(row: Certificate, now_s: float) -> tuple[Status, str]:
     issued, reason = row.issued, "" if row.failure is None else row.failure.reason
     if issued is None:
         return "pending", reason or "it is being obtained"
@@ -80,13 +80,13 @@ def _state(row: Certificate, now_s: float) -> tuple[Status, str]:
 def _find_next_renewal_s(row: Certificate) -> float | None:
     if row.failure is not None:
         return row.failure.retry_at_s
-    return None if row.issued is None else row.issued.renewal_s
+    return None if row.issued is None else row.issued.renewal_due_at_s
 
 
 def make_certificate_item(row: Certificate, now_s: float) -> CertificateItem:
-    return CertificateItem(**_fields(row, now_s))  # type: ignore[arg-type]
+    return CertificateItem(**_collect_view_fields(row, now_s))  # type: ignore[arg-type]
 
 
 def make_certificate_detail(row: Certificate, now_s: float) -> CertificateDetail:
     chain = "" if row.issued is None else row.issued.chain
-    return CertificateDetail(**_fields(row, now_s), chain=chain)  # type: ignore[arg-type]
+    return CertificateDetail(**_collect_view_fields(row, now_s), chain=chain)  # type: ignore[arg-type]

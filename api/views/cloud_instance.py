@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
 
-from api.interfaces.cloud_instance import FoundInstances, Instance
+from api.interfaces.cloud_types import FoundInstances, Instance
 from consensus.encoding.timestamp import format_utc
-from consensus.model.cloud_machine import CloudMachine, MachinePhase, MachineStage
+from consensus.model.cloud_machine import CloudMachine, MachineJoinStage, MachinePhase
 from consensus.store.state import State
 
 
@@ -62,10 +62,10 @@ def list_instance_items(state: State, found: FoundInstances, provider: str = "")
     troubles = {trouble.provider: trouble.message for trouble in found.troubles}
     for machine in own.values():
         if machine.operation not in listed and provider in ("", machine.spec.provider):
-            yield make_item_from_machine_record(state, machine, troubles)
+            yield make_instance_item_from_record(state, machine, troubles)
 
 
-def make_item_from_machine_record(
+def make_instance_item_from_record(
     state: State, machine: CloudMachine, troubles: Mapping[str, str] = {}
 ) -> CloudInstanceItem:
     """Return the view of a cluster-created machine from the cluster's records alone, without provider data."""
@@ -89,7 +89,7 @@ def make_instance_item(
     """Return the view of a cloud instance. `machine` is its row if the cluster created it, and otherwise None."""
     words = {MachinePhase.FAILED: "failed", MachinePhase.DELETING: "deleting"}
     joined = machine is not None and machine.node_id in state.nodes
-    stage = MachineStage.JOINED if joined else None if machine is None else machine.find_stage()
+    stage = MachineJoinStage.JOINED if joined else None if machine is None else machine.find_join_stage()
     return CloudInstanceItem(
         id=instance.id,
         name=instance.name if machine is None else machine.name,

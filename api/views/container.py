@@ -5,21 +5,21 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.views.fields import extract_struct_fields
-from api.views.findings import FindingView, list_finding_views
-from api.views.slow_start import describe_port_wait
+from api.views.container_findings import FindingView, list_finding_views
+from api.views.port_wait_message import describe_port_open_deadline
+from api.views.struct_fields import extract_struct_fields
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import AppSpec, Port
+from consensus.model.container_resources import Resources
 from consensus.model.image import known_digest
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import ConditionKind, NodeStatus
 from consensus.model.published_port import PublishMode
-from consensus.model.quantity import Memory
-from consensus.model.resources import Resources
 from consensus.model.side_container import SideContainer
+from consensus.model.sizes_and_durations import Memory
 from consensus.model.task import DesiredState, Task, TaskState, TaskStatus
 from consensus.model.volume_group import PolicyRequest
-from consensus.queries.nodes.stranded import describe_stranded
+from consensus.queries.nodes.stranded_tasks import explain_stranded_task
 from consensus.store.state import State
 
 
@@ -163,7 +163,7 @@ def is_engine_down(state: State, task: Task) -> bool:
     return node.condition(ConditionKind.ENGINE_UNAVAILABLE) is not None
 
 
-def is_node_restarting(state: State, task: Task) -> bool:
+def is_node_daemon_restarting(state: State, task: Task) -> bool:
     """Return whether the daemon on the task's node has announced that it is restarting.
 
     Its containers may have kept running, or may be down together with it.
@@ -172,33 +172,33 @@ def is_node_restarting(state: State, task: Task) -> bool:
     return node is not None and node.status is NodeStatus.RESTARTING
 
 
-def display_status(state: State, task: Task) -> str:
+def get_display_status(state: State, task: Task) -> str:
     """Return the task's status for API clients. A running task that is being removed is ``stopping``."""
     if is_state_unknown(state, task):
         return UNKNOWN
     reported = task.status.state
     if not task.wanted and not reported.terminal:
-        return TaskState.STOPPING.word
-    return reported.word
+        return TaskState.STOPPING.api_name
+    return reported.api_name
 
 
-def display_health(state: State, task: Task) -> str:
+def get_display_health(state: State, task: Task) -> str:
     """Return the combined result of the task's health checks, for API clients."""
     return UNKNOWN if is_state_unknown(state, task) else task.health.value
 
 
-def describe_task_state(state: State, task: Task) -> str:
+def explain_task_state(state: State, task: Task) -> str:
     """Return the reason for the task's state, from its node or the scheduler, or "" if there is none."""
-    if is_state_unknown(state, task) and is_node_restarting(state, task):
+    if is_state_unknown(state, task) and is_node_daemon_restarting(state, task):
         return f"node {task.node_id} is restarting"
     if is_state_unknown(state, task) and is_engine_down(state, task):
         return f"the container engine of node {task.node_id} does not respond"
     if is_state_unknown(state, task):
-        return (task.wanted and describe_stranded(state, task)) or f"node {task.node_id} is lost"
-    return (task.message or task.placement_message) + describe_port_wait(state, task)
+        return (task.wanted and explain_stranded_task(state, task)) or f"node {task.node_id} is lost"
+    return (task.message or task.placement_message) + describe_port_open_deadline(state, task)
 
 
-def list_observed_findings(state: State, task: Task, status: TaskStatus) -> list[FindingView]:
+def list_container_diagnoses(state: State, task: Task, status: TaskStatus) -> list[FindingView]:
     """Return the diagnoses in the `status` of one of the task's containers.
 
     The list is empty while the task's node cannot report.
@@ -215,7 +215,7 @@ def make_port_views(ports: list[Port], task: Task | None = None) -> list[PortVie
             protocol=port.protocol,
             node_port=port_map.get(port.container_port),
             name=port.name,
-            service=None if port.service is None else short(port.service),
+            service=None if port.service is None else strip_namespace(port.service),
             service_port=port.service_port,
             host_address=port.host_address,
             mode=port.mode,
@@ -230,7 +230,8 @@ def make_resources_view(resources: Resources) -> ResourcesView:
 
 def make_mount_views(spec: AppSpec) -> list[MountView]:
     return [
-        MountView(**extract_struct_fields(MountView, replace(mount, name=short(mount.name)))) for mount in spec.volumes
+        MountView(**extract_struct_fields(MountView, replace(mount, name=strip_namespace(mount.name))))
+        for mount in spec.volumes
     ]
 
 
@@ -245,20 +246,20 @@ def find_revision_number(state: State, task: Task) -> int | None:
 
 
 def make_container_item(state: State, task: Task) -> ContainerItem:
-    spec, status = state.resolve_spec(task), task.status
+    spec, status = state.resolve_task_spec(task), task.status
     return ContainerItem(
         id=task.id,
         name=task.name,
-        app=short(task.app),
+        app=strip_namespace(task.app),
         namespace=spec.namespace,
         image=spec.image,
         image_digest=known_digest(spec.image, spec.image_digest),
         revision=find_revision_number(state, task),
         standby=state.is_on_standby(task),
         retired=task.desired_state is DesiredState.REMOVED,
-        status=display_status(state, task),
-        message=describe_task_state(state, task),
-        findings=list_observed_findings(state, task, status),
+        status=get_display_status(state, task),
+        message=explain_task_state(state, task),
+        findings=list_container_diagnoses(state, task, status),
         node_id=task.node_id,
         engine_id=status.engine_id,
         created_at=format_utc(task.created_at_s),
@@ -267,7 +268,7 @@ def make_container_item(state: State, task: Task) -> ContainerItem:
         ip_address=status.ip_address,
         ip6_address=status.ip6_address,
         ports=make_port_views(spec.ports, task),
-        health=HealthView(display_health(state, task)),
+        health=HealthView(get_display_health(state, task)),
         restart_count=status.restart_count,
         unexpected_restarts=status.unexpected_restarts,
         exit_code=status.exit_code,
@@ -275,7 +276,7 @@ def make_container_item(state: State, task: Task) -> ContainerItem:
 
 
 def make_container_detail(state: State, task: Task, *, last_check_s: float | None) -> ContainerDetail:
-    spec, item = state.resolve_spec(task), make_container_item(state, task)
+    spec, item = state.resolve_task_spec(task), make_container_item(state, task)
     same = {name: getattr(item, name) for name in ContainerItem.__struct_fields__ if name != "health"}
     return ContainerDetail(
         **same,
@@ -290,19 +291,19 @@ def make_container_detail(state: State, task: Task, *, last_check_s: float | Non
 
 def _list_replica_containers(state: State, task: Task) -> list[ReplicaContainer]:
     """Return the containers of a replica in start order."""
-    spec = state.resolve_spec(task)
+    spec = state.resolve_task_spec(task)
 
     def part(one: SideContainer | AppSpec, role: str, status: TaskStatus) -> ReplicaContainer:
         return ReplicaContainer(
-            name=short(one.name),
+            name=strip_namespace(one.name),
             role=role,
             image=one.image,
             image_digest=known_digest(one.image, one.image_digest),
-            status=UNKNOWN if is_state_unknown(state, task) else status.state.word,
+            status=UNKNOWN if is_state_unknown(state, task) else status.state.api_name,
             health=UNKNOWN if is_state_unknown(state, task) else status.worst_health.value,
             restart_count=status.restart_count,
             message=status.message,
-            findings=list_observed_findings(state, task, status),
+            findings=list_container_diagnoses(state, task, status),
             exit_code=status.exit_code,
             started_at=format_optional_time(status.started_at_s),
             finished_at=format_optional_time(status.finished_at_s),

@@ -9,20 +9,20 @@ from msgspec import Struct
 from api.views.container import format_optional_time
 from consensus.encoding.timestamp import format_utc
 from consensus.model.database import ARCHIVE_PERIOD_S, Database, MajorUpgrade
-from consensus.model.namespace import format_for_command, short
+from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.task import TaskState
-from consensus.queries.apps.dependencies import is_stopped
-from consensus.queries.stacks.waits import describe_upgrade_blocker
-from consensus.queries.volumes.copy_records import is_lost_or_removed
+from consensus.queries.apps.dependencies import is_app_stopped
+from consensus.queries.stacks.waiting_operations import describe_upgrade_blocker
+from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.queries.volumes.databases import (
     find_current_data_facts,
-    find_synchronous_node,
+    find_synchronous_standby_node,
     find_wal_stream,
-    list_archives,
+    list_wal_archive_destinations,
 )
-from consensus.queries.volumes.volume_groups import count_copies
+from consensus.queries.volumes.volume_groups import get_desired_copy_count
 from consensus.store.state import State
-from runtime.databases.services import ArchiveStatus, ServerStatus
+from runtime.databases.peer_calls import ArchiveStatus, ServerStatus
 
 ReadServer = Callable[[str, str], ServerStatus | None]
 """A function from (node ID, app) to the database server status that the node reports, or None if unknown."""
@@ -101,44 +101,46 @@ def make_database_item(state: State, database: Database, read_server: ReadServer
     tasks = (task for task in state.list_app_tasks(database.app) if task.wanted and not task.run)
     awaited = describe_upgrade_blocker(state, database)
     host = next((task.node_id for task in tasks if task.status.state is TaskState.RUNNING), None)
-    status = None if host is None or is_lost_or_removed(state, host) else read_server(host, database.app)
-    protection, message = _evaluate_protection(state, database, status)
+    status = None if host is None or is_node_lost_or_removed(state, host) else read_server(host, database.app)
+    protection, message = _evaluate_sync_replication(state, database, status)
     return DatabaseItem(
-        name=short(database.app),
+        name=strip_namespace(database.app),
         namespace=database.namespace,
         kind=spec.database or "postgres",
         version=None if present is None else present.major,
-        volume=None if data is None else short(data.volume),
+        volume=None if data is None else strip_namespace(data.volume),
         node_id=None if data is None else state.volumes[data.volume].node_id,
         protection=protection,
-        confirmed_by=None if protection in ("alone", "none") else find_synchronous_node(state, database) or None,
+        confirmed_by=None
+        if protection in ("alone", "none")
+        else find_synchronous_standby_node(state, database) or None,
         without_copy=spec.without_copy,
         lag_bytes=None if status is None else status.lag_bytes,
         message=message,
         archives=[
             _make_wal_archive_view(schedule, None if status is None else status.archives.get(schedule))
-            for schedule in ([] if data is None else list_archives(state, data))
+            for schedule in ([] if data is None else list_wal_archive_destinations(state, data))
         ],
         upgrade=None if database.upgrade is None else _make_major_upgrade_view(database.upgrade, awaited),
     )
 
 
-def _evaluate_protection(state: State, database: Database, status: ServerStatus | None) -> tuple[str, str]:
+def _evaluate_sync_replication(state: State, database: Database, status: ServerStatus | None) -> tuple[str, str]:
     """Return the `protection` and `message` fields of a database's view."""
     app, data = state.apps[database.app], database.data
     if app.spec.database is None:
         return "none", "the app is no longer a database; its settings are removed from the data when it next runs"
-    if is_stopped(state, app):
+    if is_app_stopped(state, app):
         return "stopped", "the app is stopped"
     if status is None or status.commits == "unknown" or data is None:
         return "unknown", "the server does not run, or its node did not respond" if status is None else status.problem
-    if count_copies(state, data.volume) == 1 and status.commits == "alone":
+    if get_desired_copy_count(state, data.volume) == 1 and status.commits == "alone":
         command = f"hivemind volume update {format_for_command(data.volume, database.namespace)} --copies 2"
         return "none", f"its volume has no replica on another node; `{command}` adds one"
     stream = find_wal_stream(state, database)
     if status.commits != "confirmed":
         return status.commits, status.problem
-    if stream is not None and stream.id == status.stream and find_synchronous_node(state, database):
+    if stream is not None and stream.id == status.stream and find_synchronous_standby_node(state, database):
         return "synchronous", ""
     return "alone", "a synchronous standby is starting"
 
@@ -146,13 +148,13 @@ def _evaluate_protection(state: State, database: Database, status: ServerStatus 
 def _make_wal_archive_view(schedule: str, status: ArchiveStatus | None) -> WalArchiveView:
     if status is None:
         return WalArchiveView(
-            schedule=short(schedule), state="unknown", archived_until=None, pending_bytes=None, problem=""
+            schedule=strip_namespace(schedule), state="unknown", archived_until=None, pending_bytes=None, problem=""
         )
     state = "starting" if status.until_s is None else "current"
     if status.lag_s is not None and status.lag_s > 2 * ARCHIVE_PERIOD_S:
         state = "late"
     return WalArchiveView(
-        schedule=short(schedule),
+        schedule=strip_namespace(schedule),
         state="failing" if status.problem else state,
         lag_s=None if status.lag_s is None else round(status.lag_s, 1),
         archived_until=format_optional_time(status.until_s),

@@ -9,29 +9,29 @@ import msgspec
 from msgspec import Struct
 
 from api.views.container import format_optional_time
-from api.views.differences import compare_values
-from api.views.slow_start import describe_port_wait
-from consensus.apply.naming import to_user_facing_spec
+from api.views.differences import diff_struct_values
+from api.views.port_wait_message import describe_port_open_deadline
+from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App, Revision
 from consensus.model.app_spec import AppSpec
-from consensus.model.deployment import Deployment, DeploymentStatus, FailedReplica, HookRun, count_steps
+from consensus.model.deployment import Deployment, DeploymentStatus, FailedReplica, HookRun, count_rollout_steps
 from consensus.model.image import known_digest
-from consensus.model.namespace import short
-from consensus.model.strategy import ABTesting, BlueGreen
-from consensus.model.wait import AwaitsApps, format_wait_reason
-from consensus.queries.apps.data_uses import list_data_mounts
+from consensus.model.namespace import strip_namespace
+from consensus.model.task_wait_reasons import AwaitsApps, format_wait_reason
+from consensus.model.update_strategy import ABTesting, BlueGreen
 from consensus.queries.apps.dependencies import list_unmet_dependencies
-from consensus.queries.apps.progress import (
-    Progress,
-    describe_failures,
+from consensus.queries.apps.rollout_progress import (
+    RolloutStepProgress,
+    describe_failing_replicas,
     describe_scheduling_blocker,
-    list_new_tasks,
+    list_new_revision_replicas,
     measure_progress,
 )
+from consensus.queries.apps.secret_and_config_usage import list_secret_or_config_mounts
 from consensus.queries.apps.stop_order import may_be_running
 from consensus.queries.network.domain_health import describe_domain_problem, list_deployment_problems
-from consensus.queries.stacks.operations import describe_wait, find_rollback_conflict, find_rollout_conflict
+from consensus.queries.stacks.operation_conflicts import describe_wait, find_rollback_conflict, find_rollout_conflict
 from consensus.store.state import State
 
 _LONG_GRACE_PERIOD_S = 10.0
@@ -159,7 +159,7 @@ class RevisionItem(Struct, frozen=True, kw_only=True):
 def make_deployment_item(state: State, deployment: Deployment, now_s: float) -> DeploymentItem:
     return DeploymentItem(
         id=deployment.id,
-        app_name=short(deployment.app),
+        app_name=strip_namespace(deployment.app),
         namespace=deployment.namespace,
         image=deployment.image,
         image_digest=known_digest(deployment.image, deployment.image_digest),
@@ -197,7 +197,7 @@ def make_deployment_detail(state: State, deployment: Deployment, now_s: float) -
     change = deployment.change
     return DeploymentDetail(
         id=deployment.id,
-        app_name=short(deployment.app),
+        app_name=strip_namespace(deployment.app),
         namespace=deployment.namespace,
         image=deployment.image,
         image_digest=known_digest(deployment.image, deployment.image_digest),
@@ -238,17 +238,17 @@ def make_deployment_progress(state: State, deployment: Deployment, now_s: float)
     pending = deployment.status is DeploymentStatus.PENDING
     replicas = deployment.replicas if app is None or not pending else app.spec.replicas
     back = deployment.status in (DeploymentStatus.ROLLING_BACK, DeploymentStatus.ROLLED_BACK)
-    message, awaits = _describe_progress(state, app, deployment, now_s)
+    message, awaits = _describe_progress_and_decision(state, app, deployment, now_s)
     return DeploymentProgress(
         id=deployment.id,
         status=deployment.status.value,
         current_step=deployment.step,
-        total_steps=count_steps(deployment.strategy, replicas) if pending else deployment.total_steps,
+        total_steps=count_rollout_steps(deployment.strategy, replicas) if pending else deployment.total_steps,
         current_replicas=_count_serving_target_replicas(state, deployment),
         target_replicas=deployment.previous_replicas if back else deployment.replicas,
         message=message,
         awaits=awaits,
-        app_name=short(deployment.app),
+        app_name=strip_namespace(deployment.app),
         failed_replicas=describe_failed_replicas(deployment.failed_replicas),
     )
 
@@ -261,10 +261,12 @@ def _count_serving_target_replicas(state: State, deployment: Deployment) -> int:
 
 def deployment_message(state: State, app: App | None, deployment: Deployment, now_s: float) -> str:
     """Describe the progress of a deployment, and anything that delays it."""
-    return _describe_progress(state, app, deployment, now_s)[0]
+    return _describe_progress_and_decision(state, app, deployment, now_s)[0]
 
 
-def _describe_progress(state: State, app: App | None, deployment: Deployment, now_s: float) -> tuple[str, str | None]:
+def _describe_progress_and_decision(
+    state: State, app: App | None, deployment: Deployment, now_s: float
+) -> tuple[str, str | None]:
     """Return a deployment's progress message, and the user decision that it is waiting for, if any."""
     if deployment.status is DeploymentStatus.PENDING:
         return "Not executed yet", None
@@ -274,10 +276,12 @@ def _describe_progress(state: State, app: App | None, deployment: Deployment, no
         return f"{deployment.message}; {describe_wait(claim)}", None
     if app is None or deployment.status is not DeploymentStatus.IN_PROGRESS:
         return deployment.message, None
-    return _describe_step(state, app, deployment, measure_progress(state, app, deployment, now_s))
+    return _describe_rollout_step(state, app, deployment, measure_progress(state, app, deployment, now_s))
 
 
-def _describe_step(state: State, app: App, deployment: Deployment, seen: Progress) -> tuple[str, str | None]:
+def _describe_rollout_step(
+    state: State, app: App, deployment: Deployment, seen: RolloutStepProgress
+) -> tuple[str, str | None]:
     strategy = deployment.strategy
     if deployment.step == 0 and (claim := find_rollout_conflict(state, deployment)) is not None:
         return describe_wait(claim), None
@@ -293,7 +297,7 @@ def _describe_step(state: State, app: App, deployment: Deployment, seen: Progres
         if not hindered and (awaited := list_unmet_dependencies(state, app.name, deployment.new_revision)):
             # If old replicas stop first, no new replica exists yet to report that it is waiting for dependencies.
             hindered = format_wait_reason(AwaitsApps(tuple(awaited)), app.name)
-        hindered = hindered or _describe_long_stop(state, app)
+        hindered = hindered or _describe_slow_stopping_replica(state, app)
         return f"Deploying new containers: {counts}" + (f"; {hindered}" if hindered else ""), None
     if deployment.promoted:
         errors = next((describe_domain_problem(*each) for each in list_deployment_problems(state, deployment)), "")
@@ -307,25 +311,25 @@ def _describe_step(state: State, app: App, deployment: Deployment, seen: Progres
     return f"Watching the new replicas: {counts}", None
 
 
-def _describe_long_stop(state: State, app: App) -> str:
+def _describe_slow_stopping_replica(state: State, app: App) -> str:
     """Describe a stopping replica that has a long grace period, or return "" if there is none."""
     for task in state.list_app_tasks(app.name):
-        spec = state.resolve_spec(task)
+        spec = state.resolve_task_spec(task)
         if not task.wanted and may_be_running(state, task) and spec.stop_grace_period_s > _LONG_GRACE_PERIOD_S:
             return f"the old {task.name} is stopping, which may take {spec.stop_grace_period} (stop_grace_period)"
     return ""
 
 
-def _explain_unready_replicas(state: State, app: App, deployment: Deployment, seen: Progress) -> str:
+def _explain_unready_replicas(state: State, app: App, deployment: Deployment, seen: RolloutStepProgress) -> str:
     """Explain why new replicas are not serving yet.
 
     If replicas have not opened their ports, report only the newest such replica.
     """
-    tasks = [] if seen.failing else list_new_tasks(state, app, deployment)
+    tasks = [] if seen.failing else list_new_revision_replicas(state, app, deployment)
     for task in sorted(tasks, key=lambda task: -task.created_at_s):
-        if wait := describe_port_wait(state, task):
+        if wait := describe_port_open_deadline(state, task):
             return task.message + wait
-    return describe_failures(state, app, deployment)
+    return describe_failing_replicas(state, app, deployment)
 
 
 def make_revision_item(state: State, app: App, entry: Revision) -> RevisionItem:
@@ -341,15 +345,19 @@ def make_revision_item(state: State, app: App, entry: Revision) -> RevisionItem:
         created_at=format_utc(entry.created_at_s),
         reason=entry.reason,
         summary=_summarise_revision_changes(state, app, entry),
-        config_versions=_map_mounted_versions(spec, "config_files"),
-        secret_versions=_map_mounted_versions(spec, "secrets"),
+        config_versions=_map_secret_or_config_versions(spec, "config_files"),
+        secret_versions=_map_secret_or_config_versions(spec, "secrets"),
         current=entry == app.history[-1],
         spec=body,
     )
 
 
-def _map_mounted_versions(spec: AppSpec, table: str) -> dict[str, int]:
-    return {short(mount.name): mount.used_version for mount in list_data_mounts(spec, table) if mount.used_version}
+def _map_secret_or_config_versions(spec: AppSpec, table: str) -> dict[str, int]:
+    return {
+        strip_namespace(mount.name): mount.used_version
+        for mount in list_secret_or_config_mounts(spec, table)
+        if mount.used_version
+    }
 
 
 def _summarise_revision_changes(state: State, app: App, entry: Revision) -> str:
@@ -367,9 +375,9 @@ def _summarise_revision_changes(state: State, app: App, entry: Revision) -> str:
     elif before.image_digest != spec.image_digest:
         names.append(f"image to another build of {spec.image}")
     for table, noun in (("config_files", "config file"), ("secrets", "secret")):
-        old, new = _map_mounted_versions(before, table), _map_mounted_versions(spec, table)
+        old, new = _map_secret_or_config_versions(before, table), _map_secret_or_config_versions(spec, table)
         names += [f"{noun} {name} to version {new[name]}" for name in new if old.get(name, new[name]) != new[name]]
-    fields = compare_values(to_user_facing_spec(state, before), to_user_facing_spec(state, spec))
+    fields = diff_struct_values(to_user_facing_spec(state, before), to_user_facing_spec(state, spec))
     names += [each.field for each in fields if each.field not in _UNLISTED_FIELDS]
     if len(names) > _MAX_LISTED_CHANGES:
         names[_MAX_LISTED_CHANGES - 1 :] = [f"{len(names) - _MAX_LISTED_CHANGES + 1} more fields"]

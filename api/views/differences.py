@@ -32,7 +32,7 @@ class FieldChange(Struct, frozen=True):
     old: str | None
     new: str | None
 
-    def shorten(self) -> FieldChange:
+    def truncate_values(self) -> FieldChange:
         """Return a copy with very long values truncated."""
         old, new = (
             text if text is None or len(text) <= _MAX_VALUE_CHARACTERS else f"{text[:_MAX_VALUE_CHARACTERS]}…"
@@ -41,7 +41,7 @@ class FieldChange(Struct, frozen=True):
         return FieldChange(self.field, old, new)
 
 
-def compare_values(old: Any, new: Any, path: str = "") -> Iterator[FieldChange]:
+def diff_struct_values(old: Any, new: Any, path: str = "") -> Iterator[FieldChange]:
     """Yield the differences between two Structs, or nested values of them. List items are matched by name."""
     if old == new:
         return
@@ -49,13 +49,13 @@ def compare_values(old: Any, new: Any, path: str = "") -> Iterator[FieldChange]:
         old, new = msgspec.structs.asdict(old), msgspec.structs.asdict(new)
     if isinstance(old, Mapping) and isinstance(new, Mapping):
         for key in {**old, **new}:
-            yield from compare_values(old.get(key), new.get(key), f"{path}.{key}" if path else str(key))
+            yield from diff_struct_values(old.get(key), new.get(key), f"{path}.{key}" if path else str(key))
         return
     before, after = _index_list_by_name(old), _index_list_by_name(new)
     # If the named items are all equal, the lists differ only in order, and are reported as one change.
     if before is not None and after is not None and before != after:
         for name in {**before, **after}:
-            yield from compare_values(before.get(name), after.get(name), f"{path}[{name}]")
+            yield from diff_struct_values(before.get(name), after.get(name), f"{path}[{name}]")
     else:
         yield FieldChange(path, _format_value(old), _format_value(new))
 
@@ -80,7 +80,7 @@ def _format_value(value: Any) -> str | None:
     return value if value is None or isinstance(value, str) else msgspec.json.encode(value).decode()
 
 
-def compare_files(old: bytes, new: bytes) -> Iterator[FieldChange]:
+def diff_file_contents(old: bytes, new: bytes) -> Iterator[FieldChange]:
     """Yield each run of changed lines, labelled with the number of its first line in `new`.
 
     For binary data, yield the two sizes instead.

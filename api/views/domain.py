@@ -12,18 +12,18 @@ from msgspec import Struct
 from api.views.certificate import make_certificate_item
 from api.views.lazy_mapping import LazyMapping
 from consensus.authorization.namespace_scope import NamespaceScope
-from consensus.log.features import OBSERVED_DOMAINS
+from consensus.log.feature_levels import OBSERVED_DOMAINS
 from consensus.model.app import App
+from consensus.model.container_findings import ABOUT_PORTS
 from consensus.model.domain_health import Trouble
 from consensus.model.domain_settings import DomainSettings
-from consensus.model.findings import ABOUT_PORTS
 from consensus.model.http_route import OFF, HttpRoute
-from consensus.model.namespace import DEFAULT, short
+from consensus.model.namespace import DEFAULT, strip_namespace
 from consensus.model.setting import read_settings_section
 from consensus.queries.network.certificates import CertificateIndex, make_certificate_index
 from consensus.queries.network.domain_health import describe_domain_problem, list_domain_problems
-from consensus.queries.network.domains import find_domain_problem, get_api_domain
-from consensus.store import lookups
+from consensus.queries.network.domains import explain_domain_not_served_by_node, get_api_domain
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 DomainRoutes = Sequence[tuple[App, HttpRoute]]
@@ -145,7 +145,7 @@ def list_domain_names(state: State, reach: NamespaceScope, namespace: str | None
     """
     own = get_api_domain(state) if reach.everywhere and namespace in (None, DEFAULT) else None
     namespaces = (reach if namespace is None else reach & NamespaceScope(frozenset({namespace}))).namespaces
-    routes = state.list_terms(lookups.APPS_BY_TLS)
+    routes = state.list_terms(secondary_indexes.APPS_BY_TLS)
     domains = {domain for home, domain, _ in routes if namespaces is None or home in namespaces}
     return sorted(domains if own is None else domains | {own})
 
@@ -154,20 +154,22 @@ def make_domain_item(state: State, domain: str, routed: DomainRoutes, now_s: flo
     certificate = _find_certificate_view(
         state, make_certificate_index(state, domain, (route for _, route in routed)), domain, routed, now_s
     )
-    nodes = list(_list_node_statuses(state, domain, routed))
+    nodes = list(_list_domain_status_per_node(state, domain, routed))
     problems = list(_list_problem_messages(state, domain, certificate, routed))
     return DomainItem(
         name=domain,
         namespace=routed[0][0].spec.namespace if routed else DEFAULT,
         url=min(
-            (make_url(state, route) for _, route in routed), key=len, default=make_url(state, HttpRoute(domain=domain))
+            (make_route_url(state, route) for _, route in routed),
+            key=len,
+            default=make_route_url(state, HttpRoute(domain=domain)),
         ),
-        apps=list(dict.fromkeys(short(app.name) for app, _ in routed)),
+        apps=list(dict.fromkeys(strip_namespace(app.name) for app, _ in routed)),
         certificate=certificate,
         answering_nodes=sum(each.answers for each in nodes),
         nodes=len(nodes),
         message=problems[0] if problems else _describe_certificate_problem(certificate),
-        status=_decide_status(nodes, problems),
+        status=_decide_domain_status(nodes, problems),
     )
 
 
@@ -177,21 +179,21 @@ def make_domain_detail(state: State, domain: str, routed: DomainRoutes, now_s: f
         **{name: getattr(item, name) for name in DomainItem.__struct_fields__},
         routes=[
             DomainRoute(
-                url=make_url(state, route),
-                app=short(app.name),
+                url=make_route_url(state, route),
+                app=strip_namespace(app.name),
                 namespace=app.spec.namespace,
                 serving_replicas=None if route.redirect else count_serving_replicas(state, app, route),
                 settings=route,
             )
             for app, route in sorted(routed, key=lambda each: each[1].path)
         ],
-        by_node=list(_list_node_statuses(state, domain, routed)),
+        by_node=list(_list_domain_status_per_node(state, domain, routed)),
         maintenance=any(app.is_in_maintenance(domain) for app, _ in routed),
         page=next((app.pages[domain].html for app, _ in routed if domain in app.pages), ""),
     )
 
 
-def make_url(state: State, route: HttpRoute) -> str:
+def make_route_url(state: State, route: HttpRoute) -> str:
     """Return the URL of a route. The port is included only if it is not the scheme's default."""
     settings = read_settings_section(state.settings, DomainSettings)
     scheme, port, usual = ("http", settings.http_port, 80) if route.tls == OFF else ("https", settings.https_port, 443)
@@ -211,7 +213,7 @@ def _explain_unserved_routes(state: State, routed: DomainRoutes) -> Iterator[str
         if route.redirect is None and not count_serving_replicas(state, app, route):
             tasks = (task for task in state.list_app_tasks(app.name) if task.wanted)
             closed = min((task.status.message for task in tasks if task.status.find(*ABOUT_PORTS)), default="")
-            yield f"app {short(app.name)!r} has no serving replica" + (f": {closed}" if closed else "")
+            yield f"app {strip_namespace(app.name)!r} has no serving replica" + (f": {closed}" if closed else "")
 
 
 def _explain_total_outage(state: State, routed: DomainRoutes) -> str:
@@ -229,19 +231,19 @@ def _is_in_maintenance(domain: str, routed: DomainRoutes) -> bool:
     return bool(routed) and all(app.is_in_maintenance(domain) for app, _ in routed)
 
 
-def _list_node_statuses(state: State, domain: str, routed: DomainRoutes) -> Iterator[DomainNode]:
+def _list_domain_status_per_node(state: State, domain: str, routed: DomainRoutes) -> Iterator[DomainNode]:
     silence = _MAINTENANCE if _is_in_maintenance(domain, routed) else _explain_total_outage(state, routed)
     row, troubles = state.domain_health.get(domain), _list_persistent_errors(state, domain, routed)
     # Nodes running older versions do not probe domains, so assume that they serve it.
     seen = set(state.nodes if state.feature_level < OBSERVED_DOMAINS else row.answering if row else ())
     for node in sorted(state.nodes.values(), key=lambda node: node.id):
-        reason = find_domain_problem(state, node, domain) or silence
+        reason = explain_domain_not_served_by_node(state, node, domain) or silence
         if not reason and node.id not in seen:
             reason = next((each.reason for each in troubles if each.node_id == node.id), _NOT_PROBED_MESSAGE)
         yield DomainNode(node_id=node.id, address=node.facts.address, answers=not reason, reason=reason)
 
 
-def _decide_status(nodes: Sequence[DomainNode], problems: Sequence[str]) -> DomainStatus:
+def _decide_domain_status(nodes: Sequence[DomainNode], problems: Sequence[str]) -> DomainStatus:
     if problems[:1] == [_MAINTENANCE]:
         return "maintenance"
     if any(each.answers for each in nodes):
@@ -257,7 +259,7 @@ def _find_certificate_view(
         app, route = next(((app, route) for app, route in routed if route.tls != OFF), (None, None))
         if app is None or route is None:
             return None
-        key = choice.find_key(app.spec.namespace, domain, route.tls)
+        key = choice.find_route_certificate(app.spec.namespace, domain, route.tls)
     else:
         key = choice.find_api_certificate(domain)
     if key is not None:
@@ -277,7 +279,7 @@ def _list_problem_messages(
     if any(app.is_in_maintenance(domain) for app, _ in routed):
         yield _MAINTENANCE
     for node in sorted(state.nodes.values(), key=lambda node: node.id):
-        if reason := find_domain_problem(state, node, domain):
+        if reason := explain_domain_not_served_by_node(state, node, domain):
             yield f"node {node.id}: {reason}"
     if certificate is not None and certificate.status != "valid":
         yield f"certificate: {certificate.reason or 'it has expired'}"

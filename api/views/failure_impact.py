@@ -8,20 +8,24 @@ from typing import Literal
 from msgspec import Struct
 
 from api.views.durable_responses import make_durability_view
-from api.views.replication import ReplicationView
+from api.views.volume_replication import ReplicationView
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.backup import BackupSchedule
-from consensus.model.namespace import format_for_command, short
+from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
-from consensus.queries.backups.protection import find_best_schedule, list_app_volumes, list_data_volumes
-from consensus.queries.backups.recovery import RecoveryOption, find_recovery
-from consensus.queries.backups.stack_backups import find_last_point, is_excluded
-from consensus.queries.network.addresses import list_candidate_nodes
-from consensus.queries.volumes.databases import find_synchronous_node, list_volume_databases
-from consensus.store import lookups
+from consensus.queries.backups.data_protection import (
+    find_best_backup_schedule,
+    list_app_writable_local_volumes,
+    list_task_writable_local_volumes,
+)
+from consensus.queries.backups.recovery_options import RecoveryOption, find_best_recovery_option
+from consensus.queries.backups.stack_backups import find_last_backup_of_volume, is_excluded
+from consensus.queries.network.floating_addresses import list_candidate_nodes
+from consensus.queries.volumes.databases import find_synchronous_standby_node, list_volume_databases
+from consensus.store import secondary_indexes
 from consensus.store.anonymous_volumes import list_anonymous_mounts
 from consensus.store.state import State
 
@@ -72,12 +76,12 @@ def summarise_failure_impact(fates: Sequence[Fate]) -> Survival:
 
 def list_hosting_nodes(state: State, apps: Sequence[App]) -> set[str]:
     """Return the nodes that hold replicas or data of the apps."""
-    of_tasks = {task.node_id for app in apps for task in state.list_app_tasks(app.name) if _is_replica(task)}
-    of_volumes = {volume.node_id for app in apps for volume in list_app_volumes(state, app)}
+    of_tasks = {task.node_id for app in apps for task in state.list_app_tasks(app.name) if _is_active_app_replica(task)}
+    of_volumes = {volume.node_id for app in apps for volume in list_app_writable_local_volumes(state, app)}
     return {node_id for node_id in of_tasks | of_volumes if node_id is not None and node_id in state.nodes}
 
 
-def _is_replica(task: Task) -> bool:
+def _is_active_app_replica(task: Task) -> bool:
     return task.wanted and not task.run and not task.has_completed
 
 
@@ -115,12 +119,15 @@ class NodeFailureImpact:
             message = "the cluster has no leader without it, so nothing is moved, deployed or renewed"
             yield Fate(node_id=self._node_id, kind="cluster", outcome="waits", message=message, remedy=_ADD_NODES)
         data = {
-            each.name: each for each in (*volumes, *(v for app in apps for v in list_app_volumes(self._state, app)))
+            each.name: each
+            for each in (*volumes, *(v for app in apps for v in list_app_writable_local_volumes(self._state, app)))
         }
-        yield from (self._evaluate_volume(each) for _, each in sorted(data.items()) if each.node_id == self._node_id)
-        yield from filter(None, map(self._evaluate_app, apps))
+        yield from (
+            self._evaluate_volume_impact(each) for _, each in sorted(data.items()) if each.node_id == self._node_id
+        )
+        yield from filter(None, map(self._evaluate_app_impact, apps))
 
-    def evaluate_domains(self) -> Fate:
+    def evaluate_domain_impact(self) -> Fate:
         """Return the impact on domains.
 
         It may be `unknown`, because the cluster does not know which nodes the DNS records point to.
@@ -139,8 +146,8 @@ class NodeFailureImpact:
             outcome, message, remedy = "moves", f"domains that point to {min(floating)} move with that address", ""
         return Fate(node_id=self._node_id, kind="domains", outcome=outcome, message=message, remedy=remedy)
 
-    def _evaluate_app(self, app: App) -> Fate | None:
-        tasks = [task for task in self._state.list_app_tasks(app.name) if _is_replica(task)]
+    def _evaluate_app_impact(self, app: App) -> Fate | None:
+        tasks = [task for task in self._state.list_app_tasks(app.name) if _is_active_app_replica(task)]
         here = [task for task in tasks if task.node_id == self._node_id]
         if not here:
             return None
@@ -155,7 +162,7 @@ class NodeFailureImpact:
         return Fate(
             node_id=self._node_id,
             kind="app",
-            name=short(app.name),
+            name=strip_namespace(app.name),
             namespace=app.spec.namespace,
             outcome=outcome,
             message=message,
@@ -166,11 +173,15 @@ class NodeFailureImpact:
         """Return the outcome, message and remedy for a replica, assuming that it is the app's only one."""
         state, argument = self._state, format_for_command(app.name, app.spec.namespace)
         anonymous = {mount.volume for mount in list_anonymous_mounts(state, task)}
-        mounted = (state.volumes.get(mount.name) for mount in state.resolve_spec(task).all_volumes)
+        mounted = (state.volumes.get(mount.name) for mount in state.resolve_task_spec(task).all_volume_mounts)
         tied = [each for each in mounted if each is not None and each.is_bound and each.name not in anonymous]
-        stuck = next((each for each in tied if not self._fails_over(each)), None)
+        stuck = next((each for each in tied if not self._can_volume_fail_over(each)), None)
         if stuck is not None:
-            return "waits", f"it waits for its data in volume {short(stuck.name)}", self._advise_replication(stuck)
+            return (
+                "waits",
+                f"it waits for its data in volume {strip_namespace(stuck.name)}",
+                self._advise_replication(stuck),
+            )
         if not self.keeps_quorum:
             return "waits", "it is not moved without a leader", _ADD_NODES
         if tied:
@@ -184,7 +195,7 @@ class NodeFailureImpact:
                 f"it fits on no other node: {obstacle}",
                 "add a node that fits, or lower its resource requests",
             )
-        if list_data_volumes(state, task):
+        if list_task_writable_local_volumes(state, task):
             return "moves", "after some minutes it starts on another node, without its anonymous volumes", ""
         return (
             "moves",
@@ -192,13 +203,15 @@ class NodeFailureImpact:
             f"run two replicas, for zero downtime: `hivemind scale {argument} 2`",
         )
 
-    def _fails_over(self, volume: Volume) -> bool:
+    def _can_volume_fail_over(self, volume: Volume) -> bool:
         copies = self._find_copies(volume)
         return copies is not None and copies.auto_failover and self.keeps_quorum
 
     def _is_named_volume(self, volume: Volume) -> bool:
         """Return whether the volume is a named local volume, as opposed to a replica's anonymous volume."""
-        return volume.type == "local" and not self._state.get_indexed_keys(lookups.APP_VOLUMES_BY_VOLUME, volume.name)
+        return volume.type == "local" and not self._state.get_indexed_keys(
+            secondary_indexes.APP_VOLUMES_BY_VOLUME, volume.name
+        )
 
     def _advise_replication(self, volume: Volume) -> str:
         argument, copies = format_for_command(volume.name, volume.namespace), self._find_copies(volume)
@@ -210,19 +223,21 @@ class NodeFailureImpact:
             return f"replicate it to another node: `hivemind volume update {argument} --copies 2`"
         return f"fix what blocks its failover: {copies.manual_because}; see `hivemind volume info {argument}`"
 
-    def _evaluate_volume(self, volume: Volume) -> Fate:
-        copies, schedule = self._find_copies(volume), find_best_schedule(self._state, volume.name)
-        recovery = find_recovery(self._state, volume, without_node=True)
+    def _evaluate_volume_impact(self, volume: Volume) -> Fate:
+        copies, schedule = self._find_copies(volume), find_best_backup_schedule(self._state, volume.name)
+        recovery = find_best_recovery_option(self._state, volume, without_node=True)
         schedule = schedule if recovery is None else recovery.schedule
-        good = find_last_point(self._state, volume) if schedule is None else schedule.last_good
+        good = find_last_backup_of_volume(self._state, volume) if schedule is None else schedule.last_good
         verified = None if schedule is None else schedule.last_verification
         backups = self._advise_backups(volume, schedule)
         outcome: Outcome
-        if copies is not None and self._fails_over(volume):
+        if copies is not None and self._can_volume_fail_over(volume):
             outcome, remedy = "moves", backups
             message = f"a replica takes over, and lacks at most the last {copies.max_loss:g} s"
             databases = list_volume_databases(self._state, volume.name)
-            if names := [short(each.app) for each in databases if find_synchronous_node(self._state, each)]:
+            if names := [
+                strip_namespace(each.app) for each in databases if find_synchronous_standby_node(self._state, each)
+            ]:
                 message = f"a replica takes over, and database {', '.join(names)} loses no acknowledged commit"
             elif (durability := make_durability_view(self._state, volume.namespace)) and durability.state == "active":
                 message += ", but no write that a durable response has acknowledged"
@@ -238,7 +253,7 @@ class NodeFailureImpact:
         return Fate(
             node_id=self._node_id,
             kind="volume",
-            name=short(volume.name),
+            name=strip_namespace(volume.name),
             namespace=volume.namespace,
             outcome=outcome,
             message=message,
@@ -259,7 +274,7 @@ class NodeFailureImpact:
                 return "set up backups: `hivemind backup init LOCATION --passphrase-file FILE`"
             if is_excluded(self._state, volume):
                 return "it is excluded from backups: `hivemind backup set --help` shows how to include it"
-            has_backup = find_last_point(self._state, volume) is not None
+            has_backup = find_last_backup_of_volume(self._state, volume) is not None
             return "" if has_backup else f"make its first backup: `hivemind backup run {volume.namespace}`"
         argument = format_for_command(schedule.name, volume.namespace)
         if schedule.last_good is None:
@@ -273,7 +288,7 @@ def _describe_data_loss(recovery: RecoveryOption | None) -> str:
         return "all its data is lost"
     message = "everything written since its last backup is lost"
     if recovery.kind == "archive":
-        message = f"{recovery.source} restores it, without {recovery.loss}"
+        message = f"{recovery.source} restores it, without {recovery.data_loss_description}"
     if recovery.directory:
         rest = "but the archive is lost, too" if recovery.kind == "archive" else "and so are the backups"
         message += f", {rest}, unless {recovery.directory} is on another machine"

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Literal, NamedTuple
 
 from api.views.container import is_state_unknown
-from consensus.apply.node import get_health_label
+from consensus.apply.node import get_health_status_text
 from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.model.app import App
 from consensus.model.node import Node
@@ -61,7 +61,7 @@ class HealthCounts:
         self._by_namespace: dict[str, Counter[Count]] = defaultdict(Counter)
         self._stale_apps: set[str] = set()
 
-    def count(self, state: State, reach: NamespaceScope) -> tuple[int, Counter[Count]]:
+    def compute_counts(self, state: State, reach: NamespaceScope) -> tuple[int, Counter[Count]]:
         """Return the number of healthy nodes, and the counters summed over the namespaces in `reach`."""
         self._update_counts(state)
         if reach.namespaces is None:
@@ -76,7 +76,7 @@ class HealthCounts:
     def _list_waiting_replacements(self, state: State) -> Iterable[Task]:
         on_draining = (task for node_id in self._draining_nodes for task in state.list_node_tasks(node_id))
         for app in {task.app for task in on_draining}:
-            wanted = [task for task in state.list_app_tasks(app) if task.wanted and not task.is_ended_attempt]
+            wanted = [task for task in state.list_app_tasks(app) if task.wanted and not task.is_finished_job_attempt]
             shown = {task.id for task in omit_waiting_successors(state, wanted)}
             yield from (task for task in wanted if task.id not in shown)
 
@@ -84,25 +84,27 @@ class HealthCounts:
         task_ids = set(state.tasks.diff(self._tasks))
         for node_id in state.nodes.diff(self._nodes):
             node, before = state.nodes.get(node_id), self._nodes.get(node_id)
-            _set_membership(
-                self._healthy_nodes, node_id, is_member=node is not None and get_health_label(node) == "healthy"
+            _add_or_discard(
+                self._healthy_nodes, node_id, is_member=node is not None and get_health_status_text(node) == "healthy"
             )
-            _set_membership(self._draining_nodes, node_id, is_member=node is not None and node.draining)
+            _add_or_discard(self._draining_nodes, node_id, is_member=node is not None and node.draining)
             if node is None or before is None or (node.status, node.conditions) != (before.status, before.conditions):
                 task_ids.update(task.id for task in state.list_node_tasks(node_id))
         for task_id in task_ids:
-            self._replace(self._of_tasks, task_id, _count_task(state, state.tasks.get(task_id)))
+            self._replace_contribution(
+                self._of_tasks, task_id, _compute_task_contribution(state, state.tasks.get(task_id))
+            )
         services = set(state.services.diff(self._services))
         for name in self._stale_apps.union(state.apps.diff(self._apps)):
             for app in (self._apps.get(name), state.apps.get(name)):
                 services.update(() if app is None else app.service_names)
         for name in services:
-            self._replace(self._of_services, name, self._count_service(state, name))
+            self._replace_contribution(self._of_services, name, self._compute_service_contribution(state, name))
         # Update these last, so that the next call redoes all the work after an error.
         self._stale_apps = set()
         self._nodes, self._tasks, self._apps, self._services = state.nodes, state.tasks, state.apps, state.services
 
-    def _count_service(self, state: State, name: str) -> _CounterContribution | None:
+    def _compute_service_contribution(self, state: State, name: str) -> _CounterContribution | None:
         service = state.services.get(name)
         if service is None:
             return None
@@ -113,16 +115,18 @@ class HealthCounts:
         is_failing = any(app in self._failing for app in apps)
         return _CounterContribution(service.namespace, ("services", "silent") if is_failing else ("services",))
 
-    def _replace(self, known: dict[str, _CounterContribution], key: str, new: _CounterContribution | None) -> None:
+    def _replace_contribution(
+        self, known: dict[str, _CounterContribution], key: str, new: _CounterContribution | None
+    ) -> None:
         if new == known.get(key):
             return
         if key in known:
-            self._add(known.pop(key), -1)
+            self._apply_contribution(known.pop(key), -1)
         if new is not None:
             known[key] = new
-            self._add(new, 1)
+            self._apply_contribution(new, 1)
 
-    def _add(self, counted: _CounterContribution, sign: int) -> None:
+    def _apply_contribution(self, counted: _CounterContribution, sign: int) -> None:
         own = self._by_namespace[counted.namespace]
         for name in counted.counts:
             self._total[name] += sign
@@ -137,18 +141,18 @@ class HealthCounts:
                     del apps[counted.app]
 
 
-def _set_membership(members: set[str], key: str, *, is_member: bool) -> None:
+def _add_or_discard(members: set[str], key: str, *, is_member: bool) -> None:
     if is_member:
         members.add(key)
     else:
         members.discard(key)
 
 
-def _count_task(state: State, task: Task | None) -> _CounterContribution | None:
+def _compute_task_contribution(state: State, task: Task | None) -> _CounterContribution | None:
     if task is None or not task.wanted:
         return None
     namespace, is_failing = state.specs[task.app, task.revision].namespace, _is_unhealthy(task)
-    if task.is_ended_attempt:
+    if task.is_finished_job_attempt:
         return _CounterContribution(namespace, (), task.app, failing=is_failing)
     if is_failing or is_state_unknown(state, task):
         return _CounterContribution(namespace, ("containers", "unhealthy"), task.app, failing=is_failing)
@@ -163,7 +167,7 @@ def _is_unhealthy(task: Task) -> bool:
 
     A container that is pulling its image or starting counts as neither healthy nor unhealthy.
     """
-    is_faulty = task.status.keeps_crashing or task.status.has_wrong_port or task.is_unschedulable
+    is_faulty = task.status.keeps_crashing or task.status.listens_on_wrong_port or task.is_unschedulable
     return is_faulty or _has_ended_badly(task) or task.health in (Health.UNHEALTHY, Health.UNREADY)
 
 

@@ -8,13 +8,13 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.image_scan import (
     ImageScan,
+    PackageVulnerability,
     Severity,
-    Vulnerability,
     describe_coverage_gaps,
     scan_key,
     severity_counts,
 )
-from consensus.queries.apps.image_policy import describe_violation, evaluate_images, list_images
+from consensus.queries.apps.image_policy import describe_violation, list_image_policy_violations, list_images
 from consensus.store.state import State
 
 
@@ -59,33 +59,33 @@ class VulnerabilityItem(Struct, frozen=True, kw_only=True):
     fixed_version: str
 
 
-def severities(scan: ImageScan) -> SeveritiesView:
+def count_by_severity(scan: ImageScan) -> SeveritiesView:
     found = severity_counts(scan.findings)
     return SeveritiesView(**{severity.name.lower(): found[severity] for severity in Severity})
 
 
-def make_vulnerability_item(one: Vulnerability) -> VulnerabilityItem:
+def make_vulnerability_item(one: PackageVulnerability) -> VulnerabilityItem:
     return VulnerabilityItem(
         id=one.id,
         name=one.title,
         description=one.description,
-        severity=one.severity.word,
+        severity=one.severity.display_name,
         affected_package=one.package,
         affected_version=one.version,
         fixed_version=one.fixed_version,
     )
 
 
-def objections(state: State, image: str, scan: ImageScan, namespace: str, now_s: float) -> list[str]:
+def list_policy_violations(state: State, image: str, scan: ImageScan, namespace: str, now_s: float) -> list[str]:
     """Describe how `image` violates the security policies of `namespace`, according to `scan`."""
     known = {scan_key(image): scan}
     return [
         describe_violation(image, objection)
-        for image, objection in evaluate_images(state, [image], namespace, now_s, scans=known)
+        for image, objection in list_image_policy_violations(state, [image], namespace, now_s, scans=known)
     ]
 
 
-def list_app_scans(state: State, app: App, now_s: float) -> list[ImageScanView]:
+def list_app_image_scans(state: State, app: App, now_s: float) -> list[ImageScanView]:
     """Return the available scans of the images that the app's containers and hooks use."""
     if not state.image_scans:
         return []
@@ -93,13 +93,13 @@ def list_app_scans(state: State, app: App, now_s: float) -> list[ImageScanView]:
     for image in list_images(app.spec):
         scan = state.image_scans.get(scan_key(image))
         if scan is not None:
-            against = objections(state, image, scan, app.spec.namespace, now_s)
+            against = list_policy_violations(state, image, scan, app.spec.namespace, now_s)
             found.append(
                 ImageScanView(
                     image=image.partition("@")[0],
                     scan_time=format_utc(scan.scanned_at_s),
                     database_updated_at=format_utc(scan.data_updated_at_s),
-                    severities=severities(scan),
+                    severities=count_by_severity(scan),
                     compliant=not against,
                     objections=against,
                     warnings=describe_coverage_gaps(scan),

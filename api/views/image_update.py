@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.views.owner import find_owner_name
+from api.views.automation_owner import find_owner_name
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
-from consensus.queries.apps.image_updates import list_new_images
+from consensus.queries.apps.image_updates import list_available_image_updates
 from consensus.store.state import State
 
 
@@ -38,7 +38,7 @@ class ImageCheckView(Struct, frozen=True, kw_only=True):
     owner: str | None = None
 
 
-def describe_image_check(state: State, app: App) -> ImageCheckView | None:
+def make_image_update_check_view(state: State, app: App) -> ImageCheckView | None:
     """Return the view of the app's last check for new images, or None if there has been no check yet."""
     check = state.image_checks.get(app.name)
     if check is None or check.checked_at_s is None:
@@ -47,7 +47,7 @@ def describe_image_check(state: State, app: App) -> ImageCheckView | None:
         checked_at=format_utc(check.checked_at_s),
         new_images=[
             NewImageView(image=new.image, digest=new.found.digest, tried=new.tried)
-            for new in list_new_images(state, app)
+            for new in list_available_image_updates(state, app)
         ],
         problem=check.problem or None,
         owner=find_owner_name(state, "image-updates", app.name),

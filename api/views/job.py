@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.views.container import describe_task_state, display_status, format_optional_time
-from api.views.fields import extract_struct_fields
-from api.views.owner import find_owner_name
-from consensus.apply.naming import to_user_facing_spec
+from api.views.automation_owner import find_owner_name
+from api.views.container import explain_task_state, format_optional_time, get_display_status
+from api.views.struct_fields import extract_struct_fields
+from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.encoding.timestamp import format_utc
+from consensus.model.cron_schedule import next_due_s
 from consensus.model.image import known_digest
 from consensus.model.job import Job, JobSpec
-from consensus.model.namespace import short
-from consensus.model.run import Run
-from consensus.model.schedule import next_due_s
+from consensus.model.job_run import Run
+from consensus.model.namespace import strip_namespace
 from consensus.model.task import Task
 from consensus.queries.apps.job_dependencies import explain_run_blocker
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 
@@ -110,7 +110,7 @@ class RunDetail(RunItem, frozen=True, kw_only=True):
 
 
 def list_stack_jobs(state: State, stack: str) -> list[Job]:
-    return [state.jobs[key] for key in state.find(lookups.JOBS_BY_STACK, stack)]
+    return [state.jobs[key] for key in state.find(secondary_indexes.JOBS_BY_STACK, stack)]
 
 
 def _next_run_s(job: Job) -> float | None:
@@ -124,7 +124,7 @@ def make_job_item(state: State, job: Job) -> JobItem:
     spec, runs = job.spec, state.list_runs(job.name)
     last = runs[-1] if runs else None
     return JobItem(
-        name=short(job.name),
+        name=strip_namespace(job.name),
         namespace=spec.namespace,
         image=spec.image,
         image_digest=known_digest(spec.image, spec.image_digest),
@@ -152,10 +152,10 @@ def make_job_detail(state: State, job: Job) -> JobDetail:
 
 def make_run_item(state: State, run: Run) -> RunItem:
     waits = not run.status.finished and run.retry_at_s > 0
-    active = sum(not task.is_ended_attempt for task in state.list_run_tasks(run))
+    active = sum(not task.is_finished_job_attempt for task in state.list_run_tasks(run))
     return RunItem(
         id=run.id,
-        job=short(run.owner),
+        job=strip_namespace(run.owner),
         number=run.number,
         reason=run.reason,
         status=run.status.value,
@@ -184,8 +184,8 @@ def _make_run_container(state: State, task: Task) -> RunContainer:
         id=task.id,
         index=task.slot - 1,
         node_id=task.node_id,
-        status=display_status(state, task),
-        message=describe_task_state(state, task),
+        status=get_display_status(state, task),
+        message=explain_task_state(state, task),
         exit_code=task.status.exit_code,
         started_at=format_optional_time(task.status.started_at_s),
         finished_at=format_optional_time(task.status.finished_at_s),

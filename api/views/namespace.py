@@ -9,8 +9,8 @@ from msgspec import Struct
 from api.views.lazy_mapping import LazyMapping
 from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.model.namespace import DEFAULT
-from consensus.queries.namespaces import NAMED_TABLES
-from consensus.store import lookups
+from consensus.queries.namespace_authorization import NAMED_TABLES
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 
@@ -35,7 +35,7 @@ def count_rows_by_namespace(state: State) -> Mapping[str, Mapping[str, int]]:
     The `default` namespace always exists. Any other exists only while it contains a row. Backup schedules are not
     counted, because they are in the namespaces of their volumes.
     """
-    tables = {table: lookups.IN_NAMESPACE[table] for table in NAMED_TABLES - {"backup_schedules"}}
+    tables = {table: secondary_indexes.IN_NAMESPACE[table] for table in NAMED_TABLES - {"backup_schedules"}}
 
     def count(namespace: str) -> dict[str, int] | None:
         counts = {table: len(state.get_indexed_keys(lookup, namespace)) for table, lookup in tables.items()}

@@ -38,8 +38,8 @@ def _node_enforces_policies(state: State, node_id: str) -> bool:
 
 
 def make_network_policy_item(state: State, policy: NetworkPolicy) -> NetworkPolicyItem:
-    selector = policy.everywhere.selector
-    selected = [task for task in state.list_selected_tasks(selector) if task.wanted]
+    selector = policy.as_cluster_wide.selector
+    selected = [task for task in state.list_tasks_matching_selector(selector) if task.wanted]
     nodes = {
         task.node_id
         for task in selected
@@ -53,7 +53,7 @@ def make_network_policy_item(state: State, policy: NetworkPolicy) -> NetworkPoli
         selector=policy.selector,
         ingress_rules=policy.ingress_rules,
         egress_rules=policy.egress_rules,
-        policy_types=[each for each in ("ingress", "egress") if policy.closes(each)],
+        policy_types=[each for each in ("ingress", "egress") if policy.denies_by_default(each)],
         encryption_required=policy.encryption_required,
         traffic_logging=policy.traffic_logging,
         containers=sorted(task.id for task in selected),

@@ -7,19 +7,19 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from api.deps import ClusterView, MemberView
-from api.views.container import display_status
-from api.views.fields import extract_struct_fields
+from api.views.container import get_display_status
+from api.views.struct_fields import extract_struct_fields
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.encoding.timestamp import format_utc
 from consensus.model.devices import list_individual_devices
-from consensus.model.network import OverlayMode, OverlayStatus
 from consensus.model.node import Node, NodeStatus
-from consensus.model.operation import Step
-from consensus.queries.apps.devices import map_device_holders
+from consensus.model.operation import OperationStep
+from consensus.model.overlay_network import OverlayMode, OverlayStatus
+from consensus.queries.apps.devices import map_devices_to_tasks
 from consensus.queries.nodes.drain import measure_drain_progress
-from consensus.queries.stacks.operations import RULES, describe_wait, list_node_conflicts
-from consensus.queries.volumes.volume_moves import list_mirror_blockers
+from consensus.queries.stacks.operation_conflicts import RULES, describe_wait, list_node_conflicts
+from consensus.queries.volumes.volume_drain_blockers import list_mirror_blockers
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
 
@@ -254,13 +254,13 @@ def make_drain_view(state: State, node: Node, reach: NamespaceScope) -> DrainVie
     ]
     copies += [
         f"`hivemind leave` is {describe_wait(claim)}"
-        for claim in list_node_conflicts(state, Step.LEAVE, node.id)
-        if claim.activity not in RULES[Step.DRAIN].waits and reach.holds(claim.stack)
+        for claim in list_node_conflicts(state, OperationStep.LEAVE, node.id)
+        if claim.activity not in RULES[OperationStep.DRAIN].waits and reach.holds(claim.stack)
     ]
     return DrainView(progress.total, progress.total - len(progress.remaining), remaining, copies)
 
 
-def get_status(node: Node) -> str:
+def get_node_display_status(node: Node) -> str:
     """Return the node's status for API clients.
 
     For a ready node that accepts no new containers, the status names the reason.
@@ -272,7 +272,7 @@ def get_status(node: Node) -> str:
     return "maintenance" if node.maintenance or node.draining else node.status.value
 
 
-def _resources(node: Node, member: MemberView | None) -> NodeResources:
+def _make_node_resources(node: Node, member: MemberView | None) -> NodeResources:
     facts = node.facts
     vitals = member.vitals if member is not None else None
     if vitals is None:
@@ -309,7 +309,7 @@ def make_node_item(state: State, cluster: ClusterView, members: Members, node: N
         address=facts.address,
         api_port=facts.api_port,
         peer_port=facts.peer_port,
-        status=get_status(node),
+        status=get_node_display_status(node),
         message=node.status_message or (node.obstacle.message if node.obstacle is not None else ""),
         role="manager" if node.id in cluster.voters else "worker",
         leader=node.id == cluster.leader_id,
@@ -321,7 +321,7 @@ def make_node_item(state: State, cluster: ClusterView, members: Members, node: N
         joined_at=format_utc(node.joined_at_s),
         labels=node.all_labels,
         cloud_instance=_find_cloud_instance_name(state, node),
-        resources=_resources(node, members.get(node.id)),
+        resources=_make_node_resources(node, members.get(node.id)),
         containers=len(state.task_ids_by_node.get(node.id, ())),
     )
 
@@ -343,9 +343,9 @@ def make_node_detail(state: State, cluster: ClusterView, node: Node, *, reach: N
     return NodeDetail(
         **extract_struct_fields(_CommonNodeFields, item),
         containers=[
-            NodeContainer(task.id, task.name, display_status(state, task))
+            NodeContainer(task.id, task.name, get_display_status(state, task))
             for task in tasks
-            if reach.holds(state.resolve_spec(task).namespace)
+            if reach.holds(state.resolve_task_spec(task).namespace)
         ],
         taints=[TaintView(taint.key, taint.value, taint.effect) for taint in node.taints],
         network=make_node_network_view(node, member),
@@ -360,9 +360,11 @@ def make_node_detail(state: State, cluster: ClusterView, node: Node, *, reach: N
 
 
 def _list_devices(state: State, node: Node, reach: NamespaceScope) -> list[NodeDevice]:
-    holders = map_device_holders(state, node)
+    holders = map_devices_to_tasks(state, node)
     shown = {
-        unit: each for unit, each in holders.items() if reach.holds(state.resolve_spec(state.tasks[each]).namespace)
+        unit: each
+        for unit, each in holders.items()
+        if reach.holds(state.resolve_task_spec(state.tasks[each]).namespace)
     }
     return [NodeDevice(unit, unit in holders, shown.get(unit)) for unit in list_individual_devices(node.devices)]
 

@@ -8,7 +8,7 @@ from msgspec.structs import asdict
 from consensus.model.cloud_machine import MachinePhase
 from consensus.model.node import NodeStatus
 from consensus.model.node_pool import HOURS_PER_MONTH, NodePool, NodePoolReport
-from consensus.model.quantity import Duration
+from consensus.model.sizes_and_durations import Duration
 from consensus.store.state import State
 
 

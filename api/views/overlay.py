@@ -6,9 +6,9 @@ import ipaddress
 
 from msgspec import Struct
 
-from api.views.fields import extract_struct_fields
 from api.views.node import CapabilityView, Members, make_node_network_view
-from consensus.model.network import SUBNET_BITS, Network
+from api.views.struct_fields import extract_struct_fields
+from consensus.model.overlay_network import SUBNET_BITS, Network
 from consensus.store.state import State
 
 

@@ -6,20 +6,20 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from api.views.fields import extract_struct_fields
+from api.views.automation_owner import find_owner_name
 from api.views.lazy_mapping import LazyMapping
-from api.views.owner import find_owner_name
+from api.views.struct_fields import extract_struct_fields
 from consensus.apply.pipeline_run import runs_of
 from consensus.encoding.timestamp import format_utc
 from consensus.model.commit_status import CommitStatus
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineDeployment, PipelineRuns, PipelineTests
 from consensus.model.pipeline_cache import PipelineCache
 from consensus.model.pipeline_run import PipelineRun
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_step import PipelineStep
 from consensus.model.pipeline_trigger import PipelineTriggers
-from consensus.model.quantity import Duration
+from consensus.model.sizes_and_durations import Duration
 from consensus.model.ssh import compute_fingerprint
 from consensus.store.state import State
 
@@ -88,8 +88,8 @@ def map_latest_runs(state: State) -> Mapping[str, PipelineRun]:
 
 def make_pipeline_item(state: State, row: Pipeline, last: PipelineRun | None) -> PipelineItem:
     return PipelineItem(
-        id=short(row.name),
-        name=short(row.name),
+        id=strip_namespace(row.name),
+        name=strip_namespace(row.name),
         namespace=row.namespace,
         repository_url=row.spec.repository_url,
         branch=row.spec.branch,

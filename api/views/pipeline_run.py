@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from consensus.apply.pipeline_run import obstacle, runs_of
+from consensus.apply.pipeline_run import explain_run_blocker, runs_of
 from consensus.encoding.timestamp import format_utc
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import NodeStatus
-from consensus.model.pipeline_run import CaseCounts, Commit, Deployed, PipelineRun, PipelineRunStatus
+from consensus.model.pipeline_run import CaseCounts, Commit, DeployedImage, PipelineRun, PipelineRunStatus
 from consensus.queries.stacks.pipeline_queue import TenantRunSlots
 from consensus.store.state import State
 
@@ -61,21 +61,21 @@ class PipelineRunItem(Struct, frozen=True, kw_only=True):
     node_id: str | None
 
 
-def describe_run_status(state: State, run: PipelineRun) -> str:
+def explain_pipeline_run_status(state: State, run: PipelineRun) -> str:
     node = state.nodes.get(run.node_id)
     if (
         run.status is PipelineRunStatus.RUNNING
-        and not run.is_handed_over
+        and not run.has_begun_deployment
         and (node is None or node.status is NodeStatus.LOST)
     ):
-        return f"node {run.node_id} is lost; {obstacle(state, run.namespace) or 'another node will restart the run'}"
+        return f"node {run.node_id} is lost; {explain_run_blocker(state, run.namespace) or 'another node will restart the run'}"
     if run.status is not PipelineRunStatus.PENDING:
         return run.message
     if any(each.number < run.number and not each.status.ended for each in runs_of(state, run.pipeline)):
         return "waits for an earlier run"
-    if reason := obstacle(state, run.namespace):
+    if reason := explain_run_blocker(state, run.namespace):
         return reason
-    if not TenantRunSlots(state).may_begin(run):
+    if not TenantRunSlots(state).may_start_run(run):
         return "waits for another run of its tenant, whose quota allows one at a time"
     return "waits for an available node"
 
@@ -92,10 +92,10 @@ def _make_step_items(run: PipelineRun) -> list[RunStepItem]:
 
 def make_pipeline_run_item(state: State, run: PipelineRun) -> PipelineRunItem:
     commit = Commit() if run.commit is None else run.commit
-    deployed = Deployed(image="") if run.deployed is None else run.deployed
+    deployed = DeployedImage(image="") if run.deployed is None else run.deployed
     return PipelineRunItem(
         id=run.id,
-        pipeline_id=short(run.pipeline),
+        pipeline_id=strip_namespace(run.pipeline),
         namespace=run.namespace,
         number=run.number,
         reason=run.reason,
@@ -105,7 +105,7 @@ def make_pipeline_run_item(state: State, run: PipelineRun) -> PipelineRunItem:
         tag=commit.tag or None,
         status=run.status.value,
         step=run.step,
-        message=describe_run_status(state, run),
+        message=explain_pipeline_run_status(state, run),
         steps=_make_step_items(run),
         start_time=format_utc(run.created_at_s),
         end_time=None if run.ended_at_s is None else format_utc(run.ended_at_s),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.queries.apps.awaited_ports import find_awaited_ports
 from consensus.queries.apps.expected_ports import collect_declared_ports
 from consensus.store.state import State
@@ -18,14 +18,14 @@ time to listen.
 """
 
 
-def warn_of_closed_port(state: State, app: App, now_s: float) -> list[str]:
+def warn_if_web_port_not_listening(state: State, app: App, now_s: float) -> list[str]:
     """Return a warning if no replica listens on the port in the service's PORT variable.
 
     If a domain routes to the port, the node already reports that it is closed. Otherwise the node waits only briefly
     for the port to open, because the `web` service may be a background worker.
     """
     spec = app.spec
-    if short(app.name) != "web" or STACK_LABEL not in spec.labels:
+    if strip_namespace(app.name) != "web" or STACK_LABEL not in spec.labels:
         return []
     port = next((each for each in collect_declared_ports(spec) if str(each) == spec.env.get("PORT")), None)
     tasks = [task for task in state.list_app_tasks(app.name) if task.wanted and task.serving]

@@ -48,7 +48,7 @@ class PreviewItem(Struct, frozen=True, kw_only=True):
     expires_at: str | None
 
 
-def describe_preview(state: State, row: Preview) -> PreviewItem:
+def make_preview_item(state: State, row: Preview) -> PreviewItem:
     status: str = "ending" if row.status == "ended" and row.has_namespace else row.status
     message, run_id = row.message, None
     urls: list[str] = []

@@ -9,9 +9,9 @@ from msgspec import Struct, field
 
 from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.encoding.timestamp import format_utc
-from consensus.model.quantity import Duration, duration_s
-from consensus.model.reboot import RebootStatus, Stage
-from consensus.queries.nodes.reboots import find_reboot
+from consensus.model.rolling_reboot import RebootStatus, Stage
+from consensus.model.sizes_and_durations import Duration, duration_s
+from consensus.queries.nodes.reboots import find_latest_reboot
 from consensus.store.state import State
 
 _MAX_TIMEOUT_S = 7 * 86400.0
@@ -96,16 +96,16 @@ class RebootState(Struct, frozen=True):
     reboot: RebootProgress | None
 
 
-def make_reboot_state(state: State, reach: NamespaceScope) -> RebootState:
+def make_reboot_state_view(state: State, reach: NamespaceScope) -> RebootState:
     """Return the view of the reboot. `reach` is the set of the namespaces whose containers the user may see."""
-    run = find_reboot(state)
+    run = find_latest_reboot(state)
     if run is None:
         return RebootState(None)
     progress = RebootProgress(
         id=run.id,
         status=run.status,
         nodes=list(run.node_ids),
-        rebooted=list(run.rebooted),
+        rebooted=list(run.rebooted_nodes),
         node_id=run.step.node_id,
         stage=run.step.stage,
         message=run.message if reach.everywhere else "",

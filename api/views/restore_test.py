@@ -8,9 +8,9 @@ from typing import Literal
 from msgspec import Struct
 
 from api.views.container import format_optional_time
-from api.views.restore import make_restore_detail
+from api.views.stack_restore import make_restore_detail
 from consensus.model.backup_policy import StackBackup
-from consensus.queries.backups.clones import compute_test_due_s
+from consensus.queries.backups.clones import compute_restore_test_due_s
 from consensus.queries.backups.restores import find_newest_restore
 from consensus.store.state import State
 
@@ -36,7 +36,7 @@ class RestoreTestItem(Struct, frozen=True, kw_only=True):
 
 
 def make_restore_test_item(state: State, row: StackBackup, now_s: float) -> RestoreTestItem:
-    tests, due_s = row.tests, compute_test_due_s(state, row, now_s)
+    tests, due_s = row.tests, compute_restore_test_due_s(state, row, now_s)
     status, message = _describe_test_status(state, row)
     return RestoreTestItem(
         status=status,

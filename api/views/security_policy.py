@@ -6,7 +6,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from api.views.fields import extract_struct_fields
+from api.views.struct_fields import extract_struct_fields
 from consensus.model.security_policy import SecurityPolicy, VulnerabilityException
 
 
@@ -29,7 +29,7 @@ class SecurityPolicyItem(Struct, frozen=True, kw_only=True):
 def make_security_policy_item(policy: SecurityPolicy) -> SecurityPolicyItem:
     blocked_from = policy.min_blocked_severity
     words = {
-        "max_severity": policy.worst_allowed.word,
-        "block_on_severity": "None" if blocked_from is None else blocked_from.word,
+        "max_severity": policy.max_allowed_severity.display_name,
+        "block_on_severity": "None" if blocked_from is None else blocked_from.display_name,
     }
     return SecurityPolicyItem(**{**extract_struct_fields(SecurityPolicyItem, policy), **words})

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
-from api.views.container import display_health
+from api.views.container import get_display_health
 from consensus.encoding.timestamp import format_utc
 from consensus.model.health_check import HealthCheck
-from consensus.model.namespace import domain, short
-from consensus.model.quantity import Duration
+from consensus.model.namespace import domain, strip_namespace
 from consensus.model.service import Protocol, Service, ServiceCheck, ServicePort
+from consensus.model.sizes_and_durations import Duration
 from consensus.model.task import Health, Task, TaskState
 from consensus.queries.network.endpoints import is_endpoint
 from consensus.store.state import State
@@ -93,7 +93,7 @@ class ServiceDetail(_CommonServiceFields, frozen=True, kw_only=True):
 
 
 def _list_replica_addresses(state: State, service: Service, task: Task) -> Iterator[tuple[str | None, int | None]]:
-    ports = state.apps[task.app].list_service_ports(service.name, state.resolve_spec(task))
+    ports = state.apps[task.app].list_service_ports(service.name, state.resolve_task_spec(task))
     for number in dict.fromkeys(port.container_port for port in ports):
         yield task.status.ip_address, task.status.port_map.get(number, number)
     if not ports:
@@ -117,7 +117,7 @@ def _list_service_ports(state: State, service: Service, apps: list[str]) -> list
     for app in apps:
         for port in state.apps[app].list_service_ports(service.name, state.apps[app].spec):
             protocol: Protocol = "udp" if port.protocol == "udp" else "tcp"
-            number = port.number_in_service
+            number = port.effective_service_port
             target = None if number == port.container_port else port.container_port
             ports.setdefault((number, protocol), ServicePort(number, target, protocol=protocol))
     return [ports[key] for key in sorted(ports)]
@@ -127,11 +127,11 @@ def make_service_item(state: State, service: Service) -> ServiceItem:
     """Return the list view of a service. Its endpoints include only replicas that currently receive traffic."""
     apps = _list_backing_apps(state, service)
     return ServiceItem(
-        name=short(service.name),
+        name=strip_namespace(service.name),
         namespace=service.namespace,
         domain=domain(service.name),
         virtual_ip=service.virtual_ip or None,
-        apps=[short(app) for app in apps],
+        apps=[strip_namespace(app) for app in apps],
         endpoints=[
             Endpoint(task.id, address, port)
             for app in apps
@@ -150,19 +150,19 @@ def make_service_detail(state: State, service: Service) -> ServiceDetail:
     apps = _list_backing_apps(state, service)
     checks = [check for app in apps if (check := state.apps[app].spec.serving_check) is not None]
     return ServiceDetail(
-        name=short(service.name),
+        name=strip_namespace(service.name),
         namespace=service.namespace,
         domain=domain(service.name),
         virtual_ip=service.virtual_ip or None,
         ports=_list_service_ports(state, service, apps),
-        apps=[short(app) for app in apps],
+        apps=[strip_namespace(app) for app in apps],
         endpoints=[
             EndpointDetail(
                 task.id,
                 address,
                 port,
                 task.node_id,
-                display_health(state, state.with_service_health(task, service.name)),
+                get_display_health(state, state.with_service_health(task, service.name)),
             )
             for app in apps
             for task in state.list_app_tasks(app)
@@ -178,15 +178,15 @@ def make_service_detail(state: State, service: Service) -> ServiceDetail:
         session_timeout=service.session_timeout,
         prefer=service.prefer,
         proxy_protocol=service.proxy_protocol,
-        weights={short(app): weight for app, weight in service.weights.items()},
+        weights={strip_namespace(app): weight for app, weight in service.weights.items()},
         created_at=format_utc(service.created_at_s),
-        health_check=_view_service_check(service.health_check)
+        health_check=_make_service_health_check_view(service.health_check)
         if service.health_check is not None
-        else (_view_app_check(checks[0]) if checks else None),
+        else (_make_app_health_check_view(checks[0]) if checks else None),
     )
 
 
-def _view_service_check(check: ServiceCheck) -> ServiceHealthCheck:
+def _make_service_health_check_view(check: ServiceCheck) -> ServiceHealthCheck:
     return ServiceHealthCheck(
         protocol=check.protocol,
         path=check.path if check.protocol in ("http", "https") else None,
@@ -199,7 +199,7 @@ def _view_service_check(check: ServiceCheck) -> ServiceHealthCheck:
     )
 
 
-def _view_app_check(check: HealthCheck) -> ServiceHealthCheck:
+def _make_app_health_check_view(check: HealthCheck) -> ServiceHealthCheck:
     http, probe = check.http, check.http or check.tcp or check.grpc
     others = {"tcp": check.tcp, "grpc": check.grpc}
     return ServiceHealthCheck(

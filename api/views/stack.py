@@ -13,34 +13,34 @@ from typing import Any
 from msgspec import Struct, field
 
 from api.views.app import AppItem, make_app_item
-from api.views.domain import make_url
+from api.views.domain import make_route_url
 from api.views.durable_responses import DurabilityView, make_durability_view
-from api.views.fields import extract_struct_fields
 from api.views.job import JobItem, list_stack_jobs, make_job_item
 from api.views.lazy_mapping import LazyMapping
-from api.views.stack_cause import StackFailureCause, describe_stack_cause
 from api.views.stack_deploy import StackDeploySummary, summarise_newest_deploy
-from api.views.stack_drift import StackManualChange, StackUnapplied, describe_manual_changes, describe_unapplied
-from api.views.stack_source import StackSource, describe_git_source
+from api.views.stack_drift import StackManualChange, StackUnapplied, describe_manual_changes, describe_unapplied_changes
+from api.views.stack_failure_cause import StackFailureCause, describe_stack_failure_cause
+from api.views.stack_git_source import StackSource, describe_git_source
 from api.views.stack_summary import HEALTHY_APP_STATUSES, StackSummary, SummaryInputs, summarise_stack
 from api.views.stack_topology import StackMember, describe_topology
+from api.views.struct_fields import extract_struct_fields
 from api.views.writable_layer_data import StackLayerData
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.job import Job
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.secret import Secret
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.queries.apps.first_start import find_monitoring_end_s
-from consensus.queries.backups.protection import Protection, compute_protection_level
-from consensus.queries.namespaces import make_namespace_lookup
+from consensus.queries.backups.data_protection import Protection, compute_protection_level
+from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.network.domain_health import describe_domain_problem, list_persistent_problems
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.stack_deploys import find_row_by_name, find_settings_version
-from consensus.store import lookups
-from consensus.store.names import find_or_make_key
+from consensus.queries.stacks.stack_deploys import find_newest_settings_version, find_row_by_name
+from consensus.store import secondary_indexes
+from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 
 LABEL = "hivemind.stack"
@@ -122,7 +122,12 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
 
 
 _MAX_URLS = 10
-_MEMBER_LOOKUPS = (lookups.APPS_BY_STACK, lookups.JOBS_BY_STACK, lookups.GIT_STACKS, lookups.UNSWITCHED_ADOPTIONS)
+_MEMBER_LOOKUPS = (
+    secondary_indexes.APPS_BY_STACK,
+    secondary_indexes.JOBS_BY_STACK,
+    secondary_indexes.GIT_STACKS,
+    secondary_indexes.UNSWITCHED_ADOPTIONS,
+)
 _IN_PROGRESS_STATUSES = (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED)
 
 
@@ -133,7 +138,7 @@ def list_stack_names(state: State) -> list[str]:
     )
 
 
-def stack_has_members(state: State, stack: str) -> bool:
+def stack_has_workloads_or_source(state: State, stack: str) -> bool:
     """Return whether the stack has apps, jobs, a git repository, or an unfinished Compose project adoption."""
     return any(state.get_indexed_keys(lookup, stack) for lookup in _MEMBER_LOOKUPS)
 
@@ -145,8 +150,8 @@ def has_only_settings(state: State, stack: str) -> bool:
     """
     return (
         stack in state.stack_states
-        and not stack_has_members(state, stack)
-        and bool(find_settings_version(state, stack))
+        and not stack_has_workloads_or_source(state, stack)
+        and bool(find_newest_settings_version(state, stack))
     )
 
 
@@ -159,15 +164,15 @@ def apps_by_stack(state: State) -> Mapping[str, Sequence[App]]:
     """
 
     def find(name: str) -> list[App] | None:
-        apps = [state.apps[key] for key in state.find(lookups.APPS_BY_STACK, name)]
-        return apps if stack_has_members(state, name) or has_only_settings(state, name) else None
+        apps = [state.apps[key] for key in state.find(secondary_indexes.APPS_BY_STACK, name)]
+        return apps if stack_has_workloads_or_source(state, name) or has_only_settings(state, name) else None
 
     return LazyMapping(find, lambda: list_stack_names(state))
 
 
-def find_files_secret(state: State, stack: str) -> Secret | None:
+def find_stack_files_secret(state: State, stack: str) -> Secret | None:
     """Return the secret that stores the files of the stack's last deploy, or None if that deploy had no files."""
-    row = state.secrets.get(find_or_make_key(make_namespace_lookup(state, "secrets"), stack, LABEL))
+    row = state.secrets.get(find_or_make_row_key(make_namespace_lookup(state, "secrets"), stack, LABEL))
     return None if row is None or row.labels.get(LABEL) != stack else row
 
 
@@ -198,7 +203,7 @@ def _list_last_deployments(state: State, apps: Sequence[App], stored_at_s: float
     return [each for _, each in sorted(newest.items()) if is_current(each)]
 
 
-def _decide_status(
+def _decide_stack_status(
     state: State, apps: Sequence[App], jobs: Sequence[Job], statuses: Sequence[str], *, has_trouble: bool
 ) -> str:
     """Combine the statuses of a stack's apps and jobs into the stack's status.
@@ -216,7 +221,7 @@ def _decide_status(
     return "degraded" if has_trouble else "running"
 
 
-class StackView:
+class LazyStackView:
     """A lazy view of a stack that computes each `StackDetail` field on first use, to keep listings cheap.
 
     `shows_variables` and `shows_logs` say whether the client may see the names of the stack's variables, and its logs.
@@ -257,9 +262,9 @@ class StackView:
         return StackDetail(**extract_struct_fields(StackDetail, self))
 
     @property
-    def depends_on_time(self) -> bool:
+    def can_change_with_time(self) -> bool:
         """Whether the list item can change without a state change, as it does while a deploy is in progress."""
-        return bool(self._state.get_indexed_keys(lookups.OPEN_DEPLOYS, self.name))
+        return bool(self._state.get_indexed_keys(secondary_indexes.OPEN_DEPLOYS, self.name))
 
     @cached_property
     def source(self) -> StackSource | None:
@@ -285,9 +290,9 @@ class StackView:
     def status(self) -> str:
         if self._members:
             statuses = [service.status for service in self.services]
-            return _decide_status(self._state, self._apps, self._jobs, statuses, has_trouble=bool(self.message))
-        if self._adoption is not None:
-            return "failed" if self._adoption.status.is_final else "deploying"
+            return _decide_stack_status(self._state, self._apps, self._jobs, statuses, has_trouble=bool(self.message))
+        if self._unfinished_compose_adoption is not None:
+            return "failed" if self._unfinished_compose_adoption.status.is_final else "deploying"
         run = None if self.source is None else self.source.last_run
         by_run = {"pending": "deploying", "running": "deploying", "failed": "failed"}
         return by_run.get("" if run is None else run.status, "empty")
@@ -301,8 +306,10 @@ class StackView:
     def updated_at(self) -> str:
         if self._members:
             return format_utc(max(each.updated_at_s for each in self._members))
-        if self._adoption is not None:
-            return format_utc(self._adoption.finished_at_s or self._adoption.step_at_s)
+        if self._unfinished_compose_adoption is not None:
+            return format_utc(
+                self._unfinished_compose_adoption.finished_at_s or self._unfinished_compose_adoption.step_at_s
+            )
         state, name = self._state, self.name
         row = find_stack_pipeline(state, name) or find_row_by_name(state, "secrets", name, SETTINGS_SECRET)
         return format_utc(0.0 if row is None else row.updated_at_s)
@@ -314,7 +321,7 @@ class StackView:
     @cached_property
     def urls(self) -> list[str]:
         routes = (route for app in self._apps for route in app.spec.routes if route.redirect is None)
-        return [make_url(self._state, route) for route in islice(routes, _MAX_URLS)]
+        return [make_route_url(self._state, route) for route in islice(routes, _MAX_URLS)]
 
     @cached_property
     def protection(self) -> Protection:
@@ -322,17 +329,21 @@ class StackView:
 
     @cached_property
     def deployment_ids(self) -> list[str]:
-        return [each.id for each in self._deployments]
+        return [each.id for each in self._latest_app_deployments]
 
     @cached_property
     def failed_updates(self) -> list[str]:
-        failed = {short(app.name) for app in self._apps if app.failed_rollout in self.deployment_ids}
+        failed = {strip_namespace(app.name) for app in self._apps if app.failed_rollout in self.deployment_ids}
         return sorted(failed.union(self._failure.names if self._failure else ()))
 
     @cached_property
     def watched_apps(self) -> list[str]:
         now_s, new = self._now_s, (app for app in self._apps if app.created_at_s >= self._deployed_at_s)
-        return [short(app.name) for app in new if now_s < find_monitoring_end_s(self._state, app, now_s, self._watch_s)]
+        return [
+            strip_namespace(app.name)
+            for app in new
+            if now_s < find_monitoring_end_s(self._state, app, now_s, self._watch_s)
+        ]
 
     @cached_property
     def last_deploy(self) -> StackDeploySummary | None:
@@ -344,7 +355,7 @@ class StackView:
 
     @cached_property
     def unapplied(self) -> list[StackUnapplied]:
-        return describe_unapplied(self._state, self.name, shows_variables=self._shows_variables)
+        return describe_unapplied_changes(self._state, self.name, shows_variables=self._shows_variables)
 
     @cached_property
     def manual_changes(self) -> list[StackManualChange]:
@@ -352,7 +363,7 @@ class StackView:
 
     @cached_property
     def cause(self) -> StackFailureCause | None:
-        return describe_stack_cause(
+        return describe_stack_failure_cause(
             self._state, self.name, shows_logs=self._shows_logs, shows_variables=self._shows_variables
         )
 
@@ -363,23 +374,23 @@ class StackView:
         )
 
     @cached_property
-    def _adoption(self) -> StackDeploy | None:
-        keys = list(self._state.get_indexed_keys(lookups.UNSWITCHED_ADOPTIONS, self.name))
+    def _unfinished_compose_adoption(self) -> StackDeploy | None:
+        keys = list(self._state.get_indexed_keys(secondary_indexes.UNSWITCHED_ADOPTIONS, self.name))
         return self._state.stack_deploys[keys[-1]] if keys else None
 
     @cached_property
-    def _stored_at_s(self) -> float:
+    def _files_stored_at_s(self) -> float:
         if self._failure is not None:
             # A rollback stores the earlier files again, which must not hide the failure.
             return self._failure.began_at_s
-        files = find_files_secret(self._state, self.name)
+        files = find_stack_files_secret(self._state, self.name)
         return 0.0 if files is None else files.updated_at_s
 
     @cached_property
-    def _deployments(self) -> list[Deployment]:
-        return _list_last_deployments(self._state, self._apps, self._stored_at_s)
+    def _latest_app_deployments(self) -> list[Deployment]:
+        return _list_last_deployments(self._state, self._apps, self._files_stored_at_s)
 
     @cached_property
     def _deployed_at_s(self) -> float:
-        rows: list[Deployment | App | Job] = [*self._deployments, *self._members]
-        return max(self._stored_at_s, *(each.created_at_s for each in rows))
+        rows: list[Deployment | App | Job] = [*self._latest_app_deployments, *self._members]
+        return max(self._files_stored_at_s, *(each.created_at_s for each in rows))

@@ -8,16 +8,16 @@ from typing import Literal
 
 from msgspec import Struct, field
 
-from api.views.backup import S3Body, describe_target, hide_secret_key
+from api.views.backup_schedule import S3Body, format_backup_target, redact_s3_secret_key
 from api.views.container import format_optional_time
 from api.views.restore_test import RestoreTestItem, make_restore_test_item
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import DirectoryTarget
-from consensus.model.backup_policy import OFF, BackupPolicy, PointResult, StackBackup, StackBackupSettings
+from consensus.model.backup_policy import OFF, BackupPolicy, FinishedStackBackup, StackBackup, StackBackupSettings
 from consensus.model.recovery_point import Consistency, PointRetention, RecoveryPoint
 from consensus.queries.backups import backup_checks, stack_backups
 from consensus.queries.backups.backup_checks import CheckStatus
-from consensus.queries.backups.verify_budget import plan_downloads
+from consensus.queries.backups.restore_test_budget import plan_downloads
 from consensus.store.state import State
 
 _Status = Literal["unprotected", "waiting", "queued", "running", "succeeded", "failed", "off"]
@@ -180,8 +180,8 @@ def make_backup_policy_detail(
 ) -> BackupPolicyDetail:
     settings, uploads, plan = policy.settings, policy.uploads, plan_downloads(state, policy.settings, now_s)
     return BackupPolicyDetail(
-        location=describe_target(policy.access.target),
-        target=hide_secret_key(policy.access.target),
+        location=format_backup_target(policy.access.target),
+        target=redact_s3_secret_key(policy.access.target),
         schedule=settings.schedule,
         time_zone=settings.time_zone,
         keep=settings.keep,
@@ -200,8 +200,11 @@ def make_backup_policy_detail(
 
 
 def make_stack_backup_item(state: State, stack: str, now_s: float) -> StackBackupItem:
-    row, due_s = stack_backups.get_stack_backup(state, stack), stack_backups.compute_next_backup_s(state, stack, now_s)
-    good, (status, message) = row.last_good, _describe_status(state, row, is_due=due_s <= now_s)
+    row, due_s = (
+        stack_backups.get_stack_backup_state(state, stack),
+        stack_backups.compute_next_backup_s(state, stack, now_s),
+    )
+    good, (status, message) = row.last_good, _describe_backup_status(state, row, is_due=due_s <= now_s)
     return StackBackupItem(
         name=stack,
         namespace=stack,
@@ -213,40 +216,40 @@ def make_stack_backup_item(state: State, stack: str, now_s: float) -> StackBacku
         next_backup_at=None if due_s == math.inf or row.running else format_utc(due_s),
         unprotected=[
             UnprotectedData(name, reason, reason == stack_backups.PENDING)
-            for name, reason in sorted(stack_backups.map_unprotected(state, stack, now_s).items())
+            for name, reason in sorted(stack_backups.map_data_without_good_backup(state, stack, now_s).items())
         ],
         uncovered=_list_unprotected_data({} if good is None else good.report.uncovered),
         settings=row.settings,
         restore_test=make_restore_test_item(state, row, now_s),
-        last=None if row.last is None else _make_backup_result(row.last),
-        check=_make_repository_check(state, row),
+        last=None if row.last is None else _make_backup_result_view(row.last),
+        check=_make_repository_check_view(state, row),
         orphaned_points=list(row.check.report.orphans),
     )
 
 
-def _make_repository_check(state: State, row: StackBackup) -> RepositoryCheck:
+def _make_repository_check_view(state: State, row: StackBackup) -> RepositoryCheck:
     problems = (
-        backup_checks.describe_damage(row),
+        backup_checks.describe_damaged_recovery_points(row),
         backup_checks.describe_orphan_snapshots(row.stack, row.check.report),
-        backup_checks.explain_unchecked(state, row),
+        backup_checks.explain_missing_check_result(state, row),
     )
     return RepositoryCheck(
-        status=backup_checks.get_stack_status(row),
+        status=backup_checks.get_stack_backup_check_status(row),
         checked_at=format_optional_time(row.check.checked_at_s),
         problems=list(filter(None, problems)),
     )
 
 
-def _make_recovery_point_check(row: StackBackup, point: str) -> RepositoryCheck:
-    status, problem = backup_checks.get_point_status(row, point)
+def _make_recovery_point_check_view(row: StackBackup, point: str) -> RepositoryCheck:
+    status, problem = backup_checks.get_recovery_point_check_status(row, point)
     checked_at_s = row.check.checked_at_s if point in row.check.report.points else None
     return RepositoryCheck(
         status=status, checked_at=format_optional_time(checked_at_s), problems=[problem] if problem else []
     )
 
 
-def _describe_status(state: State, row: StackBackup, *, is_due: bool) -> tuple[_Status, str]:
-    if suspension := stack_backups.explain_suspension(state):
+def _describe_backup_status(state: State, row: StackBackup, *, is_due: bool) -> tuple[_Status, str]:
+    if suspension := stack_backups.explain_suspended_backups(state):
         return "unprotected" if state.backup_policy is None else "off", suspension
     if row.running is not None:
         return "running", ""
@@ -263,7 +266,7 @@ def _describe_status(state: State, row: StackBackup, *, is_due: bool) -> tuple[_
     return ("waiting", "") if row.last_good is None else ("succeeded", row.last_good.report.warning)
 
 
-def _make_backup_result(result: PointResult) -> StackBackupResult:
+def _make_backup_result_view(result: FinishedStackBackup) -> StackBackupResult:
     report = result.report
     return StackBackupResult(
         number=result.number,
@@ -289,7 +292,7 @@ def make_recovery_point_item(state: State, point: RecoveryPoint, pinned: Collect
         consistency=_find_weakest_consistency(each.consistency for each in point.volumes),
         complete=point.complete,
         pinned=point.id in pinned,
-        check=_make_recovery_point_check(stack_backups.get_stack_backup(state, point.name), point.id),
+        check=_make_recovery_point_check_view(stack_backups.get_stack_backup_state(state, point.name), point.id),
         bytes=point.size_bytes,
         added_bytes=point.added_bytes,
         volumes=[

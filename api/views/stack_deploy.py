@@ -8,12 +8,16 @@ from msgspec import Struct
 
 from api.views.container import format_optional_time
 from api.views.deployment import FailedReplicaItem, deployment_message, describe_failed_replicas
-from api.views.fields import extract_struct_fields
-from api.views.stack_cause import StackFailureCause, advise_from_logs, describe_deploy_cause
-from consensus.apply.stack_rollouts import find_step_blockers
+from api.views.stack_failure_cause import (
+    StackFailureCause,
+    advise_on_database_errors_in_logs,
+    describe_deploy_failure_cause,
+)
+from api.views.struct_fields import extract_struct_fields
+from consensus.apply.stack_change_blockers import find_deploy_step_blockers
 from consensus.encoding.timestamp import format_utc
-from consensus.log.features import STACK_STATES
-from consensus.model.adoption import Adoption, AdoptionStage
+from consensus.log.feature_levels import STACK_STATES
+from consensus.model.compose_adoption import Adoption, AdoptionStage
 from consensus.model.stack_deploy import (
     MigrationStatus,
     ObjectChange,
@@ -23,7 +27,7 @@ from consensus.model.stack_deploy import (
 )
 from consensus.queries.stacks.adoptions import describe_awaited_step
 from consensus.queries.stacks.deploy_progress import ServiceProgress, ServiceState, measure_service_progress
-from consensus.queries.stacks.inferred_state import infer_current_deploy
+from consensus.queries.stacks.legacy_state_inference import infer_current_deploy
 from consensus.queries.stacks.stack_deploys import find_newest_deploy
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
@@ -176,7 +180,7 @@ def summarise_newest_deploy(state: State, stack: str, now_s: float, watch_s: flo
 
 
 def make_stack_deploy_item(state: State, row: StackDeploy, now_s: float, watch_s: float) -> StackDeployItem:
-    return _make_item(state, row, measure_service_progress(state, row, now_s, watch_s))
+    return _make_deploy_item_from_progress(state, row, measure_service_progress(state, row, now_s, watch_s))
 
 
 def make_stack_deploy_detail(
@@ -189,22 +193,24 @@ def make_stack_deploy_detail(
             message=each.message,
             deployment_id=each.deployment_id or None,
             failed_replicas=describe_failed_replicas(each.replicas if shows_logs else ()),
-            advice=step.text if shows_logs and (step := advise_from_logs(state, row.stack, each)) else "",
+            advice=step.text
+            if shows_logs and (step := advise_on_database_errors_in_logs(state, row.stack, each))
+            else "",
         )
         for each in row.failures
     ]
     return StackDeployDetail(
-        **extract_struct_fields(StackDeployItem, _make_item(state, row, services)),
-        services=[_describe_service(state, each, now_s) for each in services],
+        **extract_struct_fields(StackDeployItem, _make_deploy_item_from_progress(state, row, services)),
+        services=[_describe_service_progress(state, each, now_s) for each in services],
         failures=failures,
         rollback_changes=[_describe_change(each) for each in row.rollback_changes or ()],
-        adoption=None if row.adoption is None else _describe_adoption(row.adoption),
+        adoption=None if row.adoption is None else _describe_compose_adoption(row.adoption),
         migrations=[StackDeployMigration(name=name, status=each.status) for name, each in row.migrations.items()],
-        cause=describe_deploy_cause(state, row, shows_logs=shows_logs),
+        cause=describe_deploy_failure_cause(state, row, shows_logs=shows_logs),
     )
 
 
-def _describe_adoption(adoption: Adoption) -> StackDeployAdoption:
+def _describe_compose_adoption(adoption: Adoption) -> StackDeployAdoption:
     return StackDeployAdoption(
         node_id=adoption.node_id,
         stage=adoption.stage,
@@ -219,7 +225,9 @@ def _find_current_deploy_number(state: State, stack: str) -> int | None:
     return None if current is None else current.number
 
 
-def _make_item(state: State, row: StackDeploy, services: Sequence[ServiceProgress]) -> StackDeployItem:
+def _make_deploy_item_from_progress(
+    state: State, row: StackDeploy, services: Sequence[ServiceProgress]
+) -> StackDeployItem:
     source = row.source
     return StackDeployItem(
         number=row.number,
@@ -257,7 +265,7 @@ def _describe_change(change: ObjectChange) -> StackDeployChange:
     )
 
 
-def _describe_service(state: State, seen: ServiceProgress, now_s: float) -> StackDeployService:
+def _describe_service_progress(state: State, seen: ServiceProgress, now_s: float) -> StackDeployService:
     rollout, message = state.deployments.get(seen.deployment_id), seen.message
     if rollout is not None and rollout.status.active and seen.state == "waiting":
         message = deployment_message(state, state.apps.get(rollout.app), rollout, now_s)
@@ -275,7 +283,7 @@ def _describe_service(state: State, seen: ServiceProgress, now_s: float) -> Stac
 def _describe_deploy_status(state: State, row: StackDeploy, services: Sequence[ServiceProgress]) -> str:
     if row.status.is_final:
         return row.message
-    if state.is_suspended(row.stack):
+    if state.is_namespace_suspended(row.stack):
         awaited = ["the end of the tenant's suspension"]
     elif step := describe_awaited_step(row):
         awaited = [step]
@@ -288,7 +296,7 @@ def _describe_deploy_status(state: State, row: StackDeploy, services: Sequence[S
     if not awaited and row.has_deferred_changes and row.mode == "staged":
         awaited = ["its client to send the last stage"]
     elif not awaited and (row.has_deferred_changes or not services):
-        awaited = list(find_step_blockers(state, row).awaited)
+        awaited = list(find_deploy_step_blockers(state, row).awaited)
     more = f" and {len(awaited) - _MAX_LISTED_NAMES} more" if len(awaited) > _MAX_LISTED_NAMES else ""
     waiting = f"waiting for {', '.join(awaited[:_MAX_LISTED_NAMES])}{more}" if awaited else ""
     return "; ".join(filter(None, (row.message, waiting)))

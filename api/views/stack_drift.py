@@ -11,7 +11,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from consensus.apply.edited_contents import map_manual_edits_by_service
+from consensus.apply.content_drift import map_manual_edits_by_service
 from consensus.apply.manual_changes import map_manual_changes
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import PipelineRunStatus
@@ -24,9 +24,9 @@ from consensus.queries.network.unserved_domains import (
     suggest_deploy_command,
 )
 from consensus.queries.stacks.git_stacks import (
-    find_desired_run,
+    find_run_of_desired_commit,
     find_stack_pipeline,
-    list_newest_runs,
+    list_runs_newest_first,
     map_rotated_secrets,
 )
 from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys
@@ -68,7 +68,7 @@ class StackManualChange(Struct, frozen=True, kw_only=True):
     fields: list[str]
 
 
-def describe_unapplied(state: State, stack: str, *, shows_variables: bool) -> list[StackUnapplied]:
+def describe_unapplied_changes(state: State, stack: str, *, shows_variables: bool) -> list[StackUnapplied]:
     """Return the stack's unapplied changes, most important first.
 
     Variable names are omitted unless `shows_variables` is true.
@@ -84,10 +84,10 @@ def describe_unapplied(state: State, stack: str, *, shows_variables: bool) -> li
     remedy = f"{suggest_deploy_command(state, stack)} deploys it" if others or rotated else ""
     for each in others:
         if each.kind in ("service", "volume"):
-            explain = _explain_missing_parent_service if each.kind == "service" else _explain_lost_mount
+            explain = _explain_missing_parent_service if each.kind == "service" else _explain_unmounted_volume
             found.append(_convert(each, each.name, explain(stack, each)))
             continue
-        name = each.name if shows_variables else _hide_variables(each)
+        name = each.name if shows_variables else _format_without_variable_names(each)
         app = find_row_by_name(state, "apps", stack, each.service) if each.service else None
         hold = explain_data_hold(app.name) if app is not None and is_held(state, app.name) else ""
         found.append(_convert(each, name, hold or f"{_describe_unapplied_setting(each, name)}; {remedy}"))
@@ -115,7 +115,11 @@ def describe_manual_changes(state: State, stack: str, *, shows_variables: bool) 
 
 def _describe_undeployed_commit(state: State, pipeline: Pipeline) -> Iterator[StackUnapplied]:
     """Yield the newest commit if it is not deployed, and no pipeline run is about to deploy it."""
-    runs, run, running = list_newest_runs(state, pipeline), find_desired_run(state, pipeline), pipeline.running_commit
+    runs, run, running = (
+        list_runs_newest_first(state, pipeline),
+        find_run_of_desired_commit(state, pipeline),
+        pipeline.running_commit,
+    )
     if not runs or not all(each.status.ended for each in runs):
         return
     trigger, wanted = (
@@ -146,7 +150,7 @@ def _find_secrets_read_at_s(state: State, pipeline: Pipeline) -> float:
         return math.inf
     rows = list_deploys(state, stack)
     # The deploy of the last run may have been pruned.
-    run = next((each for each in list_newest_runs(state, pipeline) if each.has_deployed), None)
+    run = next((each for each in list_runs_newest_first(state, pipeline) if each.has_deployed), None)
     at_s = next((row.created_at_s for row in rows if run and row.source.run_id == run.id), deployed.at_s)
     target, rendering = current.number, find_rendering(state, stack)
     follows = rendering is not None and not rendering.source.frozen
@@ -177,14 +181,14 @@ def _explain_missing_parent_service(stack: str, setting: Unapplied) -> str:
     )
 
 
-def _explain_lost_mount(stack: str, setting: Unapplied) -> str:
+def _explain_unmounted_volume(stack: str, setting: Unapplied) -> str:
     return (
         f"no service mounts volume {setting.name}, because {setting.service} is gone; use `hivemind set SERVICE -n"
         f" {stack} -v {setting.name}:PATH`, or `hivemind unset {setting.service} -n {stack} --all`"
     )
 
 
-def _hide_variables(setting: Unapplied) -> str:
+def _format_without_variable_names(setting: Unapplied) -> str:
     return ", ".join(_collapse_to_top_level_fields(setting.name.split(", "))) if setting.kind == "update" else ""
 
 

@@ -8,9 +8,9 @@ from typing import Literal
 from msgspec import Struct
 
 from api.views.container import format_optional_time
-from api.views.pipeline_run import describe_run_status
-from api.views.restore import make_restore_detail
+from api.views.pipeline_run import explain_pipeline_run_status
 from api.views.stack_deploy import StackDeployChange, make_stack_deploy_item
+from api.views.stack_restore import make_restore_detail
 from consensus.encoding.timestamp import format_utc
 from consensus.model.pipeline_run import PipelineRun, PipelineRunStatus
 from consensus.model.restore import Restore, RestoreKind, RestoreStatus
@@ -99,7 +99,7 @@ def describe_history_entry(state: State, entry: HistoryEntry, now_s: float, watc
     return _describe_build(state, entry.row, entry.number)
 
 
-def describe_version(state: State, stack: str, source: DeploySource) -> str:
+def describe_version_origin(state: State, stack: str, source: DeploySource) -> str:
     """Describe the origin of a deployed version, such as ``commit 0a1b2c3d4e Fix the login``."""
     if source.commit:
         pipeline = find_stack_pipeline(state, stack)
@@ -117,7 +117,7 @@ def _describe_deploy(
         find_current_deploy(state, row.stack),
     )
     is_rollback = source.kind == "rollback" or (run is not None and run.reason == "rollback")
-    title = describe_version(state, row.stack, source)
+    title = describe_version_origin(state, row.stack, source)
     if source.settings:
         title = ", ".join(source.settings)
     elif source.kind == "rollback":
@@ -182,7 +182,7 @@ def _describe_build(state: State, run: PipelineRun, number: str | None) -> Stack
         kind="build",
         status=_STATUS_BY_RUN_STATUS.get(run.status, "building"),
         title="the newest commit" if commit is None else f"commit {commit.hash[:10]} {commit.message}".rstrip(),
-        message=describe_run_status(state, run) or ("" if run.status.ended else f"at the step {run.step}"),
+        message=explain_pipeline_run_status(state, run) or ("" if run.status.ended else f"at the step {run.step}"),
         is_final=run.status.ended,
         author=None if commit is None else commit.author or None,
         created_at=format_utc(run.created_at_s),
@@ -192,7 +192,7 @@ def _describe_build(state: State, run: PipelineRun, number: str | None) -> Stack
     )
 
 
-def list_opening_lines(entry: HistoryEntry, item: StackHistoryEntry) -> Iterator[str]:
+def list_opening_log_lines(entry: HistoryEntry, item: StackHistoryEntry) -> Iterator[str]:
     """Yield the opening log lines for a history entry that has no pipeline run log.
 
     Each line has the form ``step: text``.
@@ -204,7 +204,7 @@ def list_opening_lines(entry: HistoryEntry, item: StackHistoryEntry) -> Iterator
         yield from (f"{item.kind}: replace the data of volume {each.name}" for each in entry.row.volumes)
 
 
-def list_closing_lines(entry: HistoryEntry, item: StackHistoryEntry, *, has_run_log: bool) -> Iterator[str]:
+def list_closing_log_lines(entry: HistoryEntry, item: StackHistoryEntry, *, has_run_log: bool) -> Iterator[str]:
     """Yield the closing log lines for a finished history entry.
 
     With `has_run_log`, the output of failed containers is omitted, because the pipeline run's log already has it.

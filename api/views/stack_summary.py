@@ -9,10 +9,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.views.app import AppItem
-from api.views.stack_cause import is_failure_superseded
 from api.views.stack_drift import StackUnapplied
+from api.views.stack_failure_cause import is_failure_superseded
+from api.views.stack_git_source import StackSource
 from api.views.stack_history import StackHistoryEntry, describe_history_entry
-from api.views.stack_source import StackSource
 from consensus.model.restore import Restore
 from consensus.queries.network.unserved_domains import suggest_deploy_command
 from consensus.queries.root_causes import find_root_cause
@@ -78,21 +78,23 @@ def summarise_stack(state: State, stack: SummaryInputs, now_s: float, watch_s: f
     if (active := _find_entry_in_progress(entries)) is not None:
         item = _describe_with_first_failure(state, active, now_s, watch_s)
         verb = "is being rolled back" if item.status == "rolling_back" else "is in progress"
-        summary = _make_summary(item.status, "busy", f"{_name(item)} {verb}{_format_reason_suffix(item)}", item)
-        return replace(summary, headline=_make_sentence(f"{_format_short_entry_name(item)} {verb}"))
+        summary = _make_summary(
+            item.status, "busy", f"{_format_entry_name(item)} {verb}{_format_reason_suffix(item)}", item
+        )
+        return replace(summary, headline=_capitalise_and_add_period(f"{_format_short_entry_name(item)} {verb}"))
     newest = _describe_with_first_failure(state, entries[-1], now_s, watch_s) if entries else None
     failed = newest if newest is not None and newest.status in ("failed", "rolled_back") else None
-    entry = _find_failed_run(stack, entries) if failed is None else entries[-1]
+    entry = _find_failed_pipeline_run_entry(stack, entries) if failed is None else entries[-1]
     if failed is None and entry is not None:
         failed = _describe_with_first_failure(state, entry, now_s, watch_s)
     is_past = entry is not None and is_failure_superseded(state, stack.name, entry)
     cause = None if entry is None or is_past else find_root_cause(state, entry)
     if cause is not None and failed is newest:
-        stack = replace(stack, services=[_mark_blocked(each, cause.blocked) for each in stack.services])
+        stack = replace(stack, services=[_with_blocked_status(each, cause.blocked) for each in stack.services])
     summary = _add_unapplied_changes(_summarise_idle_stack(state, stack, failed), stack)
     reason = cause.message if cause is not None and summary.entry is not None else summary.reason
-    headline = _write_headline(state, stack, summary, None if is_past else failed)
-    return replace(summary, headline=_make_sentence(headline), reason=reason)
+    headline = _format_headline(state, stack, summary, None if is_past else failed)
+    return replace(summary, headline=_capitalise_and_add_period(headline), reason=reason)
 
 
 def _describe_with_first_failure(state: State, entry: HistoryEntry, now_s: float, watch_s: float) -> StackHistoryEntry:
@@ -103,7 +105,7 @@ def _describe_with_first_failure(state: State, entry: HistoryEntry, now_s: float
     return replace(item, message="; ".join(filter(None, (cause.message, cause.details, cause.advice))))
 
 
-def _mark_blocked(service: AppItem, blocked: Sequence[str]) -> AppItem:
+def _with_blocked_status(service: AppItem, blocked: Sequence[str]) -> AppItem:
     """Return `service` with the status `blocked` if it is in `blocked` and still deploying.
 
     Any other status is kept, because a service whose own containers fail is not merely waiting.
@@ -111,14 +113,16 @@ def _mark_blocked(service: AppItem, blocked: Sequence[str]) -> AppItem:
     return replace(service, status="blocked") if service.name in blocked and service.status == "deploying" else service
 
 
-def _write_headline(state: State, stack: SummaryInputs, summary: StackSummary, failed: StackHistoryEntry | None) -> str:
+def _format_headline(
+    state: State, stack: SummaryInputs, summary: StackSummary, failed: StackHistoryEntry | None
+) -> str:
     if failed is not None and summary.entry == failed.id:
         return f"{_format_short_entry_name(failed)} failed{' and was rolled back' * (failed.status == 'rolled_back')}"
     if summary.status in _STOPPED:
         return _STOPPED[summary.status]
     if unwell := [each for each in stack.services if each.status not in HEALTHY_APP_STATUSES]:
         if len(unwell) == 1:
-            return f"service {unwell[0].name} {_describe_status(unwell[0].status)}"
+            return f"service {unwell[0].name} {_format_app_status_phrase(unwell[0].status)}"
         return f"{len(unwell)} of {len(stack.services)} services are not ready"
     if stack.status != "running":
         return "requests to the site are failing or slow" if stack.message else "nothing is deployed yet"
@@ -131,11 +135,11 @@ def _format_short_entry_name(item: StackHistoryEntry) -> str:
     return "the build" if item.kind == "build" else f"{item.kind} {item.number}"
 
 
-def _make_sentence(text: str) -> str:
+def _capitalise_and_add_period(text: str) -> str:
     return f"{text[0].upper()}{text[1:]}."
 
 
-def _find_failed_run(stack: SummaryInputs, entries: Sequence[HistoryEntry]) -> HistoryEntry | None:
+def _find_failed_pipeline_run_entry(stack: SummaryInputs, entries: Sequence[HistoryEntry]) -> HistoryEntry | None:
     """Return the history entry of the newest pipeline run if it failed, unless a user has since rolled back."""
     run = None if stack.source is None or stack.source.rolled_back else stack.source.last_run
     if run is None or run.status != "failed" or run.deployed_by:
@@ -161,7 +165,7 @@ def _summarise_idle_stack(state: State, stack: SummaryInputs, failed: StackHisto
             stack.status, "quiet", f"{_STOPPED[stack.status]}; `hivemind stack start {stack.name}` starts them"
         )
     if stack.status != "running":
-        return _summarise_not_running(stack, failed)
+        return _summarise_non_running_stack(stack, failed)
     version = _format_running_version(state, stack)
     if failed is not None:
         status = "deploy_failed" if failed.restore is None else "restore_failed"
@@ -185,9 +189,9 @@ def _find_entry_in_progress(entries: Sequence[HistoryEntry]) -> HistoryEntry | N
     return min(active, key=lambda each: (not isinstance(each.row, Restore), each.position is None), default=None)
 
 
-def _summarise_not_running(stack: SummaryInputs, failed: StackHistoryEntry | None) -> StackSummary:
+def _summarise_non_running_stack(stack: SummaryInputs, failed: StackHistoryEntry | None) -> StackSummary:
     unwell = [
-        f"{each.name} {_describe_status(each.status)}"
+        f"{each.name} {_format_app_status_phrase(each.status)}"
         for each in stack.services
         if each.status not in HEALTHY_APP_STATUSES
     ]
@@ -199,7 +203,7 @@ def _summarise_not_running(stack: SummaryInputs, failed: StackHistoryEntry | Non
     return _make_summary(stack.status, tone, "; ".join(filter(None, facts)) or empty, failed)
 
 
-def _describe_status(status: str) -> str:
+def _format_app_status_phrase(status: str) -> str:
     return "has failed" if status == "failed" else f"is {status.replace('_', ' ')}"
 
 
@@ -231,15 +235,13 @@ def _format_running_version(state: State, stack: SummaryInputs) -> str:
     return f"commit {commit[:10]}" if commit else "the stack"
 
 
-def _name(item: StackHistoryEntry) -> str:
+def _format_entry_name(item: StackHistoryEntry) -> str:
     commit = f" of commit {item.commit[:10]}" if item.commit else ""
     return f"{item.kind} {item.number}{commit}" if item.number else f"the build{commit}"
 
 
 def _describe_failure(item: StackHistoryEntry) -> str:
-    return (
-        f"{_name(item)} {'was rolled back' if item.status == 'rolled_back' else 'failed'}{_format_reason_suffix(item)}"
-    )
+    return f"{_format_entry_name(item)} {'was rolled back' if item.status == 'rolled_back' else 'failed'}{_format_reason_suffix(item)}"
 
 
 def _format_reason_suffix(item: StackHistoryEntry) -> str:

@@ -10,7 +10,7 @@ from consensus.model.app import App
 from consensus.model.database import POSTGRES_IMAGES
 from consensus.model.image import repository
 from consensus.model.job import Job
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.store.state import State
 
 _OTHER_DATABASES = frozenset({"mariadb", "mongo", "mysql", "redis", "valkey"})
@@ -37,11 +37,11 @@ def describe_topology(state: State, members: Sequence[App | Job]) -> list[StackM
     keys = {each.name for each in members}
     return [
         StackMember(
-            name=short(member.name),
+            name=strip_namespace(member.name),
             is_database=isinstance(member, App) and _is_database(member),
-            depends_on=[short(each.app) for each in member.spec.depends_on if each.app in keys],
-            volumes=sorted({short(mount.name) for mount in member.spec.all_volumes}),
-            nodes=_list_nodes(state, member) if isinstance(member, App) else [],
+            depends_on=[strip_namespace(each.app) for each in member.spec.depends_on if each.app in keys],
+            volumes=sorted({strip_namespace(mount.name) for mount in member.spec.all_volume_mounts}),
+            nodes=_list_app_node_ids(state, member) if isinstance(member, App) else [],
         )
         for member in members
     ]
@@ -52,5 +52,5 @@ def _is_database(app: App) -> bool:
     return bool(app.spec.database or POSTGRES_IMAGES.fullmatch(image)) or image in _OTHER_DATABASES
 
 
-def _list_nodes(state: State, app: App) -> list[str]:
+def _list_app_node_ids(state: State, app: App) -> list[str]:
     return sorted({task.node_id for task in state.list_app_tasks(app.name) if task.wanted and task.node_id})

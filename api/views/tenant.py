@@ -6,7 +6,7 @@ from msgspec import Struct, structs
 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.tenant import Defaults, Quotas, Tenant
-from consensus.queries.volumes.mirror_quota import count_tenant_use
+from consensus.queries.volumes.mirror_quota import compute_tenant_quota_usage
 from consensus.store.state import State
 
 
@@ -74,7 +74,7 @@ def make_tenant_item(tenant: Tenant) -> TenantItem:
 
 
 def make_tenant_usage(state: State, tenant: Tenant, now_s: float) -> TenantUsage:
-    use = count_tenant_use(state, tenant)
+    use = compute_tenant_quota_usage(state, tenant)
     return TenantUsage(
         tenant_id=tenant.id,
         cpu_usage=use.cpu_millis / 1000,

@@ -10,25 +10,29 @@ from functools import cache
 from msgspec import Struct
 
 from api.views.lazy_mapping import LazyMapping
-from api.views.replication import ReplicationView
 from api.views.replication_progress import ReplicationProgress, make_replication_progress
+from api.views.volume_replication import ReplicationView
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import AlertKind
-from consensus.model.copy_record import KeptCopy
 from consensus.model.mount_passwords import hide_passwords
-from consensus.model.namespace import short
-from consensus.model.quantity import Memory
+from consensus.model.namespace import strip_namespace
+from consensus.model.sizes_and_durations import Memory
 from consensus.model.volume import Volume
-from consensus.queries.backups.recovery import describe_missing_data, find_recovery, is_known_only_from_backup
-from consensus.queries.backups.undo import compute_expiry_s, find_undo_copy
-from consensus.queries.nodes.stranded import describe_takeover, suggest_recovery
+from consensus.model.volume_copies import KeptCopy
+from consensus.queries.backups.recovery_options import (
+    describe_missing_data,
+    find_best_recovery_option,
+    is_known_only_from_backup,
+)
+from consensus.queries.backups.undo_copies import compute_expiry_s, find_undo_copy
+from consensus.queries.nodes.stranded_tasks import describe_mirror_takeover, suggest_restore_without_node
 from consensus.queries.volumes.copy_records import (
     describe_unreachable_data,
     describe_why_kept,
     find_live_copy,
-    is_lost_or_removed,
+    is_node_lost_or_removed,
 )
-from consensus.queries.volumes.volume_groups import find_mounting_workloads, find_policy, is_in_pool
+from consensus.queries.volumes.volume_groups import find_mounting_workloads, find_replication_policy, is_in_pool
 from consensus.store.state import State
 
 
@@ -112,7 +116,11 @@ def map_tasks_by_volume(state: State) -> Mapping[str, list[str]]:
         # Cached, because an app may have thousands of volumes.
         users = defaultdict(list)
         for task in state.list_app_tasks(owner):
-            for name in () if task.is_ended_attempt else {mount.name for mount in state.resolve_spec(task).all_volumes}:
+            for name in (
+                ()
+                if task.is_finished_job_attempt
+                else {mount.name for mount in state.resolve_task_spec(task).all_volume_mounts}
+            ):
                 users[name].append(task.id)
         return users
 
@@ -134,10 +142,10 @@ def _compute_data_status(state: State, volume: Volume) -> tuple[str | None, str]
     alert = state.alerts.get(AlertKind.VOLUME_MISSING.get_lifecycle_id(volume.name))
     if copy is not None and copy.status == "missing":
         return "missing", describe_missing_data(state, volume, volume.node_id)
-    if is_lost_or_removed(state, volume.node_id):
-        way = suggest_recovery(state, volume)
+    if is_node_lost_or_removed(state, volume.node_id):
+        way = suggest_restore_without_node(state, volume)
         parts = (
-            describe_takeover(state, volume),
+            describe_mirror_takeover(state, volume),
             way and f"To continue without node {volume.node_id}, {way}.",
             describe_unreachable_data(state, volume),
         )
@@ -147,8 +155,10 @@ def _compute_data_status(state: State, volume: Volume) -> tuple[str | None, str]
     return "unknown" if copy is None else "present", ""
 
 
-def _make_recovery_view(state: State, volume: Volume) -> RecoveryView | None:
-    recovery = find_recovery(state, volume, without_node=True, is_outdated=is_known_only_from_backup(state, volume))
+def _make_best_backup_view(state: State, volume: Volume) -> RecoveryView | None:
+    recovery = find_best_recovery_option(
+        state, volume, without_node=True, is_outdated=is_known_only_from_backup(state, volume)
+    )
     if recovery is None or not recovery.data_at_s:
         return None
     place = f", if {recovery.directory} is not lost with the node" if recovery.directory else ""
@@ -156,7 +166,7 @@ def _make_recovery_view(state: State, volume: Volume) -> RecoveryView | None:
         kind=recovery.kind,
         schedule=recovery.schedule_name,
         data_at=None if recovery.data_at_s == math.inf else format_utc(recovery.data_at_s),
-        message=f"{recovery.source}, without {recovery.loss}{place}",
+        message=f"{recovery.source}, without {recovery.data_loss_description}{place}",
     )
 
 
@@ -164,9 +174,9 @@ def make_volume_item(
     state: State, volume: Volume, used_by: list[str], replication: ReplicationView | None = None
 ) -> VolumeItem:
     status, message = _compute_data_status(state, volume)
-    policy = find_policy(state, volume.name)
+    policy = find_replication_policy(state, volume.name)
     return VolumeItem(
-        name=short(volume.name),
+        name=strip_namespace(volume.name),
         namespace=volume.namespace,
         size=volume.size,
         type=volume.type,
@@ -179,7 +189,7 @@ def make_volume_item(
         filesystem=volume.filesystem,
         mount_options=volume.mount_options and hide_passwords(volume.mount_options),
         without_quota=volume.without_quota,
-        cloned_from=None if volume.cloned_from is None else short(volume.cloned_from),
+        cloned_from=None if volume.cloned_from is None else strip_namespace(volume.cloned_from),
         snapshot=volume.snapshot,
         status=status,
         message=message,
@@ -190,7 +200,7 @@ def make_volume_item(
         failover=policy.failover,
         in_pool=is_in_pool(state, volume.name),
         replication=replication,
-        recovery=_make_recovery_view(state, volume),
+        recovery=_make_best_backup_view(state, volume),
         awaits_replica=policy.awaits_replica,
         progress=make_replication_progress(state, volume, (state.tasks[key] for key in used_by)),
     )
@@ -244,7 +254,7 @@ class KeptCopyItem(Struct, frozen=True, kw_only=True):
     unreplicated: UnreplicatedCounts | None = None
 
 
-def make_kept_copy_item(state: State, copy: KeptCopy) -> KeptCopyItem:
+def make_retained_copy_item(state: State, copy: KeptCopy) -> KeptCopyItem:
     size, volume = copy.size, state.volumes.get(copy.volume)
     end_s, found = compute_expiry_s(state, copy), copy.comparison
     counts = (
@@ -252,10 +262,10 @@ def make_kept_copy_item(state: State, copy: KeptCopy) -> KeptCopyItem:
     )
     return KeptCopyItem(
         id=copy.id,
-        volume=short(copy.volume),
+        volume=strip_namespace(copy.volume),
         namespace=copy.namespace,
         node_id=copy.node_id,
-        status="present" if copy.found and not is_lost_or_removed(state, copy.node_id) else "unreachable",
+        status="present" if copy.found and not is_node_lost_or_removed(state, copy.node_id) else "unreachable",
         reason=describe_why_kept(copy),
         bytes=None if size is None else size.size_bytes,
         files=None if size is None else size.files,

@@ -14,8 +14,8 @@ from collections.abc import Iterator, Sequence
 from msgspec import Struct
 
 from consensus.model.app import App
-from consensus.model.data_paths import is_within
-from consensus.model.namespace import short
+from consensus.model.database_data_paths import is_within
+from consensus.model.namespace import strip_namespace
 from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.data_transfers import has_several_replicas, list_mounted_paths
 from consensus.store.state import State
@@ -38,8 +38,8 @@ class StackLayerData(Struct, frozen=True, kw_only=True):
     message: str
 
 
-def describe_layer_data(state: State, app: App, found: Sequence[LayerData]) -> StackLayerData:
-    name = short(app.name)
+def describe_data_outside_volumes(state: State, app: App, found: Sequence[LayerData]) -> StackLayerData:
+    name = strip_namespace(app.name)
     loss = f"{name} has {describe_data_paths(found)} outside a volume; the next deploy or restart deletes this data"
     paths = [each.path for each in found]
     return StackLayerData(service=name, paths=paths, message=f"{loss}. {advise_persisting_data(state, app, found)}")
@@ -60,7 +60,7 @@ def advise_persisting_data(state: State, app: App, found: Sequence[LayerData]) -
 
     All volumes are added in a single `set` command, because that command replaces the container.
     """
-    target, mounted = f"{short(app.name)} -n {app.spec.namespace}", list_mounted_paths(app.spec)
+    target, mounted = f"{strip_namespace(app.name)} -n {app.spec.namespace}", list_mounted_paths(app.spec)
     among_code = [each for each in found if not each.folder]
     moves = {each.path: posixpath.dirname(suggest_database_path(each)) for each in among_code}
     # Copying into a folder that already has a volume could overwrite the database that was saved there.

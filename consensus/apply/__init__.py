@@ -2,79 +2,80 @@
 
 A `Draft` is the next cluster state under construction. A handler rejects a command by returning a `Refusal`, and the
 draft is then discarded. The messages of refusals, alerts, deployments and runs are part of the replicated state, so
-nodes of all versions must produce the same text: wording.py keeps the released text of messages that were reworded.
+nodes of all versions must produce the same text: message_wording.py keeps the released text of messages that were
+reworded.
 
 draft.py           the next State, under construction while one command is applied
 
-rows.py            generic create, update and delete, for resource types without special rules
-access.py          roles, groups, and audit log notes
-address.py         floating addresses
+generic_rows.py    generic create, update and delete, for resource types without special rules
+access_control.py  roles, groups, and audit log notes
+floating_address.py  floating addresses
 alert.py           alerts; alert_receiver.py: their receivers
 app.py             apps: deploy, scale, restart, delete
-backup.py          scheduled backups
+volume_backup.py   scheduled backups
 backup_policy.py   the backup policy, and the backups of stacks
 batch.py           atomic batches of commands
 catalog_source.py  sources of the template catalog
 certificate.py     TLS certificates
-clock.py           corrects schedules and timestamps after a clock ran ahead
-clone.py           isolated clones of stacks, and restore tests
+clock_correction.py  corrects schedules and timestamps after a clock ran ahead
+stack_clone.py     isolated clones of stacks, and restore tests
 cloud.py           cloud providers, and the machines that the cluster creates there; node_pool.py: node pools
 cluster.py         cluster creation, and rotation of the cluster's own keys
 cluster_image.py   images stored in the cluster
-config_file.py     config files; secret.py: secrets; versions.py: their versions
-data_pins.py       pins the versions of secrets and configs that a revision uses
-deploy_point.py    snapshots of a whole stack before a deploy
-deployment.py      deployments; rollout.py: their effects on the app; hook.py: their hooks
+config_file.py     config files; secret.py: secrets; secret_config_versions.py: their versions
+secret_version_pins.py  pins the versions of secrets and configs that a revision uses
+deploy_recovery_point.py  snapshots of a whole stack before a deploy
+deployment.py      deployments; rollout.py: their effects on the app; deployment_hook.py: their hooks
 domain.py          health reports of routed domains, and their custom pages
 unserved_domains.py  the alert about a stack's saved domains that nothing serves
-encryption.py      encryption of the overlay network
+overlay_encryption.py  encryption of the overlay network
 global_app.py      apps with a replica on each node
 http_route.py      domains and paths of apps
 image_scan.py      results of image scans; image_update.py: new images of apps
 rolled_back_images.py  the digests that an app was rolled back from
-job.py             jobs; run.py: their runs
+job.py             jobs; job_run.py: their runs
 join_token.py      join tokens
 login_provider.py  OpenID Connect providers, and the groups and tenants of their users
-move.py            moves of running replicas
-namespace.py       isolation between the objects of different namespaces
-naming.py          resolves the names in a command to row keys
+replica_move.py    moves of running replicas
+namespace_isolation.py  isolation between the objects of different namespaces
+name_resolution.py  resolves the names in a command to row keys
 network_policy.py  network policies
 node.py            nodes; subnets.py: their subnets in the overlay network
-operation.py       registers long-running operations, and starts those that wait
+operation_queue.py  registers long-running operations, and starts those that wait
 legacy_conflicts.py  the conflict checks of older feature levels, before the operation conflict table
-origin.py          checks a user command's preconditions and idempotency key, and audits it
+request_checks.py  checks a user command's preconditions and idempotency key, and audits it
 ownership.py       assigns owners to objects on creation and when a user leaves
-destinations.py    records who changed where an owned object sends data
+destination_authors.py  records who changed where an owned object sends data
 pipeline.py        pipelines; pipeline_run.py: their runs
-restore.py         restores of stacks; restore_swap.py: the step that replaces their objects and data
-stack.py           checkpoints of stacks; stack_deploy.py: their deploys
-stack_state.py     a stack's current deploy; git_commit.py: the commit that it reports
+stack_restore.py   restores of stacks; restore_swap.py: the step that replaces their objects and data
+stack_checkpoint.py  checkpoints of stacks; stack_deploy.py: their deploys
+stack_state.py     a stack's current deploy; deployed_commit.py: the commit that it reports
 stack_objects.py   the objects that belong to a stack, and versioned copies of them
 stack_rendering.py  a stack's source, and the rendered spec of each service
-manual_changes.py  drift between running and rendered specs; edited_contents.py: drift of secrets and config files
+manual_changes.py  drift between running and rendered specs; content_drift.py: drift of secrets and config files
 stack_migrations.py  the migrations of a deploy, and their results
 superseded_migrations.py  cancels pending migrations that a newer deploy does not have
-stack_upgrade.py   migrates stack rows from feature level 6
-adoption.py        takeover of a running Compose project by a deploy; adopted_volumes.py: its volumes
-stack_rollouts.py  the rollouts and migrations that a change of a stack must wait for
+stack_state_backfill.py  migrates stack rows from feature level 6
+compose_adoption.py  takeover of a running Compose project by a deploy; adopted_volumes.py: its volumes
+stack_change_blockers.py  the rollouts and migrations that a change of a stack must wait for
 preview.py         previews of pull requests
-priority.py        priority classes
-reboot.py          reboots of machines
-response.py        the stored responses of requests with an Idempotency-Key
+priority_class.py  priority classes
+rolling_reboot.py  reboots of machines
+idempotent_response.py  the stored responses of requests with an Idempotency-Key
 security_policy.py  security policies, and the images that they reject
 service.py         services and their virtual addresses
 setting.py         cluster-wide settings
-task.py            tasks; slots.py: their replica slots in an app
+task.py            tasks; replica_slots.py: their replica slots in an app
 tenant.py          tenants and their quotas
-update_snapshot.py snapshots of volumes before updates
+pre_update_snapshot.py snapshots of volumes before updates
 second_factor.py   two-factor authentication
 user.py            users, API keys and revoked tokens
 volume.py          volumes; anonymous_volume.py: anonymous volumes
-data_transfer.py   copies files from a replica's container into new volumes
-volume_data.py     replaces a volume's data; copy_record.py: tracks the copies of that data
-volume_group.py    replicated volumes; volume_writer.py: their handovers and failovers
-database.py        databases and their WAL streams; database_data.py: their restores and major upgrades
-wording.py         the wording of refusals and stored alerts at each feature level
+container_file_transfer.py  copies files from a replica's container into new volumes
+volume_data_replacement.py  replaces a volume's data; volume_copy_tracking.py: tracks the copies of that data
+volume_group.py    replicated volumes; volume_writer_change.py: their handovers and failovers
+database_reports.py  databases and their WAL streams; database_restore_upgrade.py: their restores and major upgrades
+message_wording.py  the wording of refusals and stored alerts at each feature level
 """
 
 from __future__ import annotations
@@ -85,69 +86,69 @@ from typing import Any
 
 from consensus import commands
 from consensus.apply import (
-    access,
-    address,
-    adoption,
+    access_control,
     alert,
     alert_receiver,
     anonymous_volume,
     app,
-    backup,
     backup_policy,
     batch,
     catalog_source,
     certificate,
-    clock,
-    clone,
+    clock_correction,
     cloud,
     cluster,
     cluster_image,
+    compose_adoption,
     config_file,
-    copy_record,
-    data_transfer,
-    database,
-    database_data,
-    deploy_point,
+    container_file_transfer,
+    database_reports,
+    database_restore_upgrade,
+    deploy_recovery_point,
     deployment,
     domain,
-    encryption,
+    floating_address,
+    generic_rows,
     global_app,
+    idempotent_response,
     image_scan,
     image_update,
     job,
     join_token,
     login_provider,
-    move,
-    naming,
+    name_resolution,
     network_policy,
     node,
     node_pool,
-    operation,
+    operation_queue,
+    overlay_encryption,
     pipeline,
     pipeline_run,
     preview,
-    priority,
-    reboot,
-    response,
-    restore,
+    priority_class,
+    replica_move,
     restore_swap,
-    rows,
+    rolling_reboot,
     second_factor,
     secret,
     security_policy,
     service,
     setting,
-    stack,
+    stack_checkpoint,
+    stack_clone,
     stack_deploy,
     stack_rendering,
+    stack_restore,
     subnets,
     task,
     tenant,
     user,
     volume,
-    volume_data,
+    volume_backup,
+    volume_copy_tracking,
+    volume_data_replacement,
     volume_group,
-    volume_writer,
+    volume_writer_change,
 )
 from consensus.apply.draft import Draft
 from consensus.commands.base import CreateRow, DeleteRow, UpdateRow
@@ -162,28 +163,28 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.UpdateLoginProvider: login_provider.update,
     commands.DeleteLoginProvider: login_provider.delete,
     commands.RecordProviderLogin: login_provider.record_login,
-    commands.RotateTokenKey: cluster.rotate_token_key,
+    commands.RotateTokenKey: cluster.rotate_token_signing_key,
     commands.StepCaRotation: cluster.step_ca_rotation,
     commands.RotateMemberKey: cluster.rotate_member_key,
     commands.RaiseFeatureLevel: cluster.raise_feature_level,
     commands.AddNode: node.add,
-    commands.StartNode: node.start,
+    commands.StartNode: node.record_daemon_start,
     commands.SetNodeStatus: node.set_status,
     commands.SetMaintenance: node.set_maintenance,
-    commands.LabelNode: node.label,
+    commands.LabelNode: node.set_labels_and_taints,
     commands.ChangeNodeLabels: node.change_labels,
     commands.RemoveNode: node.remove,
-    commands.EncryptOverlay: encryption.encrypt,
-    commands.ReportPorts: node.report_ports,
-    commands.ReportPaths: node.report_paths,
-    commands.ReportDevices: node.report_devices,
-    commands.ReportFacts: node.report_facts,
-    commands.ReportConditions: node.report_conditions,
+    commands.EncryptOverlay: overlay_encryption.set_overlay_encryption,
+    commands.ReportPorts: node.record_occupied_ports,
+    commands.ReportPaths: node.record_host_paths,
+    commands.ReportDevices: node.record_devices,
+    commands.ReportFacts: node.record_node_facts,
+    commands.ReportConditions: node.record_node_conditions,
     commands.EvacuateNode: node.evacuate,
     commands.MarkUnreachable: node.mark_unreachable,
     commands.ExtendOverlay: subnets.add_address_range,
-    commands.ReportOverlay: subnets.report,
-    commands.DeployApp: app.deploy,
+    commands.ReportOverlay: subnets.record_overlay_report,
+    commands.DeployApp: app.create_app,
     commands.ScaleApp: app.scale,
     commands.PlaceGlobalApp: global_app.place_replicas_on_nodes,
     commands.RestartApp: app.restart,
@@ -193,130 +194,130 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.PlaceTasks: task.place,
     commands.CreateTasks: task.create,
     commands.RemoveTasks: task.remove,
-    commands.RescheduleTasks: task.reschedule,
-    commands.MoveTask: move.begin,
-    commands.CancelMove: move.cancel,
-    commands.ReportTasks: task.report,
+    commands.RescheduleTasks: task.replace_tasks_of_lost_nodes,
+    commands.MoveTask: replica_move.begin,
+    commands.CancelMove: replica_move.cancel,
+    commands.ReportTasks: task.apply_status_reports,
     commands.CreateDeployment: deployment.create,
-    commands.ExecuteDeployment: deployment.execute,
+    commands.ExecuteDeployment: deployment.start_pending_deployment,
     commands.PromoteDeployment: deployment.promote,
     commands.RollbackDeployment: deployment.rollback,
-    commands.DismissDeployment: deployment.dismiss,
+    commands.DismissDeployment: deployment.dismiss_failure,
     commands.AdvanceDeployment: deployment.advance,
-    commands.EndStandby: deployment.end_standby,
+    commands.EndStandby: deployment.retire_standby_replicas,
     commands.CreateJob: job.create,
     commands.UpdateJob: job.update,
-    commands.SuspendJob: job.suspend,
-    commands.TriggerJob: job.trigger,
+    commands.SuspendJob: job.set_suspended,
+    commands.TriggerJob: job.trigger_manual_run,
     commands.DeleteJob: job.delete,
-    commands.ScheduleRun: job.schedule,
+    commands.ScheduleRun: job.start_scheduled_run,
     commands.ReleaseJob: job.release,
-    commands.AttemptRun: job.attempt,
-    commands.EndRun: job.end,
-    commands.ForgetRuns: job.forget_runs,
-    commands.CreatePriorityClass: priority.create,
-    commands.DeletePriorityClass: priority.delete,
+    commands.AttemptRun: job.start_run_attempts,
+    commands.EndRun: job.end_run,
+    commands.ForgetRuns: job.delete_finished_runs,
+    commands.CreatePriorityClass: priority_class.create,
+    commands.DeletePriorityClass: priority_class.delete,
     commands.CreateVolume: volume.create,
-    commands.BindVolume: volume_data.bind,
+    commands.BindVolume: volume_data_replacement.bind_to_node,
     commands.SealMountOptions: volume.encrypt_mount_options,
-    commands.ResetVolume: volume_data.reset,
-    commands.RestoreKeptCopy: volume_data.restore_kept,
-    commands.ClaimCopy: volume_data.claim,
-    commands.DeleteKeptCopy: copy_record.delete_kept,
-    commands.RecordUpdateSnapshot: deploy_point.record_snapshot,
-    commands.RequestDeployPoint: deploy_point.request,
-    commands.CloseDeployPoint: deploy_point.close_on_request,
-    commands.CreateClone: clone.create,
-    commands.RequestRestoreTests: clone.request_restore_tests,
-    commands.BeginRestoreTest: clone.begin_restore_test,
-    commands.EndRestoreTest: clone.end_restore_test,
-    commands.DeleteTestClone: clone.delete_test,
-    commands.RenewCopy: copy_record.renew,
-    commands.ReportReversion: copy_record.report_reversion,
-    commands.RewindSchedules: clock.rewind,
-    commands.RewindTimes: clock.rewind_future_timestamps,
-    commands.RewindWaits: clock.rewind_timeout_starts,
-    commands.KeepForUndo: copy_record.keep_for_undo,
-    commands.ReportComparisons: copy_record.record_failover_comparisons,
-    commands.ExpireKeptCopy: copy_record.expire_kept_copy,
-    commands.UndoVolume: database_data.undo,
-    commands.ReportDatabase: database.report,
-    commands.ForgetDatabase: database.delete_former_database,
-    commands.OpenWalStream: database.open_stream,
-    commands.ReportArchives: database.record_late_archives,
-    commands.ConfirmWalStream: database.confirm_wal_stream,
-    commands.UnconfirmWalStream: database.unconfirm_wal_stream,
-    commands.RestoreDatabase: database_data.restore,
-    commands.BeginMajorUpgrade: database_data.begin_upgrade,
-    commands.PassUpgradeCheck: database_data.record_upgrade_check_passed,
-    commands.AbortMajorUpgrade: database_data.abort_upgrade,
-    commands.FinishMajorUpgrade: database_data.switch_to_converted_data,
-    commands.CompleteMajorUpgrade: database_data.complete_upgrade,
-    commands.EndDumpLoad: volume_data.end_dump_load,
-    commands.BeginVerification: backup.begin_verification,
-    commands.EndVerification: backup.end_verification,
+    commands.ResetVolume: volume_data_replacement.reset,
+    commands.RestoreKeptCopy: volume_data_replacement.restore_kept,
+    commands.ClaimCopy: volume_data_replacement.claim_copy_for_node,
+    commands.DeleteKeptCopy: volume_copy_tracking.delete_kept,
+    commands.RecordUpdateSnapshot: deploy_recovery_point.record_snapshot,
+    commands.RequestDeployPoint: deploy_recovery_point.request_snapshots,
+    commands.CloseDeployPoint: deploy_recovery_point.close_recovery_point_on_request,
+    commands.CreateClone: stack_clone.create,
+    commands.RequestRestoreTests: stack_clone.request_restore_tests,
+    commands.BeginRestoreTest: stack_clone.begin_restore_test,
+    commands.EndRestoreTest: stack_clone.end_restore_test,
+    commands.DeleteTestClone: stack_clone.delete_test_clone,
+    commands.RenewCopy: volume_copy_tracking.start_new_lineage,
+    commands.ReportReversion: volume_copy_tracking.report_reversion,
+    commands.RewindSchedules: clock_correction.rewind,
+    commands.RewindTimes: clock_correction.rewind_future_timestamps,
+    commands.RewindWaits: clock_correction.rewind_timeout_starts,
+    commands.KeepForUndo: volume_copy_tracking.keep_copy_for_undo,
+    commands.ReportComparisons: volume_copy_tracking.record_failover_comparisons,
+    commands.ExpireKeptCopy: volume_copy_tracking.expire_kept_copy,
+    commands.UndoVolume: database_restore_upgrade.undo,
+    commands.ReportDatabase: database_reports.report,
+    commands.ForgetDatabase: database_reports.delete_stale_database_record,
+    commands.OpenWalStream: database_reports.open_stream,
+    commands.ReportArchives: database_reports.record_lagging_wal_archives,
+    commands.ConfirmWalStream: database_reports.confirm_wal_stream,
+    commands.UnconfirmWalStream: database_reports.mark_wal_stream_unconfirmed,
+    commands.RestoreDatabase: database_restore_upgrade.restore,
+    commands.BeginMajorUpgrade: database_restore_upgrade.begin_upgrade,
+    commands.PassUpgradeCheck: database_restore_upgrade.record_upgrade_check_passed,
+    commands.AbortMajorUpgrade: database_restore_upgrade.abort_upgrade,
+    commands.FinishMajorUpgrade: database_restore_upgrade.switch_to_converted_data,
+    commands.CompleteMajorUpgrade: database_restore_upgrade.complete_upgrade,
+    commands.EndDumpLoad: volume_data_replacement.end_database_dump_load,
+    commands.BeginVerification: volume_backup.begin_verification,
+    commands.EndVerification: volume_backup.end_verification,
     commands.SetBackupPolicy: backup_policy.set_policy,
     commands.UpdateBackupPolicy: backup_policy.update_policy,
     commands.DeleteBackupPolicy: backup_policy.delete_policy,
-    commands.SetStackBackupSettings: backup_policy.set_stack_settings,
-    commands.RequestStackBackups: backup_policy.request,
+    commands.SetStackBackupSettings: backup_policy.set_stack_backup_settings,
+    commands.RequestStackBackups: backup_policy.request_stack_backups,
     commands.BeginStackBackup: backup_policy.begin_stack_backup,
-    commands.EndStackBackup: backup_policy.end,
+    commands.EndStackBackup: backup_policy.end_stack_backup,
     commands.ForgetRecoveryPoint: backup_policy.forget_recovery_point,
     commands.MarkRepositoryExposed: backup_policy.mark_repository_exposed,
-    commands.RecordBackupCheck: backup_policy.record_check,
-    commands.RecordPointPresence: backup_policy.record_point_presence,
-    commands.ForgetStackBackup: backup_policy.forget_stack,
-    commands.RecordStateUpload: backup_policy.record_state_upload,
-    commands.ReportCopies: copy_record.report,
+    commands.RecordBackupCheck: backup_policy.record_repository_check,
+    commands.RecordPointPresence: backup_policy.record_recovery_point_presence,
+    commands.ForgetStackBackup: backup_policy.delete_stack_backup_record,
+    commands.RecordStateUpload: backup_policy.record_cluster_state_upload,
+    commands.ReportCopies: volume_copy_tracking.apply_copy_report,
     commands.DeleteVolume: volume.delete,
     commands.SetVolumePolicy: volume_group.set_policy,
-    commands.BeginHandover: volume_writer.begin_handover,
-    commands.CancelHandover: volume_writer.cancel_handover,
-    commands.DelayHandover: volume_writer.record_handover_blocker,
-    commands.PromoteCopy: volume_writer.request_manual_failover,
+    commands.BeginHandover: volume_writer_change.begin_handover,
+    commands.CancelHandover: volume_writer_change.cancel_handover,
+    commands.DelayHandover: volume_writer_change.record_handover_blocker,
+    commands.PromoteCopy: volume_writer_change.request_manual_failover,
     commands.ArrangeGroups: volume_group.arrange,
-    commands.BeginFailover: volume_writer.begin_failover,
-    commands.CancelFailover: volume_writer.cancel_failover,
-    commands.DelayFailover: volume_writer.record_failover_blocker,
-    commands.FinishFailover: volume_writer.finish_failover,
-    commands.CreateAddress: address.create,
-    commands.AnnounceHolder: address.record_vrrp_holder,
-    commands.AssignAddress: address.assign,
+    commands.BeginFailover: volume_writer_change.begin_failover,
+    commands.CancelFailover: volume_writer_change.cancel_failover,
+    commands.DelayFailover: volume_writer_change.record_failover_blocker,
+    commands.FinishFailover: volume_writer_change.finish_failover,
+    commands.CreateAddress: floating_address.create,
+    commands.AnnounceHolder: floating_address.record_vrrp_holder,
+    commands.AssignAddress: floating_address.assign_address_to_node,
     commands.ReportPool: volume_group.record_storage_pool_report,
-    commands.ReportMirror: volume_group.report_mirror,
+    commands.ReportMirror: volume_group.record_mirror_status,
     commands.ForgetMirrors: volume_group.confirm_mirror_deletions,
-    commands.ReportFence: volume_group.report_fence,
-    commands.ExtendLease: volume_group.extend_lease,
+    commands.ReportFence: volume_group.record_fence_status,
+    commands.ExtendLease: volume_group.extend_writer_lease,
     commands.BoundLags: volume_group.record_lag_bounds,
     commands.NoteRoom: volume_group.record_capacity_problem,
     commands.SetInSync: volume_group.set_in_sync_mirrors,
-    commands.AddReplica: volume_group.add_replica,
-    commands.DelayReplica: volume_group.record_replica_blocker,
-    commands.StopForHandover: volume_writer.stop_for_handover,
-    commands.FinishHandover: volume_writer.finish_handover,
-    commands.ClaimAnonymousVolumes: anonymous_volume.claim_for_container,
-    commands.AdoptAnonymousVolumes: anonymous_volume.adopt,
-    commands.EndVolumeAdoption: anonymous_volume.end_adoption,
-    commands.FinishDataTransfer: data_transfer.finish,
-    commands.CreateBackupSchedule: backup.create,
-    commands.UpdateBackupSchedule: backup.update,
-    commands.DeleteBackupSchedule: backup.delete,
-    commands.TriggerBackup: backup.trigger,
-    commands.BeginBackup: backup.begin,
-    commands.EndBackup: backup.end,
+    commands.AddReplica: volume_group.add_mirror,
+    commands.DelayReplica: volume_group.record_add_mirror_blocker,
+    commands.StopForHandover: volume_writer_change.stop_containers_for_handover,
+    commands.FinishHandover: volume_writer_change.finish_handover,
+    commands.ClaimAnonymousVolumes: anonymous_volume.claim_volumes_for_container,
+    commands.AdoptAnonymousVolumes: anonymous_volume.adopt_engine_volumes,
+    commands.EndVolumeAdoption: anonymous_volume.end_volume_adoption,
+    commands.FinishDataTransfer: container_file_transfer.finish,
+    commands.CreateBackupSchedule: volume_backup.create,
+    commands.UpdateBackupSchedule: volume_backup.update_schedule,
+    commands.DeleteBackupSchedule: volume_backup.delete,
+    commands.TriggerBackup: volume_backup.trigger_manual_backup,
+    commands.BeginBackup: volume_backup.begin_scheduled_backup,
+    commands.EndBackup: volume_backup.end_backup,
     commands.CreateNetworkPolicy: network_policy.create,
     commands.UpdateNetworkPolicy: network_policy.update,
     commands.UpdateSecurityPolicy: security_policy.update,
     commands.DeleteSecurityPolicy: security_policy.delete,
-    commands.RecordImageCheck: image_update.record_image_check,
-    commands.DeployNewImages: image_update.deploy,
+    commands.RecordImageCheck: image_update.record_image_update_check,
+    commands.DeployNewImages: image_update.deploy_new_images,
     commands.RecordImageScan: image_scan.store_scan_result,
     commands.CreateService: service.create,
     commands.UpdateService: service.update,
     commands.SetSetting: setting.set_setting,
-    commands.ChangeSettings: setting.change,
-    commands.UnsetSetting: setting.unset,
+    commands.ChangeSettings: setting.change_settings,
+    commands.UnsetSetting: setting.reset_to_default,
     commands.DeleteService: service.delete,
     commands.CreateUser: user.create,
     commands.UpdateUser: user.update,
@@ -324,26 +325,26 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.CreateApiKey: user.create_api_key,
     commands.DeleteApiKey: user.delete_api_key,
     commands.RevokeToken: user.revoke_token,
-    commands.BeginSecondFactor: second_factor.begin,
+    commands.BeginSecondFactor: second_factor.begin_enrolment,
     commands.ConfirmSecondFactor: second_factor.confirm_enrolment,
     commands.CountWrongCode: second_factor.count_wrong_code,
     commands.RemoveSecondFactor: second_factor.remove,
     commands.ReplaceRecoveryCodes: second_factor.replace_recovery_codes,
-    commands.UseCode: second_factor.use_code,
-    commands.MarkAuditExport: access.mark_audit_export,
-    commands.CreateRole: access.create_role,
-    commands.UpdateRole: access.update_role,
-    commands.DeleteRole: access.delete_role,
-    commands.CreateGroup: access.create_group,
-    commands.UpdateGroup: access.update_group,
-    commands.DeleteGroup: access.delete_group,
-    commands.RecordAccess: access.record_notes_and_key_uses,
-    commands.ClaimRequest: response.claim_idempotency_key,
-    commands.StoreResponses: response.store,
-    commands.PushImage: cluster_image.push,
+    commands.UseCode: second_factor.consume_one_time_code,
+    commands.MarkAuditExport: access_control.record_audit_export_progress,
+    commands.CreateRole: access_control.create_role,
+    commands.UpdateRole: access_control.update_role,
+    commands.DeleteRole: access_control.delete_role,
+    commands.CreateGroup: access_control.create_group,
+    commands.UpdateGroup: access_control.update_group,
+    commands.DeleteGroup: access_control.delete_group,
+    commands.RecordAccess: access_control.record_audit_notes_and_key_uses,
+    commands.ClaimRequest: idempotent_response.claim_idempotency_key,
+    commands.StoreResponses: idempotent_response.store,
+    commands.PushImage: cluster_image.record_pushed_image,
     commands.RemoveImageName: cluster_image.untag_image,
     commands.ReportImageHolders: cluster_image.record_nodes_holding_image,
-    commands.ForgetImages: cluster_image.forget,
+    commands.ForgetImages: cluster_image.prune_image_versions,
     commands.RaiseAlert: alert.raise_alert,
     commands.ResolveAlert: alert.resolve,
     commands.AcknowledgeAlert: alert.acknowledge,
@@ -356,21 +357,21 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.UpdateCloudProvider: cloud.update_provider,
     commands.DeleteCloudProvider: cloud.delete_provider,
     commands.CreateCloudMachine: cloud.create_machine,
-    commands.ReportCloudMachine: cloud.report_machine,
-    commands.DeleteCloudMachine: cloud.delete_machine,
-    commands.ForgetCloudMachine: cloud.forget_machine,
+    commands.ReportCloudMachine: cloud.record_machine_phase,
+    commands.DeleteCloudMachine: cloud.request_machine_deletion,
+    commands.ForgetCloudMachine: cloud.delete_machine_record,
     commands.CreateNodePool: node_pool.create,
     commands.UpdateNodePool: node_pool.update,
     commands.DeleteNodePool: node_pool.delete,
-    commands.ReportNodePool: node_pool.report,
-    commands.BeginOperation: operation.begin,
-    commands.EndOperation: operation.end,
-    commands.ResumeOperations: operation.resume,
-    commands.AdvanceReboot: reboot.advance,
-    commands.BeginReboot: reboot.begin,
-    commands.CancelReboot: reboot.cancel,
-    commands.DelayReboot: reboot.record_wait_reason,
-    commands.EndReboot: reboot.end,
+    commands.ReportNodePool: node_pool.store_pool_report,
+    commands.BeginOperation: operation_queue.enqueue_operation,
+    commands.EndOperation: operation_queue.end,
+    commands.ResumeOperations: operation_queue.resume_waiting_operations,
+    commands.AdvanceReboot: rolling_reboot.advance_reboot_stage,
+    commands.BeginReboot: rolling_reboot.begin_rolling_reboot,
+    commands.CancelReboot: rolling_reboot.cancel,
+    commands.DelayReboot: rolling_reboot.record_wait_reason,
+    commands.EndReboot: rolling_reboot.end,
     commands.CreateSecret: secret.create,
     commands.UpdateSecret: secret.update,
     commands.DeleteSecret: secret.delete,
@@ -379,7 +380,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.DeleteConfigFile: config_file.delete,
     commands.CreateTenant: tenant.create,
     commands.UpdateTenant: tenant.update,
-    commands.SuspendTenant: tenant.suspend,
+    commands.SuspendTenant: tenant.set_suspended,
     commands.AssignNamespace: tenant.assign_namespace,
     commands.SetMember: tenant.set_member,
     commands.DeleteTenant: tenant.delete,
@@ -387,53 +388,53 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.UpdatePipeline: pipeline.update,
     commands.DeletePipeline: pipeline.delete,
     commands.RollBackPipeline: pipeline.roll_back,
-    commands.TriggerPipeline: pipeline.trigger,
+    commands.TriggerPipeline: pipeline.trigger_manual_run,
     commands.SetPipelineHook: pipeline.set_webhook,
-    commands.PinHostKey: pipeline.pin_host_key,
-    commands.PushToPipeline: pipeline.push,
-    commands.ReportIgnoredFile: pipeline.report_ignored_file,
+    commands.PinHostKey: pipeline.pin_ssh_host_key,
+    commands.PushToPipeline: pipeline.handle_git_push,
+    commands.ReportIgnoredFile: pipeline.record_ignored_build_file,
     commands.ReportPoll: pipeline.record_poll_result,
     commands.WatchStackFiles: pipeline.record_watched_files,
     commands.SetOwnership: pipeline.set_ownership,
-    commands.ReportDomains: domain.report,
-    commands.SetDomainPage: domain.set_page,
+    commands.ReportDomains: domain.merge_health_reports,
+    commands.SetDomainPage: domain.set_custom_page,
     commands.SetCatalogSource: catalog_source.set_source,
     commands.DeleteCatalogSource: catalog_source.delete,
-    commands.AdvanceRestore: restore.advance,
-    commands.BeginFetch: restore.begin_fetch,
-    commands.BeginRestore: restore.begin,
+    commands.AdvanceRestore: stack_restore.advance_restore_stage,
+    commands.BeginFetch: stack_restore.begin_volume_fetch,
+    commands.BeginRestore: stack_restore.begin,
     commands.BeginSwap: restore_swap.begin,
     commands.FinishSwap: restore_swap.finish,
-    commands.PlaceRestore: restore.place,
-    commands.ReleaseRestore: restore.release,
-    commands.ReportFetch: restore.record_fetch_progress,
-    commands.ReportHostPath: restore.record_host_path_progress,
-    commands.SetStackCheckpoint: stack.set_checkpoint,
-    commands.SetStackRendering: stack_rendering.set_rendering,
+    commands.PlaceRestore: stack_restore.assign_volume_nodes,
+    commands.ReleaseRestore: stack_restore.release,
+    commands.ReportFetch: stack_restore.record_fetch_progress,
+    commands.ReportHostPath: stack_restore.record_host_path_progress,
+    commands.SetStackCheckpoint: stack_checkpoint.set_checkpoint,
+    commands.SetStackRendering: stack_rendering.store_rendered_specs,
     commands.BeginStackDeploy: stack_deploy.begin,
-    commands.AdvanceStackDeploy: stack_deploy.advance,
-    commands.ReportAdoptionProgress: adoption.report_progress,
-    commands.StopAdoptedProject: adoption.stop_project,
-    commands.BindAdoptedVolumes: adoption.bind_volumes,
-    commands.AbortAdoption: adoption.abort,
-    commands.RevertAdoption: adoption.revert,
-    commands.DeleteAdoption: adoption.delete,
-    commands.RecordPullRequest: preview.record,
+    commands.AdvanceStackDeploy: stack_deploy.advance_deploy_step,
+    commands.ReportAdoptionProgress: compose_adoption.record_copy_progress,
+    commands.StopAdoptedProject: compose_adoption.enter_project_stopping_stage,
+    commands.BindAdoptedVolumes: compose_adoption.bind_volumes_to_copied_data,
+    commands.AbortAdoption: compose_adoption.abort,
+    commands.RevertAdoption: compose_adoption.record_adoption_reverted,
+    commands.DeleteAdoption: compose_adoption.delete,
+    commands.RecordPullRequest: preview.record_pull_request,
     commands.EndPreview: preview.end,
     commands.AdvancePreview: preview.advance,
-    commands.SchedulePipeline: pipeline.schedule,
+    commands.SchedulePipeline: pipeline.start_scheduled_run,
     commands.RerunPipeline: pipeline_run.rerun,
     commands.CancelPipelineRun: pipeline_run.cancel,
     commands.AssignPipelineRun: pipeline_run.assign_run_to_node,
-    commands.AdvancePipelineRun: pipeline_run.advance,
+    commands.AdvancePipelineRun: pipeline_run.advance_run_step,
     commands.DeployPipelineRun: pipeline_run.deploy,
     commands.EndPipelineRun: pipeline_run.end,
-    commands.EndPipelineNotice: pipeline_run.delete_delivered_notice,
+    commands.EndPipelineNotice: pipeline_run.delete_delivered_notification,
     commands.CreateCertificate: certificate.create,
-    commands.ReplaceCertificate: certificate.replace_contents,
-    commands.RenewCertificate: certificate.renew,
-    commands.RequestCertificate: certificate.request,
-    commands.ReportOrder: certificate.report_order,
+    commands.ReplaceCertificate: certificate.replace_uploaded_certificate,
+    commands.RenewCertificate: certificate.request_renewal,
+    commands.RequestCertificate: certificate.request_certificate,
+    commands.ReportOrder: certificate.record_acme_order_status,
     commands.IssueCertificate: certificate.record_issued_certificate,
     commands.RecordAcmeAccount: certificate.record_acme_account,
     commands.DeleteCertificate: certificate.delete,
@@ -441,20 +442,20 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
 }
 """The handler of each command that has its own logic."""
 _ROWS: dict[type, Callable[[Draft, Any], AnyOutcome]] = {
-    CreateRow: rows.create,
-    UpdateRow: rows.update,
-    DeleteRow: rows.delete,
+    CreateRow: generic_rows.create,
+    UpdateRow: generic_rows.update,
+    DeleteRow: generic_rows.delete,
 }
 """Generic handlers for commands that only write one row. Such commands need no entry in `_APPLY`."""
 
 
 def apply_command(draft: Draft, command: commands.AnyCommand) -> AnyOutcome:
     """Apply `command` to `draft`. After a Refusal, the draft must not be used."""
-    named = naming.resolve_names(draft, command)
-    return named if isinstance(named, Refusal) else apply_resolved(draft, named)
+    named = name_resolution.resolve_names(draft, command)
+    return named if isinstance(named, Refusal) else apply_resolved_command(draft, named)
 
 
-def apply_resolved(draft: Draft, command: commands.AnyCommand) -> AnyOutcome:
+def apply_resolved_command(draft: Draft, command: commands.AnyCommand) -> AnyOutcome:
     """Apply to `draft` a command whose names are already resolved to row keys (see `naming`)."""
     return get_handler(type(command))(draft, command)
 

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import copy_record, database, volume_data
+from consensus.apply import database_reports, volume_copy_tracking, volume_data_replacement
 from consensus.apply.draft import Draft
-from consensus.model.adoption import AdoptedVolume, Adoption
 from consensus.model.anonymous_volume import AnonymousMount, AppVolumes, SlotVolumes
 from consensus.model.app import App
-from consensus.model.copy_record import Undo, make_unique_engine_name
+from consensus.model.compose_adoption import AdoptedVolume, Adoption
 from consensus.model.stack_deploy import StackDeploy
+from consensus.model.volume_copies import Undo, make_unique_engine_name
 from consensus.queries.backups.restores import find_volume_key
 from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import list_tasks_using_volume
@@ -40,11 +40,11 @@ def assign_engine_volume_names(draft: Draft, row: StackDeploy, adoption: Adoptio
     for app in filter(None, row.objects.apps.values()):
         if app.database is not None:
             mounts = [replace(mount, name=find_key(mount.name)) for mount in app.volumes]
-            database.set_default_volume_policies(draft, replace(app, volumes=mounts))
+            database_reports.set_default_volume_policies(draft, replace(app, volumes=mounts))
     mounted = []
     for name, spec in (*row.objects.apps.items(), *row.objects.jobs.items()):
         if spec is not None:
-            keys = [find_key(mount.name) for mount in spec.all_volumes]
+            keys = [find_key(mount.name) for mount in spec.all_volume_mounts]
             keys += [key for app, key in anonymous if app == name]
             mounted.append((spec, pair_with_local_volumes(draft.state, spec, keys)[1].intersection(keys)))
     state, companions = draft.state, map_comounted_volumes(mounted)
@@ -62,7 +62,7 @@ def assign_engine_volume_names(draft: Draft, row: StackDeploy, adoption: Adoptio
     return replace(adoption, volumes=tuple(map(name_copy, adoption.volumes)))
 
 
-def explain_bind_blocker(state: State, stack: str, adoption: Adoption) -> str:
+def explain_volume_bind_blocker(state: State, stack: str, adoption: Adoption) -> str:
     """Return why a volume cannot be bound to its copied data, or "" if all volumes can."""
     for each in adoption.volumes:
         volume = find_row_by_name(state, "volumes", stack, each.name)
@@ -78,17 +78,17 @@ def bind_copied_data(draft: Draft, stack: str, adoption: Adoption) -> None:
     undo = Undo(cause="the adoption of its compose project", index=draft.index, expires=False)
     for each in adoption.volumes:
         volume = find_row_by_name(draft.state, "volumes", stack, each.name)
-        volume_data.swap(draft, volume, adoption.node_id, each.engine_name, undo)
+        volume_data_replacement.swap_unused_volume_data(draft, volume, adoption.node_id, each.engine_name, undo)
 
 
-def discard_copies(draft: Draft, stack: str, adoption: Adoption) -> None:
+def discard_incomplete_copies(draft: Draft, stack: str, adoption: Adoption) -> None:
     """Mark the incomplete copies for deletion by their node.
 
     This is safe: no container has mounted them, and the Compose project still has the data.
     """
     for each in adoption.volumes:
         key = find_volume_key(draft.state, stack, each.name)
-        copy_record.discard_staged(draft, key, stack, adoption.node_id, each.engine_name)
+        volume_copy_tracking.discard_staged_copy(draft, key, stack, adoption.node_id, each.engine_name)
 
 
 def assign_anonymous_volumes(draft: Draft, stack: str, adoption: Adoption) -> None:
@@ -105,7 +105,7 @@ def assign_anonymous_volumes(draft: Draft, stack: str, adoption: Adoption) -> No
         draft.touched_apps.add(app.name)
 
 
-def assign_hostnames(draft: Draft, stack: str, adoption: Adoption) -> None:
+def inherit_compose_hostnames(draft: Draft, stack: str, adoption: Adoption) -> None:
     """Give the stateful replicas the hostnames of the Compose containers that they replace."""
     for each in adoption.hostnames:
         if (app := find_row_by_name(draft.state, "apps", stack, each.app)) is not None:

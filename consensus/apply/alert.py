@@ -8,9 +8,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft
-from consensus.apply.wording import apply_standard_wording
+from consensus.apply.message_wording import apply_standard_wording
 from consensus.commands import AcknowledgeAlert, RaiseAlert, ResolveAlert
-from consensus.log.features import ALERT_KINDS_SINCE
+from consensus.log.feature_levels import ALERT_KINDS_SINCE
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.event import EventType
 from consensus.outcomes import AnyOutcome, Done, not_found
@@ -74,7 +74,7 @@ def acknowledge(draft: Draft, command: AcknowledgeAlert) -> AnyOutcome:
 
 
 def _emit_alert_event(draft: Draft, event_type: EventType, alert: Alert) -> None:
-    draft.emit(
+    draft.emit_event(
         event_type,
         [f"alert/{alert.id}", alert.resource],
         id=alert.id,

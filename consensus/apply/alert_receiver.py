@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.apply import rows
+from consensus.apply import generic_rows
 from consensus.apply.draft import Draft
 from consensus.commands import (
     CreateAlertReceiver,
@@ -14,19 +14,22 @@ from consensus.commands import (
 from consensus.encoding.timestamp import parse_deadline
 from consensus.model.alert_receiver import AlertReceiver, SentAlert, Silence, make_sent_alert_id
 from consensus.outcomes import AnyOutcome, Done, Refusal, invalid, not_found
-from consensus.queries.apps import data_uses
+from consensus.queries.apps import secret_and_config_usage
 
 
 def create(draft: Draft, command: CreateAlertReceiver) -> AnyOutcome:
-    return _check_secret_exists(draft, command.row) or rows.create(draft, command)
+    return _check_secret_exists(draft, command.row) or generic_rows.create(draft, command)
 
 
 def update(draft: Draft, command: UpdateAlertReceiver) -> AnyOutcome:
-    return _check_secret_exists(draft, command.row) or rows.update(draft, command)
+    return _check_secret_exists(draft, command.row) or generic_rows.update(draft, command)
 
 
 def _check_secret_exists(draft: Draft, receiver: AlertReceiver) -> Refusal | None:
-    if not receiver.secret or data_uses.resolve_secret(draft.state, receiver.secret) is not None:
+    if (
+        not receiver.secret
+        or secret_and_config_usage.find_secret_key_by_reference(draft.state, receiver.secret) is not None
+    ):
         return None
     return invalid(f"{receiver.kind}.secret: there is no secret {receiver.secret!r}")
 
@@ -35,7 +38,7 @@ def delete(draft: Draft, command: DeleteAlertReceiver) -> AnyOutcome:
     for row in sorted(draft.state.sent_alerts.values(), key=lambda row: row.id):
         if row.receiver == command.name:
             draft.delete(SentAlert, row.id)
-    return rows.delete(draft, command)
+    return generic_rows.delete(draft, command)
 
 
 def record_sent_alerts(draft: Draft, command: RecordSentAlerts) -> AnyOutcome:
@@ -54,4 +57,4 @@ def create_silence(draft: Draft, command: CreateSilence) -> AnyOutcome:
     for silence in sorted(draft.state.silences.values(), key=lambda silence: silence.name):
         if parse_deadline(silence.until) <= draft.time_s:
             draft.delete(Silence, silence.name)
-    return rows.create(draft, command)
+    return generic_rows.create(draft, command)

@@ -12,9 +12,9 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from consensus.apply import copy_record
+from consensus.apply import volume_copy_tracking
 from consensus.apply.draft import Draft
-from consensus.apply.task import retire
+from consensus.apply.task import mark_for_removal
 from consensus.apply.volume import bind_as_empty_volume
 from consensus.apply.volume import create as create_volume
 from consensus.commands import AdoptAnonymousVolumes, ClaimAnonymousVolumes, CreateVolume, EndVolumeAdoption
@@ -26,25 +26,25 @@ from consensus.model.anonymous_volume import (
     SlotVolumes,
     TaskVolumes,
     VolumeAdoption,
-    slot_key,
+    get_replica_slot_key,
 )
 from consensus.model.app_spec import STACK_LABEL
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
-from consensus.queries.namespaces import make_namespace_lookup
+from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.queries.volumes.volume_groups import find_group
-from consensus.queries.volumes.writers import belongs_to_app
+from consensus.queries.volumes.single_writer_rule import belongs_to_app
+from consensus.queries.volumes.volume_groups import find_volume_group
 from consensus.store.anonymous_volumes import find_slot_volumes, is_volume_abandoned, list_anonymous_mounts
-from consensus.store.names import make_key
+from consensus.store.name_resolution import make_row_key
 
 _MAX_PREFIX_LENGTH = 44
 """Maximum length of a volume name's prefix, so that with the slot and random suffix it fits 63 characters."""
 
 
-def claim_for_container(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
+def claim_volumes_for_container(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
     task = _find_task_on_node(draft, command.node_id, command.task_id)
     if isinstance(task, Refusal):
         return task
@@ -67,28 +67,28 @@ def claim_for_container(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutc
     volumes = [draft.state.volumes[mount.volume] for mount in found]
     # Retire the task if a volume is moving: the move has stopped the volume's other users, and would wait for this one
     # to end.
-    is_moving = any((group := find_group(draft.state, each.name)) and group.is_stopping for each in volumes)
+    is_moving = any((group := find_volume_group(draft.state, each.name)) and group.is_stopping for each in volumes)
     if is_moving or any(volume.is_bound and volume.node_id not in (None, task.node_id) for volume in volumes):
         _store_slot_volumes(draft, task, _with_mounts_in_use(slot, found))
-        retire(draft, task)
+        mark_for_removal(draft, task)
         return Done()
     for volume in volumes:
         if volume.type == "local" and volume.node_id is None:
             # A user has recreated a deleted volume under the same name.
             bind_as_empty_volume(draft, volume, task)
     missing = [path for path in command.paths if path not in {mount.path for mount in found}]
-    mounts = [*found, *(_create(draft, task, command.container, path) for path in missing)]
+    mounts = [*found, *(_create_anonymous_volume(draft, task, command.container, path) for path in missing)]
     dropped = [mount for mount in slot.used if mount.container == command.container]
     slot = replace(slot, used=tuple(m for m in slot.used if m not in dropped), unused=(*slot.unused, *dropped))
     _store_slot_volumes(draft, task, _with_mounts_in_use(slot, mounts), left_behind)
-    _put_task_mounts(draft, task, mounts)
+    _store_task_anonymous_mounts(draft, task, mounts)
     for mount in mounts:
         # Only now is it known which other volumes a new volume is mounted with, which affects where it is stored.
-        copy_record.correct_pool_placement(draft, mount.volume, command.node_id)
+        volume_copy_tracking.assign_uncreated_copy_to_pool(draft, mount.volume, command.node_id)
     return Done()
 
 
-def adopt(draft: Draft, command: AdoptAnonymousVolumes) -> AnyOutcome:
+def adopt_engine_volumes(draft: Draft, command: AdoptAnonymousVolumes) -> AnyOutcome:
     """Register the engine volumes of an existing container, to be copied into managed anonymous volumes.
 
     Each source gets a new volume, so that a copy never overwrites data. The new volume is normally assigned to the
@@ -104,11 +104,11 @@ def adopt(draft: Draft, command: AdoptAnonymousVolumes) -> AnyOutcome:
     mounts = []
     for path, source in sorted(command.sources.items()):
         if (command.container, path) not in known:
-            mounts.append(_create(draft, task, command.container, path))
+            mounts.append(_create_anonymous_volume(draft, task, command.container, path))
             copy = find_live_copy(draft.state, mounts[-1].volume, command.node_id)
             assert copy is not None
             draft.put(VolumeAdoption(copy.volume, command.node_id, source, copy.line))
-    _put_task_mounts(draft, task, mounts)
+    _store_task_anonymous_mounts(draft, task, mounts)
     app = draft.state.apps.get(task.app)
     if not mounts or app is None or not belongs_to_app(app, task):
         return Done()
@@ -124,11 +124,11 @@ def adopt(draft: Draft, command: AdoptAnonymousVolumes) -> AnyOutcome:
             list_anonymous_mounts(draft.state, other)
         )
         if started_empty and not draft.state.is_on_standby(other):
-            retire(draft, other)
+            mark_for_removal(draft, other)
     return Done()
 
 
-def end_adoption(draft: Draft, command: EndVolumeAdoption) -> AnyOutcome:
+def end_volume_adoption(draft: Draft, command: EndVolumeAdoption) -> AnyOutcome:
     adoption = draft.state.volume_adoptions.get(command.volume)
     if adoption is not None and adoption.node_id == command.node_id:
         draft.delete(VolumeAdoption, command.volume)
@@ -142,12 +142,12 @@ def _find_task_on_node(draft: Draft, node_id: str, task_id: str) -> Task | Refus
     return task
 
 
-def _create(draft: Draft, task: Task, container: str, path: str) -> AnonymousMount:
+def _create_anonymous_volume(draft: Draft, task: Task, container: str, path: str) -> AnonymousMount:
     """Create a volume on the task's node, with a name such as ``cache-1-5f3a9c01be``."""
     spec = draft.state.specs[task.app, task.revision]
-    namespace, app = spec.namespace, short(task.app)
+    namespace, app = spec.namespace, strip_namespace(task.app)
     prefix = re.sub(r"[^a-z0-9]+", "-", app.lower())[:_MAX_PREFIX_LENGTH].strip("-")
-    name = make_key(
+    name = make_row_key(
         make_namespace_lookup(draft.state, "volumes"), namespace, f"{prefix}-{task.slot}-{draft.generate_id()}"
     )
     labels = {APP_LABEL: app, PATH_LABEL: path}
@@ -170,14 +170,14 @@ def _with_mounts_in_use(slot: SlotVolumes, mounts: Sequence[AnonymousMount]) -> 
 
 def _store_slot_volumes(draft: Draft, task: Task, slot: SlotVolumes, left_behind: Sequence[str] = ()) -> None:
     row = draft.state.app_volumes.get(task.app) or AppVolumes(app=task.app)
-    if row.slots.get(slot_key(task)) == slot and not left_behind:
+    if row.slots.get(get_replica_slot_key(task)) == slot and not left_behind:
         return
     earlier = (name for name in row.left_behind if name in draft.state.volumes)
-    draft.put(replace(row, slots={**row.slots, slot_key(task): slot}, left_behind=(*earlier, *left_behind)))
+    draft.put(replace(row, slots={**row.slots, get_replica_slot_key(task): slot}, left_behind=(*earlier, *left_behind)))
     draft.touched_apps.add(task.app)
 
 
-def _put_task_mounts(draft: Draft, task: Task, mounts: Sequence[AnonymousMount]) -> None:
+def _store_task_anonymous_mounts(draft: Draft, task: Task, mounts: Sequence[AnonymousMount]) -> None:
     if not mounts:
         return
     claimed, places = draft.state.task_volumes.get(task.id), {mount.place for mount in mounts}

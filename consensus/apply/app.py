@@ -7,37 +7,37 @@ from heapq import nsmallest
 
 from msgspec.structs import replace
 
-from consensus.apply import database, legacy_conflicts
-from consensus.apply.data_pins import check_secrets_and_configs, find_newest_versions, pin_versions
+from consensus.apply import database_reports, legacy_conflicts
 from consensus.apply.draft import Draft
 from consensus.apply.http_route import check_domain_port_conflict, check_route_conflict
-from consensus.apply.namespace import check_foreign_references
-from consensus.apply.rollout import fail_unfinished_deployments, scale_deployment
+from consensus.apply.namespace_isolation import check_cross_namespace_references
+from consensus.apply.replica_slots import choose_free_slots, choose_tasks_to_remove, desired_tasks_by_slot
+from consensus.apply.rollout import fail_unfinished_deployments, scale_app_during_deployment
+from consensus.apply.secret_version_pins import check_secrets_and_configs_exist, find_newest_versions, pin_versions
 from consensus.apply.security_policy import check_image_policies
 from consensus.apply.service import create_app_services, delete_unused_services, refuse_taken_port
-from consensus.apply.slots import choose_free_slots, desired_tasks_by_slot, surplus
-from consensus.apply.stack import drop_checkpoint_if_no_apps
-from consensus.apply.task import create_task, retire
-from consensus.apply.volume import check_volume_ownership, ensure_volumes
+from consensus.apply.stack_checkpoint import drop_checkpoint_if_no_apps
+from consensus.apply.task import create_task, mark_for_removal
+from consensus.apply.volume import check_volume_ownership, create_missing_volumes
 from consensus.commands import DeleteApp, DeployApp, RestartApp, ScaleApp, StartApp, StopApp
-from consensus.log.features import APP_EVENTS, TENANTS
+from consensus.log.feature_levels import APP_EVENTS, TENANTS
 from consensus.model.anonymous_volume import AppVolumes
 from consensus.model.app import App, Revision, StoppedApp
 from consensus.model.app_spec import AppSpec
-from consensus.model.autoscale import Autoscaled
+from consensus.model.autoscale import LastAutoscaleChange
 from consensus.model.event import EventType
 from consensus.model.namespace import format_for_url
-from consensus.model.network import Network, in_ranges
 from consensus.model.node import HostPort
+from consensus.model.overlay_network import Network, in_ranges
 from consensus.model.priority import BUILT_IN, DEFAULT, PriorityClass
 from consensus.model.published_port import PublishedPort
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Deployed, Done, Refusal, RefusalCode, Scaled, conflict, invalid, not_found
-from consensus.queries.apps.dependencies import count_replicas_before_stop, is_stopped, list_ended_replicas
-from consensus.queries.apps.followed_apps import record_dependency_versions
+from consensus.queries.apps.dependencies import count_replicas_before_stop, is_app_stopped, list_ended_replicas
+from consensus.queries.apps.dependency_restarts import record_dependency_versions
 from consensus.queries.apps.stop_order import has_dependents
-from consensus.queries.security.confinement import should_confine_workload
-from consensus.queries.stacks.operations import explain_upgrade_refusal
+from consensus.queries.security.process_engine_confinement import should_confine_workload
+from consensus.queries.stacks.operation_conflicts import explain_database_change_refusal
 from consensus.queries.stacks.stack_state import rolls_back_to_stopped
 from consensus.store.anonymous_volumes import list_slots_with_data
 
@@ -48,7 +48,7 @@ The leader handles the rest later (`hivemind.orchestrator.apps.replicas`).
 """
 
 
-def deploy(draft: Draft, command: DeployApp) -> AnyOutcome:
+def create_app(draft: Draft, command: DeployApp) -> AnyOutcome:
     spec = command.spec
     if spec.is_global:
         # The leader chooses the nodes (`PlaceGlobalApp`).
@@ -79,7 +79,7 @@ def deploy(draft: Draft, command: DeployApp) -> AnyOutcome:
 
 def ensure_volumes_and_services(draft: Draft, app: App) -> None:
     """Create the volumes and the services that `app` refers to, if they do not exist."""
-    ensure_volumes(draft, app.spec)
+    create_missing_volumes(draft, app.spec)
     create_app_services(draft, app)
 
 
@@ -89,9 +89,9 @@ def _check_new_app(draft: Draft, spec: AppSpec) -> Refusal | None:
     if spec.name in draft.state.jobs:
         return conflict(f"a job is called {spec.name!r}: its containers and the app's could not be told apart")
     return (
-        check_foreign_references(draft, spec)
+        check_cross_namespace_references(draft, spec)
         or check_volume_ownership(draft, spec, spec.replicas)
-        or check_secrets_and_configs(draft, spec)
+        or check_secrets_and_configs_exist(draft, spec)
         or check_priority_class(draft, spec)
         or check_port_conflict(draft, spec)
         or check_domain_port_conflict(draft, spec)
@@ -148,7 +148,7 @@ def check_port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
 
     This covers both the ports that the spec publishes and the ports that its replicas bind through host networking.
     """
-    contested = draft.state.find_contested_ports(((port.port, port.protocol) for port in spec.bound_ports), but="")
+    contested = draft.state.find_possibly_taken_ports(((port.port, port.protocol) for port in spec.bound_ports), but="")
     for bound in sorted(HostPort(*key) for key in contested):
         everywhere = PublishedPort(bound.port, bound.protocol)
         owner = draft.state.find_app_publishing_port(everywhere)
@@ -158,7 +158,7 @@ def check_port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
             return refuse_taken_port(draft, everywhere, noun, owner or service or "", spec.namespace)
     if not spec.ports:
         return None
-    contested = draft.state.find_contested_ports(spec.published_addresses, but=spec.name)
+    contested = draft.state.find_possibly_taken_ports(spec.published_addresses, but=spec.name)
     addresses = {address for addresses in set(spec.published_addresses.values()) for address in addresses}
     virtual = {address for address in addresses if address and _is_overlay_address(draft, address)}
     for i, given in enumerate(spec.ports if contested or virtual else ()):
@@ -181,7 +181,7 @@ def _is_overlay_address(draft: Draft, address: str) -> bool:
     return in_ranges((*network.ranges, *network.ranges6, network.service_range), address)
 
 
-def check_scalable(app: App) -> Refusal | None:
+def check_app_not_global(app: App) -> Refusal | None:
     if not app.spec.is_global:
         return None
     return conflict(
@@ -197,8 +197,8 @@ def check_replica_bounds(app: App, replicas: int) -> Refusal | None:
     """
     if app.spec.database is not None and replicas > 1:
         return conflict(f"replicas: expected 1 at most, got {replicas}: app {app.name!r} is a database")
-    own = {mount.name for mount in app.spec.all_volumes if mount.per_replica}
-    written = app.spec.written_volumes.items()
+    own = {mount.name for mount in app.spec.all_volume_mounts if mount.per_replica}
+    written = app.spec.sharing_by_writable_volume.items()
     alone = next((name for name, shared in written if shared is False and name not in own), None)
     if alone is not None and replicas > 1:
         return conflict(
@@ -206,7 +206,7 @@ def check_replica_bounds(app: App, replicas: int) -> Refusal | None:
             " shared: false"
         )
     autoscale = app.spec.autoscale
-    if autoscale is None or autoscale.within(replicas) == replicas:
+    if autoscale is None or autoscale.clamp(replicas) == replicas:
         return None
     return conflict(
         f"replicas: expected {autoscale.min} to {autoscale.max}, the bounds of autoscale of app {app.name!r},"
@@ -214,12 +214,14 @@ def check_replica_bounds(app: App, replicas: int) -> Refusal | None:
     )
 
 
-def _record_autoscaling(draft: Draft, app: App, command: ScaleApp) -> App | Refusal:
+def _with_autoscaler_decision(draft: Draft, app: App, command: ScaleApp) -> App | Refusal:
     """Return `app` with the autoscaler's decision recorded, or a refusal if that decision is stale."""
     autoscale, previous = app.spec.autoscale, app.spec.replicas
-    if autoscale is None or previous != command.previous or autoscale.within(command.replicas) != command.replicas:
+    if autoscale is None or previous != command.previous or autoscale.clamp(command.replicas) != command.replicas:
         return conflict(f"app {app.name!r} has changed meanwhile")
-    done = Autoscaled(at_s=draft.time_s, previous_replicas=previous, replicas=command.replicas, reason=command.reason)
+    done = LastAutoscaleChange(
+        at_s=draft.time_s, previous_replicas=previous, replicas=command.replicas, reason=command.reason
+    )
     return replace(app, autoscaled=done)
 
 
@@ -228,27 +230,27 @@ def scale(draft: Draft, command: ScaleApp, *, by_leader: bool = False) -> AnyOut
     app = draft.state.apps.get(command.name)
     if app is None:
         return not_found("app", command.name)
-    refusal = check_scalable(app) or (None if command.reason else check_replica_bounds(app, command.replicas))
+    refusal = check_app_not_global(app) or (None if command.reason else check_replica_bounds(app, command.replicas))
     refusal = refusal or check_volume_ownership(draft, app.spec, command.replicas)
     if refusal is not None:
         return refusal
     previous = app.spec.replicas
     if command.replicas > previous and (
-        upgrading := explain_upgrade_refusal(draft.state, app.name)
+        upgrading := explain_database_change_refusal(draft.state, app.name)
         or legacy_conflicts.explain_upgrade_conflict(draft.state, app.name)
     ):
         return conflict(upgrading)
     if command.reason:
-        noted = _record_autoscaling(draft, app, command)
+        noted = _with_autoscaler_decision(draft, app, command)
         if isinstance(noted, Refusal):
             return noted
         app = noted
     app = replace(app, spec=replace(app.spec, replicas=command.replicas), updated_at_s=draft.time_s)
     draft.put_app(app)
-    _emit_scaled(draft, app, previous, command.reason or "by hand")
+    _emit_app_scaled_event(draft, app, previous, command.reason or "by hand")
     if app.name in draft.state.changing_apps:
         # The deployment decides which revision new replicas get, so the leader creates and removes them.
-        scale_deployment(draft, app, command.replicas)
+        scale_app_during_deployment(draft, app, command.replicas)
         return Scaled(name=app.name, previous_replicas=previous, new_replicas=command.replicas, created=[], removed=[])
     if by_leader or max(previous, command.replicas) > MAX_TASKS_PER_COMMAND:
         return Scaled(name=app.name, previous_replicas=previous, new_replicas=command.replicas, created=[], removed=[])
@@ -262,9 +264,9 @@ def scale(draft: Draft, command: ScaleApp, *, by_leader: bool = False) -> AnyOut
         # A different slot would have different data, so leave occupied slots for the leader to fill later.
         free = [slot for slot in choose_free_slots(slots, lacking, with_data) if slot not in taken]
     created = [create_task(draft, app, slot).id for slot in free]
-    removed = surplus(draft.state, slots, command.replicas)
+    removed = choose_tasks_to_remove(draft.state, slots, command.replicas)
     for task in removed:
-        retire(draft, task)
+        mark_for_removal(draft, task)
     return Scaled(
         name=app.name,
         previous_replicas=previous,
@@ -292,7 +294,7 @@ def start(draft: Draft, command: StartApp) -> AnyOutcome:
     app = draft.state.apps.get(command.name)
     if app is None:
         return not_found("app", command.name)
-    if is_stopped(draft.state, app):
+    if is_app_stopped(draft.state, app):
         if not app.spec.is_global:
             replicas = count_replicas_before_stop(draft.state, app) or command.replicas
             return scale(draft, ScaleApp(name=app.name, replicas=replicas))
@@ -301,23 +303,23 @@ def start(draft: Draft, command: StartApp) -> AnyOutcome:
     elif app.spec.replicas and rolls_back_to_stopped(draft.state, app):
         # A rollback is about to stop this app, but other apps that start now may depend on it.
         draft.put_app(app := replace(app, updated_at_s=draft.time_s))
-        scale_deployment(draft, app, app.spec.replicas)
+        scale_app_during_deployment(draft, app, app.spec.replicas)
     ended = list_ended_replicas(draft.state, app)
     if len(ended) > MAX_TASKS_PER_COMMAND:
         restart(draft, RestartApp(app.name))
     for task in ended[:MAX_TASKS_PER_COMMAND]:
-        retire(draft, task)
+        mark_for_removal(draft, task)
     replicas, removed = app.spec.replicas, [task.id for task in ended[:MAX_TASKS_PER_COMMAND]]
     return Scaled(name=app.name, previous_replicas=replicas, new_replicas=replicas, created=[], removed=removed)
 
 
 def _emit_app_event(draft: Draft, event: EventType, app: App, **data: object) -> None:
     if draft.state.feature_level >= APP_EVENTS:
-        draft.emit(event, [f"app/{app.name}"], name=app.name, app=app.name, **data)
+        draft.emit_event(event, [f"app/{app.name}"], name=app.name, app=app.name, **data)
 
 
-def _emit_scaled(draft: Draft, app: App, previous: int, reason: str) -> None:
-    draft.emit(
+def _emit_app_scaled_event(draft: Draft, app: App, previous: int, reason: str) -> None:
+    draft.emit_event(
         EventType.APP_SCALED,
         [f"app/{app.name}"],
         name=app.name,
@@ -344,15 +346,15 @@ def delete(draft: Draft, command: DeleteApp) -> AnyOutcome:
     if app is None:
         return not_found("app", command.name)
     fail_unfinished_deployments(draft, app)
-    database.label_volume_with_image(draft, app)
-    database.delete_database_record(draft, app.name)
+    database_reports.label_volume_with_image(draft, app)
+    database_reports.delete_database_record(draft, app.name)
     draft.delete_app(app)
     if app.name in draft.state.app_volumes:
         # The volumes stay. As with Docker, a new app of this name starts with new ones.
         draft.delete(AppVolumes, app.name)
     _emit_app_event(draft, EventType.APP_DELETED, app)
     for task_id in nsmallest(MAX_TASKS_PER_COMMAND, draft.state.task_ids_by_app.get(app.name, ())):
-        retire(draft, draft.state.tasks[task_id])
+        mark_for_removal(draft, draft.state.tasks[task_id])
     delete_unused_services(draft, app.service_names, app.name)
     drop_checkpoint_if_no_apps(draft, app.spec.namespace)
     return Done()

@@ -10,29 +10,29 @@ from msgspec.structs import asdict, replace
 from consensus import commands
 from consensus.apply import alert
 from consensus.apply.draft import Draft
-from consensus.log.features import CORRECTED_TIMES, RECORDED_FAILURES
+from consensus.log.feature_levels import CORRECTED_TIMES, RECORDED_FAILURES
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup_policy import (
     POLICY_ID,
     BackupCheck,
     BackupPolicy,
     CheckReport,
-    PointResult,
-    PointRun,
+    FinishedStackBackup,
+    RunningStackBackup,
     StackBackup,
 )
 from consensus.model.event import EventType
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.recovery_point import make_point_id
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.queries.backups.backup_checks import describe_damage, describe_orphan_snapshots
+from consensus.queries.backups.backup_checks import describe_damaged_recovery_points, describe_orphan_snapshots
 from consensus.queries.backups.stack_backups import (
     NO_POLICY,
     apply_existence_check,
     describe_lost_backup,
-    explain_suspension,
+    explain_suspended_backups,
     find_expected_backup,
-    get_stack_backup,
+    get_stack_backup_state,
     is_covered_by_policy,
     list_data_volumes,
 )
@@ -87,7 +87,7 @@ def _reset_backup_results(draft: Draft) -> None:
         draft.put(new)
         alert.resolve_alert_of_kind(draft, AlertKind.RESTORE_TEST_FAILED, stack)
         alert.resolve_alert_of_kind(draft, _FAILED, stack)
-        _update_check_alerts(draft, stack)
+        _update_backup_damage_alerts(draft, stack)
 
 
 def forget_cluster(draft: Draft) -> None:
@@ -96,11 +96,11 @@ def forget_cluster(draft: Draft) -> None:
     """
     for _, row in sorted(draft.state.stack_backups.items()):
         draft.put(replace(row, running=None, is_requested=False, last_check=None))
-        _update_check_alerts(draft, row.stack)
+        _update_backup_damage_alerts(draft, row.stack)
 
 
-def set_stack_settings(draft: Draft, command: commands.SetStackBackupSettings) -> AnyOutcome:
-    row, included = get_stack_backup(draft.state, command.stack), set(command.settings.include or ())
+def set_stack_backup_settings(draft: Draft, command: commands.SetStackBackupSettings) -> AnyOutcome:
+    row, included = get_stack_backup_state(draft.state, command.stack), set(command.settings.include or ())
     if command.included_by is None and not included.issubset(row.settings.include or ()):
         return conflict(f"the included host paths of stack {row.stack} have changed meanwhile")
     included_by = (command.included_by or row.included_by) if included else None
@@ -108,37 +108,37 @@ def set_stack_settings(draft: Draft, command: commands.SetStackBackupSettings) -
     return Done()
 
 
-def request(draft: Draft, command: commands.RequestStackBackups) -> AnyOutcome:
+def request_stack_backups(draft: Draft, command: commands.RequestStackBackups) -> AnyOutcome:
     policy = draft.state.backup_policy
-    if (reason := explain_suspension(draft.state)) or policy is None:
+    if (reason := explain_suspended_backups(draft.state)) or policy is None:
         return conflict(reason)
     for stack in command.stacks:
         if not is_covered_by_policy(draft.state, stack):
             return not_found("stack", stack)
-        draft.put(replace(get_stack_backup(draft.state, stack), is_requested=True))
+        draft.put(replace(get_stack_backup_state(draft.state, stack), is_requested=True))
     if command.with_state:
         draft.put(replace(policy, uploads=replace(policy.uploads, requested=policy.uploads.requested + 1)))
     return Done()
 
 
 def begin_stack_backup(draft: Draft, command: commands.BeginStackBackup) -> AnyOutcome:
-    row, cluster = get_stack_backup(draft.state, command.stack), draft.state.cluster
-    if (reason := explain_suspension(draft.state)) or cluster is None:
+    row, cluster = get_stack_backup_state(draft.state, command.stack), draft.state.cluster
+    if (reason := explain_suspended_backups(draft.state)) or cluster is None:
         return conflict(reason)
     if row.running is not None or command.number != row.next_number:
         return conflict(f"backup {command.number} of stack {row.stack} is not the next one")
     point = make_point_id(draft.time_s, f"{cluster.id} {row.stack} {draft.index}")
-    run = PointRun(number=command.number, point=point, started_at_s=draft.time_s)
+    run = RunningStackBackup(number=command.number, point=point, started_at_s=draft.time_s)
     draft.put(replace(row, running=run, next_number=run.number + 1, is_requested=False))
     _emit_stack_backup_event(draft, EventType.STACK_BACKUP_STARTED, row.stack, point, "")
     return Done()
 
 
-def end(draft: Draft, command: commands.EndStackBackup) -> AnyOutcome:
-    row, report, stack = get_stack_backup(draft.state, command.stack), command.report, command.stack
+def end_stack_backup(draft: Draft, command: commands.EndStackBackup) -> AnyOutcome:
+    row, report, stack = get_stack_backup_state(draft.state, command.stack), command.report, command.stack
     if row.running is None or row.running.point != command.point:
         return conflict(f"backup {command.point} of stack {stack} is not running")
-    result = PointResult(**asdict(row.running), ended_at_s=draft.time_s, report=report)
+    result = FinishedStackBackup(**asdict(row.running), ended_at_s=draft.time_s, report=report)
     if draft.state.feature_level >= RECORDED_FAILURES:
         # Bound the list: during a storage outage, only the first and the latest failures can have left data.
         earlier = (
@@ -148,7 +148,9 @@ def end(draft: Draft, command: commands.EndStackBackup) -> AnyOutcome:
         row = replace(row, unstored=() if report.is_stored else (*earlier, result.point))
     if not report.error:
         if draft.state.feature_level >= CORRECTED_TIMES:
-            saved = (each for each in list_data_volumes(draft.state, stack) if short(each.name) in report.volumes)
+            saved = (
+                each for each in list_data_volumes(draft.state, stack) if strip_namespace(each.name) in report.volumes
+            )
             postdated_s = tuple(each.created_at_s for each in saved if each.created_at_s > draft.time_s)
             result = replace(result, postdated_s=postdated_s)
         draft.put(replace(row, running=None, last=result, last_good=result, failures=0, lost=None))
@@ -166,7 +168,7 @@ def end(draft: Draft, command: commands.EndStackBackup) -> AnyOutcome:
 
 
 def forget_recovery_point(draft: Draft, command: commands.ForgetRecoveryPoint) -> AnyOutcome:
-    row = get_stack_backup(draft.state, command.stack)
+    row = get_stack_backup_state(draft.state, command.stack)
     if row.last_good is not None and row.last_good.point == command.point:
         draft.put(row := replace(row, last_good=None))
     if (check := row.last_check) is not None:
@@ -176,17 +178,17 @@ def forget_recovery_point(draft: Draft, command: commands.ForgetRecoveryPoint) -
             orphans=tuple(each for each in check.report.orphans if each != command.point),
         )
         draft.put(replace(row, last_check=replace(check, report=report)))
-        _update_check_alerts(draft, row.stack)
+        _update_backup_damage_alerts(draft, row.stack)
     return Done()
 
 
-def record_point_presence(draft: Draft, command: commands.RecordPointPresence) -> AnyOutcome:
-    _store_point_presence(draft, command.stack, command.point, command.problem)
+def record_recovery_point_presence(draft: Draft, command: commands.RecordPointPresence) -> AnyOutcome:
+    _store_recovery_point_presence(draft, command.stack, command.point, command.problem)
     return Done()
 
 
-def _store_point_presence(draft: Draft, stack: str, point: str, problem: str) -> None:
-    known = get_stack_backup(draft.state, stack)
+def _store_recovery_point_presence(draft: Draft, stack: str, point: str, problem: str) -> None:
+    known = get_stack_backup_state(draft.state, stack)
     if (row := apply_existence_check(known, point, problem)) == known:
         return
     draft.put(row)
@@ -198,8 +200,8 @@ def _store_point_presence(draft: Draft, stack: str, point: str, problem: str) ->
         alert.resolve_alert_of_kind(draft, _FAILED, stack)
 
 
-def record_check(draft: Draft, command: commands.RecordBackupCheck) -> AnyOutcome:
-    row = get_stack_backup(draft.state, command.stack)
+def record_repository_check(draft: Draft, command: commands.RecordBackupCheck) -> AnyOutcome:
+    row = get_stack_backup_state(draft.state, command.stack)
     if row.last is None or row.next_number != command.next_number:
         return conflict(f"the backups of stack {row.stack} have changed during the check")
     if command.report is None:
@@ -211,17 +213,17 @@ def record_check(draft: Draft, command: commands.RecordBackupCheck) -> AnyOutcom
 def _store_check_report(draft: Draft, stack: str, report: CheckReport | None) -> None:
     """Store a repository check's report, if any, and update the last good backup and the alerts to match it."""
     if report is not None:
-        row = get_stack_backup(draft.state, stack)
+        row = get_stack_backup_state(draft.state, stack)
         draft.put(replace(row, last_check=BackupCheck(report=report, checked_at_s=draft.time_s)))
         if (good := find_expected_backup(row)) is not None and good.point in report.points:
-            _store_point_presence(draft, stack, good.point, report.damaged.get(good.point, ""))
-    _update_check_alerts(draft, stack)
+            _store_recovery_point_presence(draft, stack, good.point, report.damaged.get(good.point, ""))
+    _update_backup_damage_alerts(draft, stack)
 
 
-def _update_check_alerts(draft: Draft, stack: str) -> None:
-    row = get_stack_backup(draft.state, stack)
+def _update_backup_damage_alerts(draft: Draft, stack: str) -> None:
+    row = get_stack_backup_state(draft.state, stack)
     for kind, message in (
-        (AlertKind.BACKUP_DAMAGED, describe_damage(row)),
+        (AlertKind.BACKUP_DAMAGED, describe_damaged_recovery_points(row)),
         (AlertKind.BACKUP_ORPHANED, describe_orphan_snapshots(stack, row.check.report)),
     ):
         if message:
@@ -230,16 +232,16 @@ def _update_check_alerts(draft: Draft, stack: str) -> None:
             alert.resolve_alert_of_kind(draft, kind, stack)
 
 
-def forget_stack(draft: Draft, command: commands.ForgetStackBackup) -> AnyOutcome:
+def delete_stack_backup_record(draft: Draft, command: commands.ForgetStackBackup) -> AnyOutcome:
     if command.stack in draft.state.stack_backups and not is_covered_by_policy(draft.state, command.stack):
         alert.resolve_alert_of_kind(draft, _FAILED, command.stack)
         alert.resolve_alert_of_kind(draft, AlertKind.RESTORE_TEST_FAILED, command.stack)
         draft.delete(StackBackup, command.stack)
-        _update_check_alerts(draft, command.stack)
+        _update_backup_damage_alerts(draft, command.stack)
     return Done()
 
 
-def record_state_upload(draft: Draft, command: commands.RecordStateUpload) -> AnyOutcome:
+def record_cluster_state_upload(draft: Draft, command: commands.RecordStateUpload) -> AnyOutcome:
     if (policy := draft.state.backup_policy) is None:
         return conflict(NO_POLICY)
     known = policy.uploads
@@ -250,4 +252,4 @@ def record_state_upload(draft: Draft, command: commands.RecordStateUpload) -> An
 
 
 def _emit_stack_backup_event(draft: Draft, event_type: EventType, stack: str, point: str, message: str) -> None:
-    draft.emit(event_type, [f"stack-backup/{stack}"], stack=stack, point=point, message=message)
+    draft.emit_event(event_type, [f"stack-backup/{stack}"], stack=stack, point=point, message=message)

@@ -12,14 +12,14 @@ from msgspec.structs import replace
 
 from consensus.apply.draft import Draft
 from consensus.commands import Batch
+from consensus.cooperative_steps import Steps, run_steps_to_completion
 from consensus.outcomes import AnyOutcome, Batched, Refusal, invalid
-from consensus.steps import Steps, run_steps
 
 Apply = Callable[[Draft, Any], AnyOutcome]
 
 
 def apply(draft: Draft, command: Batch, apply_command: Apply) -> AnyOutcome:
-    return run_steps(apply_in_steps(draft, command, apply_command))
+    return run_steps_to_completion(apply_in_steps(draft, command, apply_command))
 
 
 def apply_in_steps(draft: Draft, command: Batch, apply_command: Apply) -> Steps[AnyOutcome]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import rows
+from consensus.apply import generic_rows
 from consensus.apply.draft import Draft
 from consensus.commands import (
     CreateCloudMachine,
@@ -15,19 +15,19 @@ from consensus.commands import (
     ReportCloudMachine,
     UpdateCloudProvider,
 )
-from consensus.log.features import FINDINGS
+from consensus.log.feature_levels import FINDINGS
 from consensus.model.cloud_machine import CloudMachine, MachinePhase
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.event import EventType
 from consensus.model.join_token import JoinToken
 from consensus.model.namespace import DEFAULT, split
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.store.names import find_or_make_key
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.store.name_resolution import find_or_make_row_key
 
 
 def create_provider(draft: Draft, command: CreateCloudProvider) -> AnyOutcome:
-    return _check_secret_exists(draft, command.row) or rows.create(draft, command)
+    return _check_secret_exists(draft, command.row) or generic_rows.create(draft, command)
 
 
 def update_provider(draft: Draft, command: UpdateCloudProvider) -> AnyOutcome:
@@ -38,7 +38,7 @@ def update_provider(draft: Draft, command: UpdateCloudProvider) -> AnyOutcome:
             return conflict(f"{field}: cannot change, because the provider has machines: {', '.join(machines)}")
         if old is not None and addresses and getattr(new, field) != getattr(old, field):
             return conflict(f"{field}: cannot change, because the provider has floating addresses: {addresses}")
-    return _check_secret_exists(draft, new) or rows.update(draft, command)
+    return _check_secret_exists(draft, new) or generic_rows.update(draft, command)
 
 
 def delete_provider(draft: Draft, command: DeleteCloudProvider) -> AnyOutcome:
@@ -48,7 +48,7 @@ def delete_provider(draft: Draft, command: DeleteCloudProvider) -> AnyOutcome:
         return conflict(f"cloud provider {command.name!r} has node pools, delete them first: {', '.join(pools)}")
     if addresses := _format_floating_addresses(draft, command.name):
         return conflict(f"cloud provider {command.name!r} has floating addresses, delete them first: {addresses}")
-    return rows.delete(draft, command)
+    return generic_rows.delete(draft, command)
 
 
 def _format_floating_addresses(draft: Draft, provider: str) -> str:
@@ -69,7 +69,7 @@ def _check_secret_exists(draft: Draft, provider: CloudProvider) -> Refusal | Non
         return None
     namespace, name = split(provider.secret)
     if (
-        find_or_make_key(make_namespace_lookup(draft.state, "secrets"), namespace or DEFAULT, name)
+        find_or_make_row_key(make_namespace_lookup(draft.state, "secrets"), namespace or DEFAULT, name)
         in draft.state.secrets
     ):
         return None
@@ -88,7 +88,7 @@ def create_machine(draft: Draft, command: CreateCloudMachine) -> AnyOutcome:
         return conflict(f"machine {machine.name!r} already exists")
     if command.token is not None:
         draft.put(command.token)
-    _put(draft, machine)
+    _store_machine_and_emit(draft, machine)
     return Done()
 
 
@@ -101,7 +101,7 @@ def _check_pool_capacity(draft: Draft, name: str) -> Refusal | None:
     return conflict(f"node pool {name!r} has {len(machines)} machines already") if len(machines) >= pool.max else None
 
 
-def report_machine(draft: Draft, command: ReportCloudMachine) -> AnyOutcome:
+def record_machine_phase(draft: Draft, command: ReportCloudMachine) -> AnyOutcome:
     machine = draft.state.cloud_machines.get(command.name)
     if machine is None or machine.operation != command.operation:
         return not_found("machine", command.name)
@@ -110,7 +110,7 @@ def report_machine(draft: Draft, command: ReportCloudMachine) -> AnyOutcome:
     phase = machine.phase if leaves else command.phase
     if phase is MachinePhase.FAILED:
         _revoke_join_token(draft, machine)
-    _put(
+    _store_machine_and_emit(
         draft,
         replace(
             machine,
@@ -124,7 +124,7 @@ def report_machine(draft: Draft, command: ReportCloudMachine) -> AnyOutcome:
     return Done()
 
 
-def delete_machine(draft: Draft, command: DeleteCloudMachine) -> AnyOutcome:
+def request_machine_deletion(draft: Draft, command: DeleteCloudMachine) -> AnyOutcome:
     machine = draft.state.cloud_machines.get(command.name)
     if machine is None:
         return not_found("machine", command.name)
@@ -134,7 +134,7 @@ def delete_machine(draft: Draft, command: DeleteCloudMachine) -> AnyOutcome:
     _revoke_join_token(draft, machine)
     if command.failed and draft.state.feature_level >= FINDINGS:
         machine = replace(machine, failure=command.reason)
-    _put(
+    _store_machine_and_emit(
         draft,
         replace(
             machine,
@@ -147,17 +147,17 @@ def delete_machine(draft: Draft, command: DeleteCloudMachine) -> AnyOutcome:
     return Done()
 
 
-def forget_machine(draft: Draft, command: ForgetCloudMachine) -> AnyOutcome:
+def delete_machine_record(draft: Draft, command: ForgetCloudMachine) -> AnyOutcome:
     machine = draft.state.cloud_machines.get(command.name)
     if machine is None or machine.operation != command.operation:
         return not_found("machine", command.name)
     _revoke_join_token(draft, machine)
     draft.delete(CloudMachine, machine.name)
-    draft.emit(EventType.CLOUD_MACHINE_DELETED, [f"cloud-machine/{machine.name}"], name=machine.name)
+    draft.emit_event(EventType.CLOUD_MACHINE_DELETED, [f"cloud-machine/{machine.name}"], name=machine.name)
     return Done()
 
 
-def _put(draft: Draft, machine: CloudMachine) -> None:
+def _store_machine_and_emit(draft: Draft, machine: CloudMachine) -> None:
     known = draft.state.cloud_machines.get(machine.name)
     if known is None or known.phase is not machine.phase:
         machine = replace(machine, phase_since_s=draft.time_s)
@@ -168,7 +168,7 @@ def _put(draft: Draft, machine: CloudMachine) -> None:
         }.get(machine.phase)
         if event is not None:
             about = [f"cloud-machine/{machine.name}"]
-            draft.emit(event, about, name=machine.name, provider=machine.spec.provider, message=machine.message)
+            draft.emit_event(event, about, name=machine.name, provider=machine.spec.provider, message=machine.message)
     draft.put(machine)
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
+from consensus.apply.deployed_commit import resolve_failed_run_if_deployed
 from consensus.apply.draft import Draft
-from consensus.apply.git_commit import resolve_failed_run_if_deployed
-from consensus.apply.stack_upgrade import derive_stack_states
+from consensus.apply.stack_state_backfill import derive_stack_states
 from consensus.commands import (
     FoundCluster,
     RaiseFeatureLevel,
@@ -15,15 +15,15 @@ from consensus.commands import (
     RotateTokenKey,
     StepCaRotation,
 )
-from consensus.log.features import GUARDED_PLACEMENT, MEASURED_STATES, SAFE_RESTARTS, STACK_INTENT, STACK_STATES
+from consensus.log.feature_levels import GUARDED_PLACEMENT, MEASURED_STATES, SAFE_RESTARTS, STACK_INTENT, STACK_STATES
 from consensus.model.cluster import Cluster
+from consensus.model.feature_level_upgrade import Upgrade
 from consensus.model.secret import DataKey
-from consensus.model.upgrade import Upgrade
 from consensus.outcomes import AnyOutcome, Done, conflict
 from consensus.queries.apps.hostnames import map_engine_hostnames
 from consensus.queries.network.isolation_needs import find_unguarded
-from consensus.queries.security import sealed
-from consensus.store import lookups
+from consensus.queries.security import encrypted_values
+from consensus.store import secondary_indexes
 
 
 def bootstrap(draft: Draft, command: FoundCluster) -> AnyOutcome:
@@ -47,7 +47,7 @@ def rotate_join_secret(draft: Draft, command: RotateJoinSecret) -> AnyOutcome:
     return Done()
 
 
-def rotate_token_key(draft: Draft, command: RotateTokenKey) -> AnyOutcome:
+def rotate_token_signing_key(draft: Draft, command: RotateTokenKey) -> AnyOutcome:
     cluster = draft.state.cluster
     if cluster is None:
         return conflict("the cluster is not founded yet")
@@ -68,8 +68,8 @@ def rotate_token_key(draft: Draft, command: RotateTokenKey) -> AnyOutcome:
 def rotate_member_key(draft: Draft, command: RotateMemberKey) -> AnyOutcome:
     if draft.state.cluster is None or draft.state.cluster.ca_key_sealed not in command.successors:
         return conflict("the key that encrypts secrets was replaced meanwhile")
-    for row in list(sealed.list_rows_with_encryption(draft.state)):
-        changed = sealed.replace_encrypted_values(row, command.successors)
+    for row in list(encrypted_values.list_rows_with_encryption(draft.state)):
+        changed = encrypted_values.replace_encrypted_values(row, command.successors)
         if isinstance(changed, Cluster):
             draft.put_cluster(changed)
         elif changed is not row:
@@ -125,7 +125,7 @@ def raise_feature_level(draft: Draft, command: RaiseFeatureLevel) -> AnyOutcome:
         if cluster.feature_level < STACK_STATES <= command.level:
             derive_stack_states(draft)
         if cluster.feature_level < STACK_INTENT <= command.level:
-            for stack in sorted(draft.state.list_terms(lookups.GIT_STACKS)):
+            for stack in sorted(draft.state.list_terms(secondary_indexes.GIT_STACKS)):
                 resolve_failed_run_if_deployed(draft, stack)
     return Done()
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import versions
+from consensus.apply import secret_config_versions
 from consensus.apply.draft import Draft
 from consensus.commands import CreateConfigFile, DeleteConfigFile, UpdateConfigFile
 from consensus.model.config_file import ConfigVersion
 from consensus.model.event import EventType
 from consensus.model.namespace import format_for_url
-from consensus.model.versions import version_id
+from consensus.model.secret_and_config_versions import make_version_row_key
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 
 
@@ -22,11 +22,11 @@ def create(draft: Draft, command: CreateConfigFile) -> AnyOutcome:
             " it new contents"
         )
     row = replace(row, versions=[], created_at_s=draft.time_s)
-    row = versions.with_version(
+    row = secret_config_versions.add_version(
         draft, row, row.created_by, ConfigVersion, content=command.content, author_rights=command.author_rights
     )
     draft.put(row)
-    versions.emit_version_event(draft, EventType.CONFIG_FILE_CREATED, row)
+    secret_config_versions.emit_version_event(draft, EventType.CONFIG_FILE_CREATED, row)
     return Done()
 
 
@@ -34,17 +34,19 @@ def update(draft: Draft, command: UpdateConfigFile) -> AnyOutcome:
     row = draft.state.config_files.get(command.name)
     if row is None:
         return not_found("config file", command.name)
-    if refusal := versions.update_author_permissions(draft, row, command):
+    if refusal := secret_config_versions.update_author_permissions(draft, row, command):
         return refusal
-    changed = versions.changed(draft, row, command.by, description=command.description, labels=command.labels)
-    newest = draft.state.config_versions[version_id(row.name, row.version)]
+    changed = secret_config_versions.with_updated_fields(
+        draft, row, command.by, description=command.description, labels=command.labels
+    )
+    newest = draft.state.config_versions[make_version_row_key(row.name, row.version)]
     if command.content not in (None, newest.content):
-        changed = versions.with_version(
+        changed = secret_config_versions.add_version(
             draft, changed, command.by, ConfigVersion, content=command.content, author_rights=command.author_rights
         )
     if changed is not row:
         draft.put(changed)
-        versions.emit_version_event(draft, EventType.CONFIG_FILE_UPDATED, changed)
+        secret_config_versions.emit_version_event(draft, EventType.CONFIG_FILE_UPDATED, changed)
     return Done()
 
 
@@ -52,8 +54,8 @@ def delete(draft: Draft, command: DeleteConfigFile) -> AnyOutcome:
     row = draft.state.config_files.get(command.name)
     if row is None:
         return not_found("config file", command.name)
-    refusal = versions.check_unused(draft, row, "config file")
+    refusal = secret_config_versions.check_unused(draft, row, "config file")
     if refusal is None:
-        versions.emit_version_event(draft, EventType.CONFIG_FILE_DELETED, row)
-        versions.forget(draft, row, ConfigVersion)
+        secret_config_versions.emit_version_event(draft, EventType.CONFIG_FILE_DELETED, row)
+        secret_config_versions.delete_with_versions(draft, row, ConfigVersion)
     return refusal or Done()

@@ -9,17 +9,17 @@ from msgspec.structs import replace
 
 from consensus.apply import legacy_conflicts, rollout
 from consensus.apply.app import (
+    check_app_not_global,
     check_dependency_cycle,
     check_port_conflict,
     check_priority_class,
     check_replica_bounds,
-    check_scalable,
 )
-from consensus.apply.data_pins import check_secrets_and_configs, find_newest_versions
+from consensus.apply.deployment_hook import begin_hook, stop_hooks
 from consensus.apply.draft import Draft
-from consensus.apply.hook import begin_hook, stop_hooks
 from consensus.apply.http_route import check_domain_port_conflict, check_route_conflict
-from consensus.apply.namespace import check_foreign_references, check_same_namespace
+from consensus.apply.namespace_isolation import check_cross_namespace_references, check_same_namespace
+from consensus.apply.secret_version_pins import check_secrets_and_configs_exist, find_newest_versions
 from consensus.apply.security_policy import check_image_policies
 from consensus.apply.volume import check_volume_ownership
 from consensus.commands import (
@@ -31,7 +31,7 @@ from consensus.commands import (
     PromoteDeployment,
     RollbackDeployment,
 )
-from consensus.log.features import (
+from consensus.log.feature_levels import (
     CHECKED_ROLLBACKS,
     FIELDS_SINCE,
     OBSERVED_DATABASES,
@@ -40,17 +40,21 @@ from consensus.log.features import (
 )
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
-from consensus.model.deployment import Deployment, DeploymentStatus, Move
+from consensus.model.deployment import Deployment, DeploymentAction, DeploymentStatus
 from consensus.model.event import EventType
 from consensus.model.mounts import VolumeMount
-from consensus.model.strategy import ABTesting, Canary, RollingUpdate
+from consensus.model.update_strategy import ABTesting, Canary, RollingUpdate
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, conflict, invalid, not_found
-from consensus.queries.backups.restores import is_swapping
-from consensus.queries.security.confinement import should_confine_workload
-from consensus.queries.stacks.migrations import find_lost_node
-from consensus.queries.stacks.operations import describe_wait, explain_upgrade_refusal, find_rollout_conflict
-from consensus.queries.volumes.databases import explain_forbidden_slots, explain_major_mismatch
-from consensus.queries.volumes.writers import list_single_writer_volumes
+from consensus.queries.backups.restores import is_swapping_in_restored_data
+from consensus.queries.security.process_engine_confinement import should_confine_workload
+from consensus.queries.stacks.migrations import find_lost_migration_node
+from consensus.queries.stacks.operation_conflicts import (
+    describe_wait,
+    explain_database_change_refusal,
+    find_rollout_conflict,
+)
+from consensus.queries.volumes.databases import explain_major_version_mismatch, explain_replication_slot_conflict
+from consensus.queries.volumes.single_writer_rule import list_single_writer_volumes
 
 MAX_PENDING_DEPLOYMENTS = 20
 """Maximum number of pending deployments per app. Beyond that, the oldest are cancelled."""
@@ -63,7 +67,7 @@ def create(draft: Draft, command: CreateDeployment) -> AnyOutcome:
     change = command.change
     refusal = None
     if change.replicas is not None:
-        refusal = check_scalable(app) or check_replica_bounds(app, change.replicas)
+        refusal = check_app_not_global(app) or check_replica_bounds(app, change.replicas)
     if refusal is not None:
         return refusal
     if not app.confined and should_confine_workload(draft.state, draft.reach):
@@ -90,7 +94,7 @@ def create(draft: Draft, command: CreateDeployment) -> AnyOutcome:
     )
     draft.put_deployment(deployment)
     if command.execute:
-        refusal = _begin(draft, deployment)
+        refusal = _validate_and_begin(draft, deployment)
         if refusal is not None and command.reason and not app.rollout:
             _store_as_failed(draft, app, deployment, refusal.message)
         elif refusal is not None:
@@ -123,35 +127,35 @@ def _cancel_pending(draft: Draft, deployment: Deployment, message: str) -> None:
     rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_ROLLED_BACK, given_up)
 
 
-def execute(draft: Draft, command: ExecuteDeployment) -> AnyOutcome:
+def start_pending_deployment(draft: Draft, command: ExecuteDeployment) -> AnyOutcome:
     deployment = draft.state.deployments.get(command.deployment_id)
     if deployment is None:
         return not_found("deployment", command.deployment_id)
     if deployment.status is not DeploymentStatus.PENDING:
         reason = deployment.message if deployment.started_at_s is None else "it was executed already"
         return conflict(f"deployment {deployment.id!r} is {deployment.status}: {reason}")
-    return _begin(draft, deployment) or Done()
+    return _validate_and_begin(draft, deployment) or Done()
 
 
-def _begin(draft: Draft, deployment: Deployment) -> Refusal | None:
+def _validate_and_begin(draft: Draft, deployment: Deployment) -> Refusal | None:
     app = draft.state.apps.get(deployment.app)
     if app is None:
         return not_found("app", deployment.app)
-    watched = draft.state.find_deployment(app)
-    if watched is not None and not deployment.reason and rollout.is_only_monitoring(draft.state, watched):
+    watched = draft.state.find_active_deployment(app)
+    if watched is not None and not deployment.reason and rollout.is_in_monitoring_phase(draft.state, watched):
         message = f"its watch ended early for {deployment.id}"
         watched = rollout.finish(draft, app, watched, DeploymentStatus.COMPLETED, message)
         rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_COMPLETED, watched)
         app = draft.state.apps[app.name]
     if app.rollout:
         return _refuse_rollout_in_progress(draft, app)
-    refusal = _check_enough_replicas(app, deployment) or _check_not_suspended(draft, app)
+    refusal = _check_ab_test_replica_count(app, deployment) or _check_tenant_not_suspended(draft, app)
     if refusal is not None:
         return refusal
     target = rollout.compute_target_spec(app, deployment)
     versions = find_newest_versions(draft.state, target, by_user=not deployment.reason)
     deployment = replace(deployment, data_versions=versions)
-    if is_swapping(draft.state, app.spec.namespace):
+    if is_swapping_in_restored_data(draft.state, app.spec.namespace):
         spec = rollout.compute_target_spec(app, deployment)
         if (refusal := _check_spec(draft, app, spec) or check_image_policies(draft, spec)) is None:
             rollout.apply_spec_without_rollout(draft, app, deployment)
@@ -159,11 +163,11 @@ def _begin(draft: Draft, deployment: Deployment) -> Refusal | None:
     for spec in rollout.compute_new_revision_specs(app, deployment):
         if spec.mode != app.spec.mode:
             return conflict(f"mode: app {app.name!r} is {app.spec.mode}; delete it and deploy it as {spec.mode}")
-        refusal = _check_spec(draft, app, spec) or _check_single_writer(draft, app, deployment, spec)
+        refusal = _check_spec(draft, app, spec) or _check_single_volume_writer(draft, app, deployment, spec)
         refusal = refusal or check_image_policies(draft, spec, deployment.strategy)
         if refusal is not None:
             return refusal
-    rollout.begin(draft, app, deployment)
+    rollout.begin_deployment(draft, app, deployment)
     return None
 
 
@@ -171,9 +175,9 @@ def _check_spec(draft: Draft, app: App, spec: AppSpec) -> Refusal | None:
     """Return a refusal if `spec` is not valid for `app` in the current state."""
     return (
         check_same_namespace(app.name, app.spec, spec)
-        or check_foreign_references(draft, spec)
+        or check_cross_namespace_references(draft, spec)
         or check_volume_ownership(draft, spec, max(app.spec.replicas, spec.replicas))
-        or check_secrets_and_configs(draft, spec)
+        or check_secrets_and_configs_exist(draft, spec)
         or check_priority_class(draft, spec)
         or check_port_conflict(draft, spec)
         or check_domain_port_conflict(draft, spec)
@@ -184,19 +188,21 @@ def _check_spec(draft: Draft, app: App, spec: AppSpec) -> Refusal | None:
 
 
 def _check_database_compatibility(draft: Draft, spec: AppSpec) -> Refusal | None:
-    if upgrading := explain_upgrade_refusal(draft.state, spec.name) or legacy_conflicts.explain_upgrade_conflict(
+    if upgrading := explain_database_change_refusal(
         draft.state, spec.name
-    ):
+    ) or legacy_conflicts.explain_upgrade_conflict(draft.state, spec.name):
         return conflict(upgrading)
-    if draft.state.feature_level >= OBSERVED_DATABASES and (slots := explain_forbidden_slots(draft.state, spec)):
+    if draft.state.feature_level >= OBSERVED_DATABASES and (
+        slots := explain_replication_slot_conflict(draft.state, spec)
+    ):
         return conflict(f"command: {slots}")
-    other = explain_major_mismatch(draft.state, spec)
+    other = explain_major_version_mismatch(draft.state, spec)
     return conflict(f"image: {other}") if other else None
 
 
-def _check_single_writer(draft: Draft, app: App, deployment: Deployment, spec: AppSpec) -> Refusal | None:
+def _check_single_volume_writer(draft: Draft, app: App, deployment: Deployment, spec: AppSpec) -> Refusal | None:
     """Return a refusal if old and new replicas would both write to a volume that allows only one writer."""
-    name = deployment.strategy.overlap_setting
+    name = deployment.strategy.setting_that_overlaps_replicas
     if not name or not app.spec.replicas or draft.state.feature_level < FIELDS_SINCE[VolumeMount, "shared"]:
         return None
     # The canary of a global app replaces the old replica on its node.
@@ -213,13 +219,13 @@ def _check_single_writer(draft: Draft, app: App, deployment: Deployment, spec: A
     )
 
 
-def _check_not_suspended(draft: Draft, app: App) -> Refusal | None:
+def _check_tenant_not_suspended(draft: Draft, app: App) -> Refusal | None:
     """Return a refusal if the app's tenant is suspended, because no replica would start."""
     tenant = draft.state.find_tenant(app.spec.namespace)
     return conflict(f"tenant {tenant.id!r} is suspended") if tenant is not None and tenant.suspended else None
 
 
-def _check_enough_replicas(app: App, deployment: Deployment) -> Refusal | None:
+def _check_ab_test_replica_count(app: App, deployment: Deployment) -> Refusal | None:
     """Return a refusal if the app has too few replicas for the variants of an A/B test."""
     strategy = deployment.strategy
     if not isinstance(strategy, ABTesting) or app.spec.replicas >= strategy.min_replicas:
@@ -232,7 +238,7 @@ def _check_enough_replicas(app: App, deployment: Deployment) -> Refusal | None:
 
 
 def _refuse_rollout_in_progress(draft: Draft, app: App) -> Refusal:
-    deployment = draft.state.find_deployment(app)
+    deployment = draft.state.find_active_deployment(app)
     paused = deployment is not None and deployment.status is DeploymentStatus.PAUSED
     what = "is paused; promote it or roll it back" if paused else "goes on; wait for it or roll it back"
     return conflict(f"deployment {app.rollout!r} of app {app.name!r} {what}")
@@ -260,8 +266,8 @@ def promote(draft: Draft, command: PromoteDeployment) -> AnyOutcome:
             return invalid(f"variant: expected one of {', '.join(names)}, got {command.variant!r}")
         if deployment.step > 1:
             return conflict(f"deployment {deployment.id!r} has its winner already")
-        deployment = _choose_variant(deployment, names.index(command.variant))
-    elif _waits_for_a_winner(deployment):
+        deployment = _choose_ab_test_winner(deployment, names.index(command.variant))
+    elif _awaits_manual_ab_winner(deployment):
         return invalid("variant: expected the name of the winner")
     app = draft.state.apps[deployment.app]
     if app.failed_rollout == deployment.id:
@@ -283,7 +289,7 @@ def promote(draft: Draft, command: PromoteDeployment) -> AnyOutcome:
     if command.variant is not None:
         # The test may have been paused before its first step.
         deployment = replace(deployment, step=1)
-        return _step(draft, app, deployment, f"variant {command.variant} takes all", before)
+        return _advance_to_next_step(draft, app, deployment, f"variant {command.variant} takes all", before)
     rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_STEP, deployment)
     return Done()
 
@@ -295,7 +301,7 @@ def _list_skipped_hooks(deployment: Deployment) -> tuple[str, ...]:
     return known if deployment.find_hook_run_id(hook) is None or hook in known else (*known, hook)
 
 
-def _waits_for_a_winner(deployment: Deployment) -> bool:
+def _awaits_manual_ab_winner(deployment: Deployment) -> bool:
     strategy = deployment.strategy
     running = deployment.status is DeploymentStatus.IN_PROGRESS
     return isinstance(strategy, ABTesting) and strategy.manual and deployment.step == 1 and running
@@ -343,7 +349,7 @@ def _check_rollback_conflicts(draft: Draft, deployment: Deployment) -> Refusal |
     return check_route_conflict(draft, old) or (check_port_conflict(draft, old) if moves else None)
 
 
-def dismiss(draft: Draft, command: DismissDeployment) -> AnyOutcome:
+def dismiss_failure(draft: Draft, command: DismissDeployment) -> AnyOutcome:
     deployment = draft.state.deployments.get(command.deployment_id)
     if deployment is None:
         return not_found("deployment", command.deployment_id)
@@ -365,39 +371,39 @@ def advance(draft: Draft, command: AdvanceDeployment) -> AnyOutcome:
         return conflict(f"deployment {deployment.id!r} has changed meanwhile")
     app, before = draft.state.apps[deployment.app], deployment.new_revisions
     match command.move:
-        case Move.STEP:
+        case DeploymentAction.STEP:
             if command.winner and command.winner not in deployment.new_revisions:
                 return conflict(f"deployment {deployment.id!r} has no revision {command.winner}")
             if command.winner:
-                deployment = _choose_variant(deployment, deployment.new_revisions.index(command.winner))
-            return _step(draft, app, deployment, command.message, before)
-        case Move.HOOK:
+                deployment = _choose_ab_test_winner(deployment, deployment.new_revisions.index(command.winner))
+            return _advance_to_next_step(draft, app, deployment, command.message, before)
+        case DeploymentAction.HOOK:
             hook = deployment.next_hook
             # During a rollback, the message keeps the reason for it.
             message = deployment.message if hook == "rollback" else command.message
             deployment = rollout.put_deployment(draft, begin_hook(draft, app, deployment, hook), message=message)
             rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_STEP, deployment)
-        case Move.START:
+        case DeploymentAction.START:
             if (claim := find_rollout_conflict(draft.state, deployment)) is not None:
                 return conflict(describe_wait(claim))
-            rollout.start(draft, app, deployment)
-        case Move.PROMOTE:
+            rollout.start_first_step(draft, app, deployment)
+        case DeploymentAction.PROMOTE:
             return _promote_new_spec(draft, app, deployment)
-        case Move.COMPLETE:
+        case DeploymentAction.COMPLETE:
             deployment = rollout.finish(draft, app, deployment, DeploymentStatus.COMPLETED, command.message)
             rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_COMPLETED, deployment)
-        case Move.FAIL:
+        case DeploymentAction.FAIL:
             deployment = replace(deployment, failed_replicas=command.failed_replicas)
             return _apply_failure_action(draft, app, deployment, command.message)
-        case Move.FORCE:
+        case DeploymentAction.FORCE:
             rollout.put_deployment(draft, deployment, forced=True)
-        case Move.ROLLED_BACK:
+        case DeploymentAction.ROLLED_BACK:
             deployment = rollout.finish(draft, app, deployment, DeploymentStatus.ROLLED_BACK, command.message)
             rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_ROLLED_BACK, deployment)
     return Done()
 
 
-def _choose_variant(deployment: Deployment, number: int) -> Deployment:
+def _choose_ab_test_winner(deployment: Deployment, number: int) -> Deployment:
     """Make the variant at index `number` the only new revision."""
     assert isinstance(deployment.strategy, ABTesting)
     variant = deployment.strategy.variants[number]
@@ -409,12 +415,14 @@ def _choose_variant(deployment: Deployment, number: int) -> Deployment:
     )
 
 
-def _step(draft: Draft, app: App, deployment: Deployment, message: str, before: tuple[int, ...]) -> AnyOutcome:
+def _advance_to_next_step(
+    draft: Draft, app: App, deployment: Deployment, message: str, before: tuple[int, ...]
+) -> AnyOutcome:
     """Advance to the next step, and delete the specs in `before` that the deployment no longer uses."""
     deployment = rollout.put_deployment(
         draft, deployment, step=deployment.step + 1, step_at_s=draft.time_s, message=message
     )
-    draft.forget_unused_specs(app.name, set(before) - set(deployment.new_revisions))
+    draft.delete_unused_specs(app.name, set(before) - set(deployment.new_revisions))
     rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_STEP, deployment)
     return Done()
 
@@ -430,7 +438,9 @@ def _promote_new_spec(draft: Draft, app: App, deployment: Deployment) -> AnyOutc
 def _check_promotion_conflicts(draft: Draft, deployment: Deployment) -> Refusal | None:
     spec = draft.state.specs[deployment.app, deployment.new_revision]
     return (
-        check_port_conflict(draft, spec) or check_route_conflict(draft, spec) or check_foreign_references(draft, spec)
+        check_port_conflict(draft, spec)
+        or check_route_conflict(draft, spec)
+        or check_cross_namespace_references(draft, spec)
     )
 
 
@@ -440,7 +450,7 @@ def _apply_failure_action(draft: Draft, app: App, deployment: Deployment, reason
     if deployment.strategy.failure_action == "pause":
         failed = rollout.put_deployment(draft, deployment, status=DeploymentStatus.PAUSED, message=reason)
     elif deployment.one_shot and deployment.step and _check_promotion_conflicts(draft, deployment) is None:
-        failed = _fail_one_shot(draft, app, deployment, reason)
+        failed = _fail_one_shot_app_deployment(draft, app, deployment, reason)
     elif (
         draft.state.feature_level >= CHECKED_ROLLBACKS
         and deployment.in_place
@@ -457,7 +467,7 @@ def _apply_failure_action(draft: Draft, app: App, deployment: Deployment, reason
     return Done()
 
 
-def _fail_one_shot(draft: Draft, app: App, deployment: Deployment, reason: str) -> Deployment:
+def _fail_one_shot_app_deployment(draft: Draft, app: App, deployment: Deployment, reason: str) -> Deployment:
     """Fail the deployment of a one-shot app (one that runs to completion), without rolling back.
 
     The app keeps its replica and log, and its next start runs the new version again.
@@ -476,20 +486,24 @@ def abort(draft: Draft, deployment_id: str, reason: str) -> AnyOutcome:
     """
     deployment = draft.state.deployments.get(deployment_id)
     app = None if deployment is None or not deployment.status.active else draft.state.apps.get(deployment.app)
-    if not (deployment and app and find_lost_node(draft.state, app)) or _check_promotion_conflicts(draft, deployment):
+    if not (deployment and app and find_lost_migration_node(draft.state, app)) or _check_promotion_conflicts(
+        draft, deployment
+    ):
         return rollback(draft, RollbackDeployment(deployment_id), reason=reason)
     app = replace(app, failed_rollout=deployment.id)
     draft.put_app(app)
-    rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_FAILED, _fail_one_shot(draft, app, deployment, reason))
+    rollout.emit_deployment_event(
+        draft, EventType.DEPLOYMENT_FAILED, _fail_one_shot_app_deployment(draft, app, deployment, reason)
+    )
     return Done()
 
 
-def end_standby(draft: Draft, command: EndStandby) -> AnyOutcome:
+def retire_standby_replicas(draft: Draft, command: EndStandby) -> AnyOutcome:
     app = draft.state.apps.get(command.app)
     if app is None:
         return not_found("app", command.app)
     standby = app.standby
     # Standby replicas without an expiry time have been reused by a deployment in the meantime.
     if standby is not None and standby.revision == command.revision and standby.until_s is not None:
-        rollout.end_standby(draft, app)
+        rollout.retire_standby_replicas(draft, app)
     return Done()

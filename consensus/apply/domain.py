@@ -11,7 +11,7 @@ from consensus.model.domain_page import DomainPage
 from consensus.outcomes import AnyOutcome, Done, not_found
 
 
-def report(draft: Draft, command: ReportDomains) -> AnyOutcome:
+def merge_health_reports(draft: Draft, command: ReportDomains) -> AnyOutcome:
     """Merge a node's domain health reports into the state, and drop the reports of removed nodes for those domains."""
     if command.node_id not in draft.state.nodes:
         return not_found("node", command.node_id)
@@ -31,7 +31,7 @@ def report(draft: Draft, command: ReportDomains) -> AnyOutcome:
     return Done()
 
 
-def set_page(draft: Draft, command: SetDomainPage) -> AnyOutcome:
+def set_custom_page(draft: Draft, command: SetDomainPage) -> AnyOutcome:
     if missing := [name for name in command.apps if name not in draft.state.apps]:
         return not_found("app", missing[0])
     for name in command.apps:

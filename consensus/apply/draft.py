@@ -14,9 +14,10 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec import Struct
 
+from consensus.cooperative_steps import Steps
 from consensus.encoding.timestamp import format_utc
 from consensus.log.entry import CommandId
-from consensus.log.features import ENDING_APPS
+from consensus.log.feature_levels import ENDING_APPS
 from consensus.model.app import App, ObservedPorts, StoppedApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.audit import MAX_AUDIT_RECORDS, AuditNote, AuditRecord
@@ -26,24 +27,23 @@ from consensus.model.deployment import Deployment
 from consensus.model.event import Event, EventPosition, EventType
 from consensus.model.image_update import ImageCheck, RolledBackImages
 from consensus.model.job import Job
+from consensus.model.job_run import Run
 from consensus.model.node import Node, RemovedNode
-from consensus.model.origin import OnceRecord, Origin
-from consensus.model.run import Run
+from consensus.model.request_origin import OnceRecord, Origin
 from consensus.model.service import Service
 from consensus.model.task import Task
 from consensus.model.tenant import NO_USAGE, Tenant
 from consensus.model.user import RevokedToken
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.stacks.stack_state import rolls_back_to_stopped
-from consensus.queries.volumes.databases import ends_confirmation, may_commit_unreplicated
-from consensus.steps import Steps
-from consensus.store import lookups
-from consensus.store.declaration import Table
-from consensus.store.indexes import list_apps_to_complete_first
+from consensus.queries.volumes.databases import invalidates_wal_stream, may_commit_unreplicated
+from consensus.store import secondary_indexes
+from consensus.store.index_rebuild import list_apps_to_complete_first
 from consensus.store.persistent_map import EMPTY, Map
+from consensus.store.quota_usage import compute_changed_usage, list_quota_affected_rows
 from consensus.store.state import State
+from consensus.store.table_declaration import TableDeclaration
 from consensus.store.tables import TABLE_OF, TABLES, find_resource_namespace
-from consensus.store.tenancy import compute_changed_usage, list_quota_affected_rows
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -63,13 +63,13 @@ def _remove_from_index(index: Map[K, Map[str, V]], key: K, member: str) -> Map[K
     return index.set(key, rest) if rest else index.delete(key)
 
 
-def _choose_task_index(task: Task) -> str:
+def _choose_task_placement_index(task: Task) -> str:
     if task.node_id is None:
         return "unplaced_task_ids"
-    return "ended_task_ids_by_node" if task.is_ended_attempt else "task_ids_by_node"
+    return "ended_task_ids_by_node" if task.is_finished_job_attempt else "task_ids_by_node"
 
 
-def _require_unindexed_table(kind: type[Struct]) -> Table:
+def _require_unindexed_table(kind: type[Struct]) -> TableDeclaration:
     table = TABLE_OF[kind]
     if table.indexed:
         raise TypeError(
@@ -120,7 +120,7 @@ class Draft:
         seed = f"{self._command_id.session}/{self._command_id.number}/{self._minted}"
         return hashlib.sha256(seed.encode()).hexdigest()[:10]
 
-    def emit(self, event_type: EventType, resources: list[str], **data: Any) -> None:
+    def emit_event(self, event_type: EventType, resources: list[str], **data: Any) -> None:
         self._timestamp = self._timestamp or format_utc(self.time_s)
         self.events.append(
             Event(
@@ -141,13 +141,15 @@ class Draft:
                     return namespace
         return None
 
-    def _put(self, table: str, key: Any, row: Any, **indexes: Any) -> None:
+    def _put_row_and_index(self, table: str, key: Any, row: Any, **indexes: Any) -> None:
         """Write a row of a table, and update its indexes. All writes go through here."""
         self.written[table, key] = None
         rows = getattr(self.state, table)
         changes = {table: rows.set(key, row), **indexes}
-        if table in lookups.TABLES_WITH_LOOKUPS:
-            changes["found_by"] = lookups.update_lookups(self.state.found_by, table, key, rows.get(key), row)
+        if table in secondary_indexes.TABLES_WITH_LOOKUPS:
+            changes["found_by"] = secondary_indexes.update_secondary_indexes(
+                self.state.found_by, table, key, rows.get(key), row
+            )
         self.state = msgspec.structs.replace(self.state, **changes)
 
     def _delete(self, table: str, key: Any, **indexes: Any) -> None:
@@ -155,14 +157,16 @@ class Draft:
         self.written[table, key] = None
         rows = getattr(self.state, table)
         changes = {table: rows.delete(key), **indexes}
-        if table in lookups.TABLES_WITH_LOOKUPS:
-            changes["found_by"] = lookups.update_lookups(self.state.found_by, table, key, rows[key], None)
+        if table in secondary_indexes.TABLES_WITH_LOOKUPS:
+            changes["found_by"] = secondary_indexes.update_secondary_indexes(
+                self.state.found_by, table, key, rows[key], None
+            )
         self.state = msgspec.structs.replace(self.state, **changes)
 
     def put(self, row: Struct) -> None:
         """Write `row` to the table of its type. Raises `TypeError` if that table has a dedicated method."""
         table = _require_unindexed_table(type(row))
-        self._put(table.name, getattr(row, table.key), row)
+        self._put_row_and_index(table.name, getattr(row, table.key), row)
 
     def delete(self, kind: type[Struct], key: Any) -> None:
         """Delete a row of type `kind`. Raises KeyError if it does not exist, and TypeError as `put` does."""
@@ -176,7 +180,7 @@ class Draft:
         match row:
             case App(name=owner) | Job(name=owner) | Task(app=owner) | Run(owner=owner):
                 self.touched_apps.add(owner)
-        self._put(table, getattr(row, TABLES[table].key), row)
+        self._put_row_and_index(table, getattr(row, TABLES[table].key), row)
 
     def put_cluster(self, cluster: Cluster) -> None:
         self.written["cluster", ""] = None
@@ -185,7 +189,7 @@ class Draft:
     def put_node(self, node: Node) -> None:
         if node.id in self.state.removed_nodes:
             self._delete("removed_nodes", node.id)
-        self._put("nodes", node.id, node)
+        self._put_row_and_index("nodes", node.id, node)
 
     def delete_node(self, node_id: str) -> None:
         """Delete a node, and leave a tombstone.
@@ -194,7 +198,7 @@ class Draft:
         """
         for old in [r.id for r in self.state.removed_nodes.values() if r.removed_at_s <= self.time_s - TOMBSTONE_S]:
             self._delete("removed_nodes", old)
-        self._put("removed_nodes", node_id, RemovedNode(node_id, self.time_s))
+        self._put_row_and_index("removed_nodes", node_id, RemovedNode(node_id, self.time_s))
         self._delete("nodes", node_id)
 
     def put_task(self, task: Task) -> None:
@@ -204,27 +208,31 @@ class Draft:
         changes: dict[str, Any] = {}
         if old is None:
             changes["task_ids_by_app"] = _add_to_index(state.task_ids_by_app, task.app, task.id)
-        if old is None or old.node_id != task.node_id or old.is_ended_attempt is not task.is_ended_attempt:
+        if (
+            old is None
+            or old.node_id != task.node_id
+            or old.is_finished_job_attempt is not task.is_finished_job_attempt
+        ):
             if old is not None:
                 changes |= self._unindex_task_placement(old)
-            index = _choose_task_index(task)
+            index = _choose_task_placement_index(task)
             known = changes.get(index, getattr(state, index))
             if task.node_id is not None:
                 changes[index] = _add_to_index(known, task.node_id, task.id)
             elif not task.status.final:
                 changes[index] = known.set(task.id, None)
-        self._put("tasks", task.id, task, **changes)
+        self._put_row_and_index("tasks", task.id, task, **changes)
         database = state.databases.get(task.app)
         if database is None or (stream := database.stream) is None:
             return
         if may_commit_unreplicated(self.state, database, task):
             self.put(msgspec.structs.replace(database, stream=None))
-        elif stream.is_confirmed and ends_confirmation(self.state, database, task):
+        elif stream.is_confirmed and invalidates_wal_stream(self.state, database, task):
             self.put(msgspec.structs.replace(database, stream=msgspec.structs.replace(stream, is_confirmed=False)))
 
     def _unindex_task_placement(self, task: Task) -> dict[str, Any]:
         """Return the placement index that lists the task, updated to omit it, as {field name: index}."""
-        index = _choose_task_index(task)
+        index = _choose_task_placement_index(task)
         known = getattr(self.state, index)
         if task.node_id is None:
             return {} if task.status.final else {index: known.delete(task.id)}
@@ -242,7 +250,7 @@ class Draft:
             self._delete("moves", task.id)
         if task.id in self.state.task_volumes:
             self._delete("task_volumes", task.id)
-        self._forget_unused_spec(task.app, task.revision)
+        self._delete_spec_if_unused(task.app, task.revision)
 
     def put_app(self, app: App) -> None:
         """Store `app`, and update the indexes and rows that derive from it."""
@@ -263,11 +271,13 @@ class Draft:
         published = self._index_ports(app.name, None if old is None else old.spec, app.spec)
         routed = self._index_domains(app.name, frozenset() if old is None else old.spec.domains, app.spec.domains)
         self._index_completion_waits((app.name, 0), None if old is None else old.spec, app.spec)
-        self._put("apps", app.name, app, apps_by_service=by_service, changing_apps=changing, **published, **routed)
+        self._put_row_and_index(
+            "apps", app.name, app, apps_by_service=by_service, changing_apps=changing, **published, **routed
+        )
         if old is not None and old.spec.replicas != app.spec.replicas and not app.spec.is_global:
-            self._record_stopped_replicas(app, old.spec.replicas)
+            self._record_replica_count_before_stop(app, old.spec.replicas)
         if app.spec.image_updates is None:
-            self._forget_image_check(app)
+            self._delete_image_update_check(app)
         elif app.name not in self.state.image_checks:
             self.put(ImageCheck(app=app.name))
         database = self.state.databases.get(app.name)
@@ -276,17 +286,17 @@ class Draft:
         elif app.spec.database is None and database is not None and database.data is None:
             self.delete(Database, app.name)
 
-    def _forget_image_check(self, app: App) -> None:
+    def _delete_image_update_check(self, app: App) -> None:
         if app.name in self.state.image_checks:
             self.delete(ImageCheck, app.name)
 
-    def _record_stopped_replicas(self, app: App, previous_replicas: int) -> None:
+    def _record_replica_count_before_stop(self, app: App, previous_replicas: int) -> None:
         """Store an app's previous replica count when it is scaled to zero.
 
         The record is deleted when the app is scaled up.
         """
         if not app.spec.replicas and self.state.feature_level >= ENDING_APPS:
-            deployment = self.state.find_deployment(app)
+            deployment = self.state.find_active_deployment(app)
             by_spec = deployment is not None and not deployment.replicas and not rolls_back_to_stopped(self.state, app)
             self.put(StoppedApp(app=app.name, replicas=previous_replicas, by_spec=by_spec))
         elif app.name in self.state.stopped_apps:
@@ -351,18 +361,18 @@ class Draft:
             number += 1
             revision = -(self.index * 64 + number)
         self._index_completion_waits((spec.name, revision), None, spec)
-        self._put("specs", (spec.name, revision), spec)
+        self._put_row_and_index("specs", (spec.name, revision), spec)
         return revision
 
-    def change_spec(self, revision: int, spec: AppSpec) -> None:
+    def replace_stored_spec(self, revision: int, spec: AppSpec) -> None:
         """Replace the spec stored at `revision`. The new spec must not differ in anything that affects containers."""
         self._index_completion_waits((spec.name, revision), self.state.specs.get((spec.name, revision)), spec)
-        self._put("specs", (spec.name, revision), spec)
+        self._put_row_and_index("specs", (spec.name, revision), spec)
 
-    def forget_unused_specs(self, app: str, revisions: Iterable[int]) -> None:
+    def delete_unused_specs(self, app: str, revisions: Iterable[int]) -> None:
         for revision in revisions:
             if (app, revision) in self.state.specs:
-                self._forget_unused_spec(app, revision)
+                self._delete_spec_if_unused(app, revision)
 
     def delete_app(self, app: App) -> None:
         self.touched_apps.add(app.name)
@@ -380,13 +390,13 @@ class Draft:
             self.delete(StoppedApp, app.name)
         if app.name in self.state.observed_ports:
             self.delete(ObservedPorts, app.name)
-        self._forget_image_check(app)
+        self._delete_image_update_check(app)
         if app.name in self.state.image_rollbacks:
             self.delete(RolledBackImages, app.name)
-        for name, revision in self.state.find(lookups.SPECS_BY_OWNER, app.name):
-            self._forget_unused_spec(name, revision)
+        for name, revision in self.state.find(secondary_indexes.SPECS_BY_OWNER, app.name):
+            self._delete_spec_if_unused(name, revision)
 
-    def _forget_unused_spec(self, app: str, revision: int) -> None:
+    def _delete_spec_if_unused(self, app: str, revision: int) -> None:
         current = self.state.apps.get(app)
         if current is not None and self._is_revision_referenced(current, revision):
             return
@@ -402,7 +412,7 @@ class Draft:
             return True
         if app.standby is not None and app.standby.revision == revision:
             return True
-        deployment = self.state.find_deployment(app)
+        deployment = self.state.find_active_deployment(app)
         return deployment is not None and revision in (deployment.old_revision, *deployment.new_revisions)
 
     def _has_run_at_revision(self, owner: str, revision: int) -> bool:
@@ -410,30 +420,30 @@ class Draft:
 
     def put_job(self, job: Job) -> None:
         self.touched_apps.add(job.name)
-        self._put("jobs", job.name, job)
+        self._put_row_and_index("jobs", job.name, job)
 
     def delete_job(self, job: Job) -> None:
         self.touched_apps.add(job.name)
         self._delete("jobs", job.name)
-        self.forget_unused_specs(job.name, [job.revision])
+        self.delete_unused_specs(job.name, [job.revision])
 
     def put_run(self, run: Run) -> None:
         self.touched_apps.add(run.owner)
         by_owner = self.state.run_ids_by_owner
         if run.id not in self.state.runs:
             by_owner = _add_to_index(by_owner, run.owner, run.id)
-        self._put("runs", run.id, run, run_ids_by_owner=by_owner)
+        self._put_row_and_index("runs", run.id, run, run_ids_by_owner=by_owner)
 
     def delete_run(self, run: Run) -> None:
         self.touched_apps.add(run.owner)
         by_owner = _remove_from_index(self.state.run_ids_by_owner, run.owner, run.id)
         self._delete("runs", run.id, run_ids_by_owner=by_owner)
-        self.forget_unused_specs(run.owner, [run.revision])
+        self.delete_unused_specs(run.owner, [run.revision])
 
     def put_deployment(self, deployment: Deployment) -> None:
         """Store a deployment, and prune the oldest finished ones beyond `MAX_FINISHED_DEPLOYMENTS`."""
-        self._put("deployments", deployment.id, deployment)
-        finished = self.state.get_indexed_keys(lookups.DEPLOYMENTS_BY_END, True)
+        self._put_row_and_index("deployments", deployment.id, deployment)
+        finished = self.state.get_indexed_keys(secondary_indexes.DEPLOYMENTS_BY_END, True)
         if (excess := len(finished) - MAX_FINISHED_DEPLOYMENTS) > 0:
             rows = self.state.deployments
             for _, key in nsmallest(excess, ((rows[key].created_at_s, key) for key in finished)):
@@ -446,7 +456,7 @@ class Draft:
         if service.virtual_ip:
             by_address = by_address.set(service.virtual_ip, service.name)
         indexes = {"service_by_host_port": by_port, "service_by_address": by_address}
-        self._put("services", service.name, service, **indexes)
+        self._put_row_and_index("services", service.name, service, **indexes)
 
     def delete_service(self, service: Service) -> None:
         by_port, by_address = self._unindex_service(service.name)
@@ -467,7 +477,7 @@ class Draft:
         by_volume = self.state.group_by_volume
         if group.id not in self.state.volume_groups:
             by_volume = by_volume.update(dict.fromkeys(group.keys, group.id))
-        self._put("volume_groups", group.id, group, group_by_volume=by_volume)
+        self._put_row_and_index("volume_groups", group.id, group, group_by_volume=by_volume)
 
     def delete_volume_group(self, group: VolumeGroup) -> None:
         by_volume = self.state.group_by_volume
@@ -476,7 +486,7 @@ class Draft:
         self._delete("volume_groups", group.id, group_by_volume=by_volume)
 
     def put_tenant(self, tenant: Tenant) -> None:
-        self._put(
+        self._put_row_and_index(
             "tenants",
             tenant.id,
             tenant,
@@ -507,14 +517,14 @@ class Draft:
         tokens = () if keeps_expired else self.state.revoked_tokens.values()
         for old in [t.id for t in tokens if t.expires_at_s <= self.time_s]:
             self._delete("revoked_tokens", old)
-        self._put("revoked_tokens", token.id, token)
+        self._put_row_and_index("revoked_tokens", token.id, token)
 
     def add_audit_note(self, note: AuditNote) -> None:
         """Append a record to the audit log, dropping the oldest one if the log is full."""
         number = self.state.next_audit_number
         fields = {name: getattr(note, name) for name in AuditNote.__struct_fields__}
         record = AuditRecord(number=number, index=self.index, **fields)
-        self._put("audit", number, record, next_audit_number=number + 1)
+        self._put_row_and_index("audit", number, record, next_audit_number=number + 1)
         if number - MAX_AUDIT_RECORDS in self.state.audit:
             self._delete("audit", number - MAX_AUDIT_RECORDS)
 
@@ -524,4 +534,4 @@ class Draft:
         if len(known) >= MAX_IDEMPOTENCY_KEYS:
             for old in sorted(known.values(), key=lambda r: (r.time_s, r.key))[: MAX_IDEMPOTENCY_KEYS // 2]:
                 self._delete("once", old.key)
-        self._put("once", record.key, record)
+        self._put_row_and_index("once", record.key, record)

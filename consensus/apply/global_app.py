@@ -8,9 +8,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft
-from consensus.apply.rollout import scale_deployment
-from consensus.apply.slots import choose_free_slots, desired_tasks_by_slot
-from consensus.apply.task import create_task, retire
+from consensus.apply.replica_slots import choose_free_slots, desired_tasks_by_slot
+from consensus.apply.rollout import scale_app_during_deployment
+from consensus.apply.task import create_task, mark_for_removal
 from consensus.commands import PlaceGlobalApp
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 
@@ -28,7 +28,7 @@ def place_replicas_on_nodes(draft: Draft, command: PlaceGlobalApp) -> AnyOutcome
     for slot, tasks in slots.items():
         if slot not in places:
             for task in tasks:
-                retire(draft, task)
+                mark_for_removal(draft, task)
     new = [node_id for node_id in nodes if node_id not in places.values()]
     added = dict(zip(choose_free_slots(places, len(new)), new, strict=True))
     app = replace(
@@ -36,7 +36,7 @@ def place_replicas_on_nodes(draft: Draft, command: PlaceGlobalApp) -> AnyOutcome
     )
     draft.put_app(app)
     if app.name in draft.state.changing_apps:
-        scale_deployment(draft, app, len(nodes))
+        scale_app_during_deployment(draft, app, len(nodes))
     else:
         for slot in sorted(added):
             create_task(draft, app, slot)

@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 from consensus.apply.draft import Draft
-from consensus.log.features import DOMAINS_OF_NAMESPACES, ROUTE_LOGINS
+from consensus.log.feature_levels import DOMAINS_OF_NAMESPACES, ROUTE_LOGINS
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import AUTO, OFF, HttpRoute
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.outcomes import Refusal, conflict, invalid
-from consensus.queries.network.certificates import exists
+from consensus.queries.network.certificates import has_uploaded_certificate
 from consensus.queries.network.domains import (
     belongs_to_other_tenant,
     find_route_owner,
     get_api_domain,
     get_domain_ports,
     has_domains,
-    list_domain_specs,
+    list_app_specs_using_domain,
     would_hijack_route,
 )
 
@@ -42,7 +42,7 @@ def check_domain_port_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
     return None
 
 
-def _captures_foreign_traffic(draft: Draft, spec: AppSpec, route: HttpRoute) -> bool:
+def _takes_other_namespace_traffic(draft: Draft, spec: AppSpec, route: HttpRoute) -> bool:
     """Return whether `route` would take requests from a namespace outside the user's permissions.
 
     Routes that the app already has are exempt.
@@ -50,7 +50,10 @@ def _captures_foreign_traffic(draft: Draft, spec: AppSpec, route: HttpRoute) -> 
     state = draft.state
     if draft.reach is None or state.feature_level < DOMAINS_OF_NAMESPACES:
         return False
-    if any(name == spec.name and route.key in each.route_keys for name, each in list_domain_specs(state, route.domain)):
+    if any(
+        name == spec.name and route.key in each.route_keys
+        for name, each in list_app_specs_using_domain(state, route.domain)
+    ):
         return False
     return would_hijack_route(state, route, draft.reach)
 
@@ -76,12 +79,12 @@ def check_route_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
             known = there == spec.namespace or draft.may_reveal_namespace(there)
             whose = f"app {owner!r}" if known else "an app in another namespace"
             return conflict(f"{place}: {route.domain}{route.path} already belongs to {whose}")
-        if _captures_foreign_traffic(draft, spec, route):
+        if _takes_other_namespace_traffic(draft, spec, route):
             return conflict(
                 f"{place}: another namespace has {route.domain}{route.path}, a wildcard above it or a name below it;"
                 " a user of both namespaces can add the route"
             )
-        if route.tls not in (AUTO, OFF) and not exists(state, spec.namespace, route.tls):
+        if route.tls not in (AUTO, OFF) and not has_uploaded_certificate(state, spec.namespace, route.tls):
             return invalid(f"{place}.tls: certificate {route.tls!r} does not exist in namespace {spec.namespace!r}")
         # Below this feature level, the proposer refuses the command with a better message.
         if route.login_groups and state.feature_level >= ROUTE_LOGINS and get_api_domain(state) is None:
@@ -91,6 +94,6 @@ def check_route_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
             )
         if route.basic_auth is not None and route.basic_auth not in state.secrets:
             return invalid(
-                f"{place}.basic_auth: secret {short(route.basic_auth)!r} does not exist in namespace {spec.namespace!r}"
+                f"{place}.basic_auth: secret {strip_namespace(route.basic_auth)!r} does not exist in namespace {spec.namespace!r}"
             )
     return None

@@ -34,6 +34,6 @@ def store_scan_result(draft: Draft, command: RecordImageScan) -> AnyOutcome:
         draft.delete(ImageScan, oldest.key)
     draft.put(scan)
     if known is None or known.packed != scan.packed:
-        found = {severity.word: number for severity, number in severity_counts(scan.findings).items()}
-        draft.emit(EventType.IMAGE_SCANNED, [f"image/{scan.key}"], image=scan.image, vulnerabilities=found)
+        found = {severity.display_name: number for severity, number in severity_counts(scan.findings).items()}
+        draft.emit_event(EventType.IMAGE_SCANNED, [f"image/{scan.key}"], image=scan.image, vulnerabilities=found)
     return Done()

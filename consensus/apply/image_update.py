@@ -13,15 +13,15 @@ from consensus.commands import CreateDeployment, DeployNewImages, RecordImageChe
 from consensus.model.app import App
 from consensus.model.deployment import Change
 from consensus.model.image import pinned
-from consensus.model.image_pin import digests_by_image, images_of, replace_digests, with_digests
+from consensus.model.image_pin import digests_by_image, iter_pinned_images, pin_strategy_images, replace_digests
 from consensus.model.image_update import ImageCheck, NewImage
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.queries.apps.image_updates import list_due_images, list_rolled_back_digests
-from consensus.queries.security.owners import explain_stopped_delegate
+from consensus.queries.apps.image_updates import list_due_image_updates, list_rolled_back_digests
+from consensus.queries.security.owner_authorization import explain_stopped_delegate
 from consensus.store.state import State
 
 
-def record_image_check(draft: Draft, command: RecordImageCheck) -> AnyOutcome:
+def record_image_update_check(draft: Draft, command: RecordImageCheck) -> AnyOutcome:
     check = draft.state.image_checks.get(command.app)
     if check is None:
         return not_found("app with image_updates", command.app)
@@ -38,7 +38,7 @@ def _format_pinned_image(new: NewImage) -> str:
 
 def _list_past_images(state: State, app: App) -> set[str]:
     """Return the images in the app's history, and those that it was rolled back from."""
-    past = {image for entry in app.history for image in images_of(state.specs[app.name, entry.revision])}
+    past = {image for entry in app.history for image in iter_pinned_images(state.specs[app.name, entry.revision])}
     return past | {
         pinned(tag, digest)
         for tag in digests_by_image(app.spec)
@@ -46,9 +46,9 @@ def _list_past_images(state: State, app: App) -> set[str]:
     }
 
 
-def deploy(draft: Draft, command: DeployNewImages) -> AnyOutcome:
+def deploy_new_images(draft: Draft, command: DeployNewImages) -> AnyOutcome:
     app = draft.state.apps.get(command.app)
-    due = [] if app is None else list_due_images(draft.state, app)
+    due = [] if app is None else list_due_image_updates(draft.state, app)
     if app is None or not due:
         return conflict(f"app {command.app!r} has no new image to roll out")
     if stop := explain_stopped_delegate(draft.state, "image-updates", app.name, draft.time_s):
@@ -60,5 +60,5 @@ def deploy(draft: Draft, command: DeployNewImages) -> AnyOutcome:
         return Done()
     spec = replace_digests(app.spec, found)
     # As in a user's update, the hooks run, and those with the same tag get the same image.
-    strategy = None if spec.update_strategy is None else with_digests(spec.update_strategy, found)
+    strategy = None if spec.update_strategy is None else pin_strategy_images(spec.update_strategy, found)
     return deployment.create(draft, CreateDeployment(app.name, Change(spec=spec), strategy, execute=True))

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import run as runs
+from consensus.apply import job_run as runs
 from consensus.apply.app import check_priority_class
-from consensus.apply.data_pins import check_secrets_and_configs, find_newest_versions, pin_versions
 from consensus.apply.draft import Draft
-from consensus.apply.namespace import check_foreign_references, check_same_namespace
+from consensus.apply.namespace_isolation import check_cross_namespace_references, check_same_namespace
+from consensus.apply.secret_version_pins import check_secrets_and_configs_exist, find_newest_versions, pin_versions
 from consensus.apply.security_policy import check_image_policies
-from consensus.apply.task import retire
-from consensus.apply.volume import ensure_volumes
+from consensus.apply.task import mark_for_removal
+from consensus.apply.volume import create_missing_volumes
 from consensus.commands import (
     AttemptRun,
     CreateJob,
@@ -25,17 +25,21 @@ from consensus.commands import (
     UpdateJob,
 )
 from consensus.encoding.timestamp import format_utc
-from consensus.log.features import SCHEDULED_SERVICES
+from consensus.log.feature_levels import SCHEDULED_SERVICES
 from consensus.model.cluster import REHEARSAL
 from consensus.model.event import EventType
 from consensus.model.job import Job
+from consensus.model.job_run import JobRunStatus, Run
 from consensus.model.namespace import format_for_url
-from consensus.model.run import JobRunStatus, Run
 from consensus.outcomes import AnyOutcome, Done, RunStarted, conflict, not_found
-from consensus.queries.apps.job_dependencies import explain_run_blocker, has_pending_dependencies, hash_containers
-from consensus.queries.security.confinement import should_confine_workload
-from consensus.queries.security.owners import explain_stopped_delegate
-from consensus.store.tenancy import compute_run_usage, count_active_runs, describe_quota_excess
+from consensus.queries.apps.job_dependencies import (
+    explain_run_blocker,
+    has_pending_dependencies,
+    hash_job_container_spec,
+)
+from consensus.queries.security.owner_authorization import explain_stopped_delegate
+from consensus.queries.security.process_engine_confinement import should_confine_workload
+from consensus.store.quota_usage import compute_run_usage, count_active_runs, describe_quota_excess
 
 
 def create(draft: Draft, command: CreateJob) -> AnyOutcome:
@@ -45,8 +49,8 @@ def create(draft: Draft, command: CreateJob) -> AnyOutcome:
     if spec.name in draft.state.apps:
         return conflict(f"an app is called {spec.name!r}: its containers and the job's could not be told apart")
     refusal = (
-        check_foreign_references(draft, spec)
-        or check_secrets_and_configs(draft, spec)
+        check_cross_namespace_references(draft, spec)
+        or check_secrets_and_configs_exist(draft, spec)
         or check_priority_class(draft, spec)
         or check_image_policies(draft, spec)
     )
@@ -62,7 +66,7 @@ def create(draft: Draft, command: CreateJob) -> AnyOutcome:
         confined=should_confine_workload(draft.state, draft.reach),
     )
     draft.put_job(job)
-    ensure_volumes(draft, spec)
+    create_missing_volumes(draft, spec)
     return _begin_run_if_unscheduled(draft, job, "created") or Done()
 
 
@@ -70,15 +74,15 @@ def _begin_run_if_unscheduled(draft: Draft, job: Job, reason: str) -> RunStarted
     """Begin the only run of a job without a schedule, unless the job is suspended or has begun it already."""
     if job.spec.schedule is not None or job.spec.suspended or job.next_number > 1:
         return None
-    return _begin(draft, job, reason)
+    return _begin_run(draft, job, reason)
 
 
-def _begin(draft: Draft, job: Job, reason: str, scheduled_at_s: float | None = None) -> RunStarted:
+def _begin_run(draft: Draft, job: Job, reason: str, scheduled_at_s: float | None = None) -> RunStarted:
     draft.put_job(replace(job, next_number=job.next_number + 1))
     run, tasks = runs.begin(
         draft,
         job.name,
-        _make_run_revision(draft, job),
+        _prepare_spec_revision_for_run(draft, job),
         job.spec.policy,
         reason=reason,
         number=job.next_number,
@@ -88,7 +92,7 @@ def _begin(draft: Draft, job: Job, reason: str, scheduled_at_s: float | None = N
     return RunStarted(run_id=run.id, task_ids=[task.id for task in tasks])
 
 
-def _make_run_revision(draft: Draft, job: Job) -> int:
+def _prepare_spec_revision_for_run(draft: Draft, job: Job) -> int:
     """Return the spec revision for a new run.
 
     If the job uses secrets or config files, this is a new revision pinned to their newest versions. Otherwise it is the
@@ -106,8 +110,8 @@ def update(draft: Draft, command: UpdateJob) -> AnyOutcome:
         return not_found("job", spec.name)
     refusal = (
         check_same_namespace(spec.name, job.spec, spec)
-        or check_foreign_references(draft, spec)
-        or check_secrets_and_configs(draft, spec)
+        or check_cross_namespace_references(draft, spec)
+        or check_secrets_and_configs_exist(draft, spec)
         or check_priority_class(draft, spec)
         or check_image_policies(draft, spec)
     )
@@ -126,12 +130,12 @@ def update(draft: Draft, command: UpdateJob) -> AnyOutcome:
         # Do not start runs for times at which the new schedule would have been due before this change.
         job = replace(job, scheduled_until_s=draft.time_s, skipped="")
     draft.put_job(job)
-    draft.forget_unused_specs(job.name, [before.revision])
-    ensure_volumes(draft, spec)
+    draft.delete_unused_specs(job.name, [before.revision])
+    create_missing_volumes(draft, spec)
     return _begin_run_if_unscheduled(draft, job, "created") or Done()
 
 
-def suspend(draft: Draft, command: SuspendJob) -> AnyOutcome:
+def set_suspended(draft: Draft, command: SuspendJob) -> AnyOutcome:
     job = draft.state.jobs.get(command.name)
     if job is None:
         return not_found("job", command.name)
@@ -162,19 +166,19 @@ def _apply_concurrency_policy(draft: Draft, job: Job) -> str:
     return ""
 
 
-def trigger(draft: Draft, command: TriggerJob) -> AnyOutcome:
+def trigger_manual_run(draft: Draft, command: TriggerJob) -> AnyOutcome:
     job = draft.state.jobs.get(command.name)
     if job is None:
         return not_found("job", command.name)
     if hold := explain_run_blocker(draft.state, job):
         return conflict(f"the new version of job {job.name!r} {hold}")
-    obstacle = _apply_concurrency_policy(draft, job) or _explain_tenant_limit(draft, job)
+    obstacle = _apply_concurrency_policy(draft, job) or _explain_tenant_run_blocker(draft, job)
     if obstacle:
         return conflict(obstacle)
-    return _begin(draft, job, "manual")
+    return _begin_run(draft, job, "manual")
 
 
-def schedule(draft: Draft, command: ScheduleRun) -> AnyOutcome:
+def start_scheduled_run(draft: Draft, command: ScheduleRun) -> AnyOutcome:
     """Start or skip a scheduled run.
 
     A due time that was already handled, for example by a previous leader, is ignored. If a deploy is holding back the
@@ -187,25 +191,27 @@ def schedule(draft: Draft, command: ScheduleRun) -> AnyOutcome:
         return Done()
     job = replace(job, scheduled_until_s=command.scheduled_at_s)
     stop = (
-        REHEARSAL if draft.state.is_rehearsal else explain_stopped_delegate(draft.state, "job", job.name, draft.time_s)
+        REHEARSAL
+        if draft.state.is_restore_rehearsal
+        else explain_stopped_delegate(draft.state, "job", job.name, draft.time_s)
     )
-    skipped = command.skip or stop or _apply_concurrency_policy(draft, job) or _explain_tenant_limit(draft, job)
+    skipped = command.skip or stop or _apply_concurrency_policy(draft, job) or _explain_tenant_run_blocker(draft, job)
     if skipped:
         at = format_utc(command.scheduled_at_s)
         draft.put_job(replace(job, skipped=f"{at}: {skipped}"))
-        draft.emit(EventType.RUN_SKIPPED, [f"job/{job.name}"], job=job.name, scheduled_at=at, message=skipped)
+        draft.emit_event(EventType.RUN_SKIPPED, [f"job/{job.name}"], job=job.name, scheduled_at=at, message=skipped)
         return Done()
-    return _begin(draft, job, "schedule", command.scheduled_at_s)
+    return _begin_run(draft, job, "schedule", command.scheduled_at_s)
 
 
 def release(draft: Draft, command: ReleaseJob) -> AnyOutcome:
     job = draft.state.jobs.get(command.job)
     if job is not None and has_pending_dependencies(job) and not explain_run_blocker(draft.state, job):
-        draft.put_job(replace(job, released_for=hash_containers(job.spec)))
+        draft.put_job(replace(job, released_for=hash_job_container_spec(job.spec)))
     return Done()
 
 
-def _explain_tenant_limit(draft: Draft, job: Job) -> str:
+def _explain_tenant_run_blocker(draft: Draft, job: Job) -> str:
     """Return why the tenant's quotas or its suspension forbid another run, or "" if they allow it."""
     tenant = draft.state.find_tenant(job.spec.namespace)
     if tenant is not None and tenant.suspended:
@@ -223,21 +229,21 @@ def delete(draft: Draft, command: DeleteJob) -> AnyOutcome:
     for run in draft.state.list_runs(job.name):
         if not run.status.finished:
             runs.finish(draft, run, JobRunStatus.STOPPED, "the job was deleted")
-        _forget(draft, run)
+        _delete_run_and_tasks(draft, run)
     draft.delete_job(job)
     return Done()
 
 
-def attempt(draft: Draft, command: AttemptRun) -> AnyOutcome:
+def start_run_attempts(draft: Draft, command: AttemptRun) -> AnyOutcome:
     run = draft.state.runs.get(command.run_id)
     if run is None:
         return not_found("run", command.run_id)
     if not run.status.finished:
-        runs.attempt(draft, run, command.slots)
+        runs.create_attempt_tasks(draft, run, command.slots)
     return Done()
 
 
-def end(draft: Draft, command: EndRun) -> AnyOutcome:
+def end_run(draft: Draft, command: EndRun) -> AnyOutcome:
     run = draft.state.runs.get(command.run_id)
     if run is None:
         return not_found("run", command.run_id)
@@ -247,15 +253,15 @@ def end(draft: Draft, command: EndRun) -> AnyOutcome:
     return Done()
 
 
-def forget_runs(draft: Draft, command: ForgetRuns) -> AnyOutcome:
+def delete_finished_runs(draft: Draft, command: ForgetRuns) -> AnyOutcome:
     for run_id in command.run_ids:
         run = draft.state.runs.get(run_id)
         if run is not None and run.status.finished:
-            _forget(draft, run)
+            _delete_run_and_tasks(draft, run)
     return Done()
 
 
-def _forget(draft: Draft, run: Run) -> None:
+def _delete_run_and_tasks(draft: Draft, run: Run) -> None:
     draft.delete_run(draft.state.runs[run.id])
     for task in [task for task in draft.state.list_app_tasks(run.owner) if task.run == run.id]:
-        retire(draft, task)
+        mark_for_removal(draft, task)

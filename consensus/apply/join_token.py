@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import rows
+from consensus.apply import generic_rows
 from consensus.apply.draft import Draft
 from consensus.commands import CreateJoinToken, UseJoinToken
 from consensus.model.join_token import JoinToken
@@ -18,7 +18,7 @@ def create(draft: Draft, command: CreateJoinToken) -> AnyOutcome:
     for token in list(draft.state.join_tokens.values()):
         if token.expires_at_s is not None and token.expires_at_s <= draft.time_s:
             draft.delete(JoinToken, token.id)
-    return rows.create(draft, command)
+    return generic_rows.create(draft, command)
 
 
 def record_token_use(draft: Draft, command: UseJoinToken) -> AnyOutcome:

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from consensus.apply import rows
+from consensus.apply import generic_rows
 from consensus.apply import tenant as tenants
 from consensus.apply.draft import Draft
 from consensus.commands import (
@@ -26,8 +26,8 @@ from consensus.model.login_provider import GroupMapping, LoginProvider, Provider
 from consensus.model.tenant import TenantRole
 from consensus.model.user import RevokedToken, User
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.apps import data_uses
-from consensus.queries.security.provider_users import find_account, find_provider
+from consensus.queries.apps import secret_and_config_usage
+from consensus.queries.security.sso_users import find_provider_by_issuer, find_user_by_issuer_and_subject
 from consensus.store.state import State
 
 _MAX_STEM_LENGTH = 26
@@ -35,7 +35,7 @@ _MAX_STEM_LENGTH = 26
 
 
 def create(draft: Draft, command: CreateLoginProvider) -> AnyOutcome:
-    return _validate_provider(draft.state, command.row) or rows.create(draft, command)
+    return _validate_provider(draft.state, command.row) or generic_rows.create(draft, command)
 
 
 def update(draft: Draft, command: UpdateLoginProvider) -> AnyOutcome:
@@ -48,9 +48,9 @@ def update(draft: Draft, command: UpdateLoginProvider) -> AnyOutcome:
     # The recorded groups are meaningless if the issuer or the groups claim has changed.
     has_same_source = (old.issuer, old.groups_claim) == (new.issuer, new.groups_claim)
     for account in _list_active_accounts(draft.state, old):
-        matched = new.match(account.provider_groups) if has_same_source else []
+        matched = new.match_group_mappings(account.provider_groups) if has_same_source else []
         _sync_memberships(draft, account, matched, governed=[*old.mappings, *new.mappings])
-    return rows.update(draft, command)
+    return generic_rows.update(draft, command)
 
 
 def delete(draft: Draft, command: DeleteLoginProvider) -> AnyOutcome:
@@ -61,7 +61,7 @@ def delete(draft: Draft, command: DeleteLoginProvider) -> AnyOutcome:
     if (provider := draft.state.login_providers.get(command.name)) is not None:
         for account in _list_active_accounts(draft.state, provider):
             _sync_memberships(draft, account, [], governed=provider.mappings)
-    return rows.delete(draft, command)
+    return generic_rows.delete(draft, command)
 
 
 def record_login(draft: Draft, command: RecordProviderLogin) -> AnyOutcome:
@@ -69,13 +69,16 @@ def record_login(draft: Draft, command: RecordProviderLogin) -> AnyOutcome:
 
     This succeeds even if no mapping matches, which suspends the user. A refusal would discard that suspension.
     """
-    provider = find_provider(draft.state, command.issuer)
+    provider = find_provider_by_issuer(draft.state, command.issuer)
     if provider is None:
         return not_found("login provider with the issuer", command.issuer)
     if command.flow_id in draft.state.revoked_tokens:
         return conflict("this login was finished before; begin a new one")
     draft.put_revoked_token(RevokedToken(command.flow_id, command.flow_expires_at_s))
-    known, matched = find_account(draft.state, command.issuer, command.subject), provider.match(command.provider_groups)
+    known, matched = (
+        find_user_by_issuer_and_subject(draft.state, command.issuer, command.subject),
+        provider.match_group_mappings(command.provider_groups),
+    )
     if known is None and not matched:
         return Done()
     account = ProviderUser(
@@ -91,10 +94,10 @@ def record_login(draft: Draft, command: RecordProviderLogin) -> AnyOutcome:
 
 
 def _validate_provider(state: State, provider: LoginProvider) -> Refusal | None:
-    rival = find_provider(state, provider.issuer)
+    rival = find_provider_by_issuer(state, provider.issuer)
     if rival is not None and rival.name != provider.name:
         return conflict(f"issuer: login provider {rival.name!r} has it already")
-    if provider.secret and data_uses.resolve_secret(state, provider.secret) is None:
+    if provider.secret and secret_and_config_usage.find_secret_key_by_reference(state, provider.secret) is None:
         return invalid(f"secret: there is no secret {provider.secret!r}")
     for i, mapping in enumerate(provider.mappings):
         if mapping.group and mapping.group not in state.groups:
@@ -132,8 +135,8 @@ def _sync_memberships(
 
     If nothing matched, the user is suspended. Losing any membership ends the user's sessions.
     """
-    has_lost_group = _sync_groups(draft, account.user_id, matched, governed)
-    has_lost_tenant = _sync_tenants(draft, account.user_id, matched, governed)
+    has_lost_group = _sync_group_memberships(draft, account.user_id, matched, governed)
+    has_lost_tenant = _sync_tenant_memberships(draft, account.user_id, matched, governed)
     if not matched:
         draft.put(replace(account, is_suspended=True))
     if has_lost_group or has_lost_tenant or not matched:
@@ -141,7 +144,9 @@ def _sync_memberships(
         draft.put(replace(user, credentials_version=user.credentials_version + 1))
 
 
-def _sync_groups(draft: Draft, user_id: str, matched: Sequence[GroupMapping], governed: Sequence[GroupMapping]) -> bool:
+def _sync_group_memberships(
+    draft: Draft, user_id: str, matched: Sequence[GroupMapping], governed: Sequence[GroupMapping]
+) -> bool:
     """Sync the user's group memberships, and return whether any was removed."""
     wanted, has_lost = {mapping.group for mapping in matched}, False
     for name in sorted({mapping.group for mapping in governed if mapping.group in draft.state.groups}):
@@ -154,7 +159,7 @@ def _sync_groups(draft: Draft, user_id: str, matched: Sequence[GroupMapping], go
     return has_lost
 
 
-def _sync_tenants(
+def _sync_tenant_memberships(
     draft: Draft, user_id: str, matched: Sequence[GroupMapping], governed: Sequence[GroupMapping]
 ) -> bool:
     """Sync the user's tenant memberships, and return whether any was removed or downgraded."""

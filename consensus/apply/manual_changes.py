@@ -7,16 +7,16 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from consensus.apply.naming import to_user_facing_spec
-from consensus.apply.stack_rollouts import find_target_spec
+from consensus.apply.name_resolution import to_user_facing_spec
+from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.model.added_database import find_added_database_volume
 from consensus.model.anonymous_volume import upgrade_legacy_volumes
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import DataMount
-from consensus.model.spec_merge import format_field_name, list_differences
+from consensus.model.spec_merge import format_field_name, list_differing_paths
 from consensus.model.stack_rendering import Rendering
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.apps import data_uses
+from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.store.state import State
@@ -26,23 +26,23 @@ DELETED = "deleted"
 """Reported in place of the changed fields if a user has deleted the service."""
 
 
-def unpin_versions(spec: W) -> W:
+def unpin_secret_and_config_versions(spec: W) -> W:
     """Return `spec` without the secret and config file versions that were pinned automatically or by a rollback."""
 
     def release(_: str, mount: DataMount) -> DataMount:
         return replace(mount, pinned=0, skipped=0, version=mount.version if mount.has_fixed_version else None)
 
-    return data_uses.map_data_mounts(spec, release)
+    return secret_and_config_usage.transform_secret_and_config_mounts(spec, release)
 
 
 def strip_cluster_filled_fields(spec: W) -> W:
     """Return `spec` without the values that the cluster fills in: image digests, secret and config versions."""
-    spec = replace(unpin_versions(spec), image_digest="", image_architectures=[])
+    spec = replace(unpin_secret_and_config_versions(spec), image_digest="", image_architectures=[])
     spec = spec.map_side_containers(lambda side: replace(side, image_digest="", image_architectures=[]))
     return upgrade_legacy_volumes(spec) if isinstance(spec, AppSpec) else spec  # type: ignore[return-value]
 
 
-def has_fixed_replicas(spec: AppSpec) -> bool:
+def has_user_chosen_replica_count(spec: AppSpec) -> bool:
     """Return whether a user has chosen the replica count, and has not merely stopped the app."""
     return bool(spec.replicas) and not spec.is_global and spec.autoscale is None
 
@@ -51,7 +51,10 @@ def list_changed_fields(old: W, new: W) -> list[str]:
     """Return the names of the fields in which two specs differ after `strip_cluster_filled_fields`."""
     return sorted(
         set(
-            map(format_field_name, list_differences(strip_cluster_filled_fields(old), strip_cluster_filled_fields(new)))
+            map(
+                format_field_name,
+                list_differing_paths(strip_cluster_filled_fields(old), strip_cluster_filled_fields(new)),
+            )
         )
     )
 
@@ -75,7 +78,7 @@ def _diff_services(state: State, stack: str, rendering: Rendering) -> Iterator[t
             yield name, [DELETED]
             continue
         live = to_user_facing_spec(state, find_target_spec(state, app), pins=True)
-        if name in rendering.unsized or not has_fixed_replicas(live):
+        if name in rendering.unsized or not has_user_chosen_replica_count(live):
             live = replace(live, replicas=spec.replicas)
         # Deploys keep the image that an added database's data needs, as after an upgrade.
         yield (

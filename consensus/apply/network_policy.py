@@ -4,11 +4,11 @@ state.
 
 from __future__ import annotations
 
-from consensus.apply import rows
+from consensus.apply import generic_rows
 from consensus.apply.draft import Draft
 from consensus.commands import CreateNetworkPolicy, UpdateNetworkPolicy
-from consensus.model.network import Encryption
 from consensus.model.network_policy import NetworkPolicy
+from consensus.model.overlay_network import Encryption
 from consensus.outcomes import AnyOutcome, Refusal, conflict, invalid
 
 
@@ -16,13 +16,13 @@ def create(draft: Draft, command: CreateNetworkPolicy) -> AnyOutcome:
     name = command.row.name
     if name in draft.state.network_policies:
         return conflict(f"network policy {name!r} already exists; PUT /security/network-policies/{name} replaces it")
-    return _check_encryption(draft, command.row) or rows.create(draft, command)
+    return _check_encryption(draft, command.row) or generic_rows.create(draft, command)
 
 
 def update(draft: Draft, command: UpdateNetworkPolicy) -> AnyOutcome:
     if command.row.name in draft.state.network_policies and (refusal := _check_encryption(draft, command.row)):
         return refusal
-    return rows.update(draft, command)
+    return generic_rows.update(draft, command)
 
 
 def _check_encryption(draft: Draft, policy: NetworkPolicy) -> Refusal | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import address, alert, subnets, update_snapshot, volume_group
+from consensus.apply import alert, floating_address, pre_update_snapshot, subnets, volume_group
 from consensus.apply.draft import Draft
 from consensus.apply.task import release
 from consensus.commands import (
@@ -26,16 +26,16 @@ from consensus.commands import (
 )
 from consensus.model.alert import AlertKind
 from consensus.model.event import EventType
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import ConditionKind, Node, NodeCondition, NodeFacts, NodeStatus
-from consensus.model.operation import Step
+from consensus.model.operation import OperationStep
 from consensus.model.task import Health, Task, TaskState
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.queries.nodes.leaving import explain_last_node
-from consensus.queries.nodes.resumption import map_interrupted_apps
-from consensus.queries.stacks.operations import list_node_conflicts
+from consensus.queries.nodes.leave_checks import explain_last_node
+from consensus.queries.nodes.restart_during_drain import map_apps_changing_at_maintenance
+from consensus.queries.stacks.operation_conflicts import list_node_conflicts
 from consensus.queries.stacks.stack_deploys import is_migration
-from consensus.queries.volumes.volume_moves import list_last_copy_blockers, list_writer_blockers
+from consensus.queries.volumes.volume_drain_blockers import list_last_copy_blockers, list_writer_blockers
 from consensus.store.state import State
 
 _GONE = (NodeStatus.LOST, NodeStatus.LEFT, NodeStatus.JOINING)
@@ -48,7 +48,7 @@ _HEALTH_WORD = {
 }
 
 
-def get_health_label(node: Node) -> str:
+def get_health_status_text(node: Node) -> str:
     """Return a node's health as shown by health endpoints and events, such as healthy or degraded."""
     word = _HEALTH_WORD[node.status]
     return "degraded" if word == "healthy" and node.obstacle is not None else word
@@ -118,7 +118,7 @@ def _find_cloud_machine_labels(draft: Draft, node_id: str) -> dict[str, str]:
     return next((machine.node_labels for machine in machines if machine.node_id == node_id), {})
 
 
-def start(draft: Draft, command: StartNode) -> AnyOutcome:
+def record_daemon_start(draft: Draft, command: StartNode) -> AnyOutcome:
     node = draft.state.nodes.get(command.node_id)
     if node is None:
         return not_found("node", command.node_id)
@@ -157,17 +157,17 @@ def set_maintenance(draft: Draft, command: SetMaintenance) -> AnyOutcome:
     if node is None:
         return not_found("node", command.node_id)
     drains = command.enable and command.drain
-    count = len(draft.state.list_unfinished_tasks(node.id)) if drains else 0
+    count = len(draft.state.list_tasks_to_drain(node.id)) if drains else 0
     if drains and node.draining:
         # A repeated command continues the drain, so the tasks that have already left still count.
         count = max(count, node.drained_tasks)
-    interrupted = (map_interrupted_apps(draft.state, node.id) | node.interrupted) if command.enable else {}
+    interrupted = (map_apps_changing_at_maintenance(draft.state, node.id) | node.interrupted) if command.enable else {}
     node = replace(node, maintenance=command.enable, draining=drains, drained_tasks=count, interrupted=interrupted)
     draft.put_node(node)
     return Done()
 
 
-def label(draft: Draft, command: LabelNode) -> AnyOutcome:
+def set_labels_and_taints(draft: Draft, command: LabelNode) -> AnyOutcome:
     node = draft.state.nodes.get(command.node_id)
     if node is None:
         return not_found("node", command.node_id)
@@ -202,25 +202,25 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
         return conflict(reason)
     # All nodes must use the same order, because the ids of the successors depend on it.
     tasks = sorted(draft.state.list_node_tasks(node.id), key=lambda task: task.id)
-    at_work = len(draft.state.list_unfinished_tasks(node.id))
+    at_work = len(draft.state.list_tasks_to_drain(node.id))
     if at_work and not command.force:
         return conflict(f"node {node.id!r} still has {at_work} tasks; drain it first, or use force")
     if not command.force:
         for hold in list_writer_blockers(draft.state, node.id):
             return conflict(
-                f"node {node.id!r} still writes volume {short(hold.volume)!r}; drain it first, or use force"
+                f"node {node.id!r} still writes volume {strip_namespace(hold.volume)!r}; drain it first, or use force"
             )
         for hold in list_last_copy_blockers(draft.state, node.id):
             return conflict(f"node {node.id!r} is still needed: {hold.message}, or use force")
-        for claim in list_node_conflicts(draft.state, Step.LEAVE, node.id):
+        for claim in list_node_conflicts(draft.state, OperationStep.LEAVE, node.id):
             return conflict(f"node {node.id!r} is still needed for {claim.describe()}: wait for that, or use force")
     for task in tasks:
         release(draft, task)
     _change_status(draft, node, NodeStatus.LEFT, "removed")
     draft.delete_node(node.id)
-    address.forget_node(draft, node.id)
-    volume_group.forget_node(draft, node.id)
-    update_snapshot.forget_node(draft, node.id)
+    floating_address.release_addresses_of_node(draft, node.id)
+    volume_group.delete_node_pool_and_mirror_rows(draft, node.id)
+    pre_update_snapshot.drop_snapshots_of_removed_node(draft, node.id)
     for kind in (AlertKind.CLOCK_WRONG, AlertKind.DISK_REVERTED, AlertKind.DAEMON_RESTARTING, AlertKind.OUT_OF_MEMORY):
         if kind.get_lifecycle_id(node.id) in draft.state.alerts:
             alert.resolve(draft, ResolveAlert(kind.get_lifecycle_id(node.id)))
@@ -230,7 +230,7 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
     return Done()
 
 
-def report_ports(draft: Draft, command: ReportPorts) -> AnyOutcome:
+def record_occupied_ports(draft: Draft, command: ReportPorts) -> AnyOutcome:
     node = draft.state.nodes.get(command.node_id)
     if node is None:
         return not_found("node", command.node_id)
@@ -240,7 +240,7 @@ def report_ports(draft: Draft, command: ReportPorts) -> AnyOutcome:
     return Done()
 
 
-def report_paths(draft: Draft, command: ReportPaths) -> AnyOutcome:
+def record_host_paths(draft: Draft, command: ReportPaths) -> AnyOutcome:
     node = draft.state.nodes.get(command.node_id)
     if node is None:
         return not_found("node", command.node_id)
@@ -250,7 +250,7 @@ def report_paths(draft: Draft, command: ReportPaths) -> AnyOutcome:
     return Done()
 
 
-def report_devices(draft: Draft, command: ReportDevices) -> AnyOutcome:
+def record_devices(draft: Draft, command: ReportDevices) -> AnyOutcome:
     node = draft.state.nodes.get(command.node_id)
     if node is None:
         return not_found("node", command.node_id)
@@ -260,7 +260,7 @@ def report_devices(draft: Draft, command: ReportDevices) -> AnyOutcome:
     return Done()
 
 
-def report_facts(draft: Draft, command: ReportFacts) -> AnyOutcome:
+def record_node_facts(draft: Draft, command: ReportFacts) -> AnyOutcome:
     node = draft.state.nodes.get(command.node_id)
     if node is None:
         return not_found("node", command.node_id)
@@ -271,7 +271,7 @@ def report_facts(draft: Draft, command: ReportFacts) -> AnyOutcome:
     return Done()
 
 
-def report_conditions(draft: Draft, command: ReportConditions) -> AnyOutcome:
+def record_node_conditions(draft: Draft, command: ReportConditions) -> AnyOutcome:
     node = draft.state.nodes.get(command.node_id)
     if node is None:
         return not_found("node", command.node_id)
@@ -298,18 +298,18 @@ def mark_unreachable(draft: Draft, command: MarkUnreachable) -> AnyOutcome:
     _set_conditions(draft, node, (*conditions, condition))
     # Reschedule the tasks that were assigned to the node before the leader noticed the fault.
     for task in sorted(draft.state.list_node_tasks(node.id), key=lambda task: task.id):
-        if task.wanted and task.status.state <= TaskState.ASSIGNED and _may_run_twice(draft.state, task):
+        if task.wanted and task.status.state <= TaskState.ASSIGNED and _is_task_safe_to_run_twice(draft.state, task):
             release(draft, task)
     return Done()
 
 
-def _may_run_twice(state: State, task: Task) -> bool:
+def _is_task_safe_to_run_twice(state: State, task: Task) -> bool:
     """Return whether a task is safe to reschedule, even if its node has started it without reporting that."""
     app = state.apps.get(task.app)
     if app is None or task.run or app.spec.is_global or is_migration(state, app):
         return False
-    spec = state.resolve_spec(task)
-    return not (spec.keep_lost or spec.all_volumes or spec.written_volumes)
+    spec = state.resolve_task_spec(task)
+    return not (spec.keep_lost or spec.all_volume_mounts or spec.sharing_by_writable_volume)
 
 
 def _set_conditions(draft: Draft, node: Node, conditions: tuple[NodeCondition, ...]) -> None:
@@ -335,16 +335,16 @@ def _change_status(draft: Draft, node: Node, status: NodeStatus, message: str) -
     changed = replace(node, status=status, status_message=message, status_since_s=draft.time_s)
     draft.put_node(changed)
     if status is NodeStatus.READY and node.status in _GONE:
-        draft.emit(EventType.NODE_JOINED, [f"node/{node.id}"], **_make_event_fields(changed))
+        draft.emit_event(EventType.NODE_JOINED, [f"node/{node.id}"], **_make_event_fields(changed))
     _emit_health_change(draft, node, changed, message)
     if status in (NodeStatus.LOST, NodeStatus.LEFT):
-        draft.emit(EventType.NODE_LEFT, [f"node/{node.id}"], **_make_event_fields(changed), message=message)
+        draft.emit_event(EventType.NODE_LEFT, [f"node/{node.id}"], **_make_event_fields(changed), message=message)
 
 
 def _emit_health_change(draft: Draft, before: Node, node: Node, message: str) -> None:
-    previous, new = get_health_label(before), get_health_label(node)
+    previous, new = get_health_status_text(before), get_health_status_text(node)
     if previous != new:
-        draft.emit(
+        draft.emit_event(
             EventType.NODE_HEALTH_CHANGED,
             [f"node/{node.id}"],
             **_make_event_fields(node),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.apply import cloud, rows
+from consensus.apply import cloud, generic_rows
 from consensus.apply.draft import Draft
 from consensus.commands import CreateNodePool, DeleteCloudMachine, DeleteNodePool, ReportNodePool, UpdateNodePool
 from consensus.model.cloud_machine import MachinePhase
@@ -12,33 +12,33 @@ from consensus.outcomes import AnyOutcome, Done, Refusal, not_found
 
 
 def create(draft: Draft, command: CreateNodePool) -> AnyOutcome:
-    return _check_provider_exists(draft, command.row) or rows.create(draft, command)
+    return _check_provider_exists(draft, command.row) or generic_rows.create(draft, command)
 
 
 def update(draft: Draft, command: UpdateNodePool) -> AnyOutcome:
-    outcome = _check_provider_exists(draft, command.row) or rows.update(draft, command)
+    outcome = _check_provider_exists(draft, command.row) or generic_rows.update(draft, command)
     if not isinstance(outcome, Refusal):
-        _delete_machines(draft, command.row.name, only_failed=True)
+        _delete_pool_machines(draft, command.row.name, only_failed=True)
     return outcome
 
 
 def delete(draft: Draft, command: DeleteNodePool) -> AnyOutcome:
-    outcome = rows.delete(draft, command)
+    outcome = generic_rows.delete(draft, command)
     if not isinstance(outcome, Refusal):
-        _delete_machines(draft, command.name, only_failed=False)
+        _delete_pool_machines(draft, command.name, only_failed=False)
         if command.name in draft.state.pool_reports:
             draft.delete(NodePoolReport, command.name)
     return outcome
 
 
-def report(draft: Draft, command: ReportNodePool) -> AnyOutcome:
+def store_pool_report(draft: Draft, command: ReportNodePool) -> AnyOutcome:
     """Store a node pool's status report, and emit an event if its message has changed."""
     new, name = command.report, command.report.name
     if name not in draft.state.node_pools:
         return not_found("node pool", name)
     old = draft.state.pool_reports.get(name)
     if new.message and (old is None or new.message != old.message):
-        draft.emit(EventType.NODE_POOL_REPORTED, [f"node-pool/{name}"], name=name, message=new.message)
+        draft.emit_event(EventType.NODE_POOL_REPORTED, [f"node-pool/{name}"], name=name, message=new.message)
     draft.put(new)
     return Done()
 
@@ -47,8 +47,10 @@ def _check_provider_exists(draft: Draft, pool: NodePool) -> Refusal | None:
     return None if pool.provider in draft.state.cloud_providers else not_found("cloud provider", pool.provider)
 
 
-def _delete_machines(draft: Draft, pool: str, *, only_failed: bool) -> None:
+def _delete_pool_machines(draft: Draft, pool: str, *, only_failed: bool) -> None:
     # All nodes must emit the same events in the same order.
     for name, machine in sorted(draft.state.cloud_machines.items()):
         if machine.pool == pool and (machine.phase is MachinePhase.FAILED or not only_failed):
-            cloud.delete_machine(draft, DeleteCloudMachine(name=name, reason=f"node pool {pool!r} was deleted"))
+            cloud.request_machine_deletion(
+                draft, DeleteCloudMachine(name=name, reason=f"node pool {pool!r} was deleted")
+            )

@@ -10,19 +10,19 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from consensus.apply.destinations import record_destination_authors
+from consensus.apply.destination_authors import record_destination_authors
 from consensus.apply.draft import Draft
-from consensus.log.features import INPUT_AUTHORS, OWNERS
-from consensus.model.origin import Origin
+from consensus.log.feature_levels import INPUT_AUTHORS, OWNERS
 from consensus.model.ownership import OWNED_TABLES, DelegateKind, NodePower, Ownership, Person, make_ownership_id
 from consensus.model.pipeline import Pipeline
-from consensus.queries.backups.dumps import list_node_privileges
-from consensus.queries.security import owners
+from consensus.model.request_origin import Origin
+from consensus.queries.backups.database_dumps import list_node_privileges
+from consensus.queries.security import owner_authorization
 from consensus.queries.security.delegates import (
     Delegate,
     find_delegate,
     list_delegates,
-    list_deployed_specs,
+    list_specs_changed_by_pipeline,
     make_image_update_delegate,
 )
 from consensus.store.state import State
@@ -42,7 +42,7 @@ def update_owners_after_entry(draft: Draft) -> None:
             draft.delete(Ownership, make_ownership_id(kind, key))
     if draft.origin is not None:
         for delegate in list(_list_written_owned_objects(draft)):
-            _record_writer_as_owner(draft, draft.origin, delegate)
+            _record_requester_as_owner(draft, draft.origin, delegate)
         if draft.state.feature_level >= INPUT_AUTHORS:
             record_destination_authors(draft, draft.origin.user_id)
 
@@ -71,7 +71,7 @@ def _list_written_owned_objects(draft: Draft) -> Iterator[Delegate]:
             yield found
 
 
-def _record_writer_as_owner(draft: Draft, origin: Origin, delegate: Delegate) -> None:
+def _record_requester_as_owner(draft: Draft, origin: Origin, delegate: Delegate) -> None:
     state, before = draft.state, find_delegate(draft.before, delegate.kind, delegate.key)
     known, writer = state.ownerships.get(delegate.id), Person(user_id=origin.user_id)
     if delegate.kind == "pipeline":
@@ -97,38 +97,46 @@ def _find_privilege_grantor(state: State, origin: Origin) -> Person:
     """
     run = state.pipeline_runs.get(origin.run_id)
     stack = None if run is None else find_delegate(state, "pipeline", run.pipeline)
-    ownership = None if stack is None else owners.find_ownership(state, stack)
+    ownership = None if stack is None else owner_authorization.find_ownership(state, stack)
     grantor = None if ownership is None or ownership.node_power is None else ownership.node_power.by
     return Person(user_id=origin.user_id if grantor is None else grantor.user_id)
 
 
-def finalize_node_privileges(draft: Draft, pipeline: Pipeline) -> None:
+def drop_unneeded_node_privileges(draft: Draft, pipeline: Pipeline) -> None:
     """After a successful pipeline run, keep the pipeline's provisional privileged access to nodes only if the deployed
     specs need it.
     """
     row = draft.state.ownerships.get(make_ownership_id("pipeline", pipeline.name))
     if row is not None and row.node_power is not None and row.node_power.provisional:
-        is_used = any(list_node_privileges(draft.state, spec) for spec in list_deployed_specs(draft.state, pipeline))
+        is_used = any(
+            list_node_privileges(draft.state, spec) for spec in list_specs_changed_by_pipeline(draft.state, pipeline)
+        )
         draft.put(replace(row, node_power=NodePower(by=row.node_power.by) if is_used else None))
 
 
-def plan_user_deletion(state: State, user_id: str, *, heir: str, deleter: str) -> Iterator[tuple[Delegate, Ownership]]:
+def plan_ownership_after_user_deletion(
+    state: State, user_id: str, *, heir: str, deleter: str
+) -> Iterator[tuple[Delegate, Ownership]]:
     """Yield each object that acts for a user, with the ownership that it gets when that user is deleted.
 
     The user `heir` inherits all of these objects. Without an heir, the user `deleter` inherits the objects that send no
     data out of the cluster and have no privileged access to nodes. Both arguments are user ids, or "".
     """
     for delegate in list_delegates(state):
-        row = owners.find_ownership(state, delegate)
+        row = owner_authorization.find_ownership(state, delegate)
         if row is None:
             continue
-        owner, power, needs_power = row.owner, row.node_power, owners.is_privileged(delegate, row)
+        owner, power, needs_power = (
+            row.owner,
+            row.node_power,
+            owner_authorization.relies_on_node_privileges(delegate, row),
+        )
         if owner is not None and owner.user_id == user_id:
             successor = heir or ("" if delegate.is_exposed or needs_power or deleter == user_id else deleter)
             owner = Person(user_id=successor) if successor else None
         if power is not None and power.by is not None and power.by.user_id == user_id:
             power = NodePower(by=Person(user_id=heir) if heir else None) if needs_power else None
-        if (owner, power) != (row.owner, row.node_power) or user_id in owners.map_destination_authors(
+        if (owner, power) != (row.owner, row.node_power) or user_id in owner_authorization.map_destination_authors(
             state, row
         ).values():
             yield delegate, _reassign_field_authors(replace(row, owner=owner, node_power=power), user_id, heir)
@@ -143,7 +151,7 @@ def release(draft: Draft, user_id: str, heir: str) -> None:
     if draft.state.feature_level < OWNERS:
         return
     deleter = "" if draft.origin is None else draft.origin.user_id
-    for _, row in list(plan_user_deletion(draft.state, user_id, heir=heir, deleter=deleter)):
+    for _, row in list(plan_ownership_after_user_deletion(draft.state, user_id, heir=heir, deleter=deleter)):
         draft.put(row)
     # The remaining rows belong to apps and jobs that no longer act automatically.
     for _, row in sorted(draft.state.ownerships.items()):

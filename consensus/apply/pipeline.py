@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import alert, rows
+from consensus.apply import alert, generic_rows
 from consensus.apply.draft import Draft
-from consensus.apply.pipeline_run import end_with_status, queue_run, resolve_alert, runs_of
-from consensus.apply.stack import forget_checkpoint
+from consensus.apply.pipeline_run import end_with_status, queue_run, resolve_pipeline_failed_alert, runs_of
+from consensus.apply.stack_checkpoint import delete_checkpoint_if_unneeded
 from consensus.commands import (
     CreatePipeline,
     DeletePipeline,
@@ -23,22 +23,22 @@ from consensus.commands import (
     UpdatePipeline,
     WatchStackFiles,
 )
-from consensus.log.features import OWNERS
+from consensus.log.feature_levels import OWNERS
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.event import EventType
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.ownership import Person, lowest_permission_level
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineNotice, PipelineRun, PipelineRunStatus
 from consensus.model.preview import PreviewLink
 from consensus.outcomes import AnyOutcome, Done, Refusal, RunStarted, conflict, invalid, not_found
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.queries.security import owners
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.queries.security import owner_authorization
 from consensus.queries.security.delegates import find_delegate
 from consensus.queries.stacks import previews
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.store import lookups
-from consensus.store.names import find_key
+from consensus.store import secondary_indexes
+from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State
 
 MAX_DELIVERY_IDS = 50
@@ -51,9 +51,9 @@ _MAX_READ_PATHS = 200
 def create(draft: Draft, command: CreatePipeline) -> AnyOutcome:
     now_s = draft.time_s
     row = replace(command.row, created_at_s=now_s, updated_at_s=now_s, scheduled_until_s=now_s)
-    if row.spec.stack_config is not None and short(row.name) != row.namespace:
-        return invalid(f"namespace: expected {short(row.name)!r}: a stack lives in the namespace of its name")
-    return _check_secrets_exist(draft, row) or rows.create(draft, CreatePipeline(row))
+    if row.spec.stack_config is not None and strip_namespace(row.name) != row.namespace:
+        return invalid(f"namespace: expected {strip_namespace(row.name)!r}: a stack lives in the namespace of its name")
+    return _check_secrets_exist(draft, row) or generic_rows.create(draft, CreatePipeline(row))
 
 
 def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
@@ -64,15 +64,17 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
         return _refuse_preview_change(known.preview_of)
     # An older client drops this field when it writes back what it has read.
     if known.spec.stack_config is not None and command.spec.stack_config is None:
-        return invalid(f"stack_config: required, because pipeline {short(known.name)!r} deploys a stack")
+        return invalid(f"stack_config: required, because pipeline {strip_namespace(known.name)!r} deploys a stack")
     if known.spec.stack_config is None and command.spec.stack_config is not None:
-        return invalid(f"stack_config: expected none, because pipeline {short(known.name)!r} was not made for a stack")
+        return invalid(
+            f"stack_config: expected none, because pipeline {strip_namespace(known.name)!r} was not made for a stack"
+        )
     row = replace(known, spec=command.spec, author_rights=command.author_rights, owner=command.owner)
     if not command.only_variables:
         # Commits from before this time can be redeployed only by the owner.
         row = replace(row, updated_at_s=draft.time_s)
     if draft.state.feature_level >= OWNERS:
-        row = _cap_edit_permissions(draft, known, row)
+        row = _cap_permissions_after_edit(draft, known, row)
     if row.spec.trigger_config != known.spec.trigger_config:
         # Do not start runs for times at which the new schedule would have been due before this change.
         row = replace(row, scheduled_until_s=draft.time_s)
@@ -83,11 +85,11 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
     _put_poll_error(draft, row, "")
     if row.owner != known.owner:
         _cancel_runs_of_former_owner(draft, row.name)
-    _update_previews(draft, row)
+    _propagate_settings_to_previews(draft, row)
     return Done()
 
 
-def _cap_edit_permissions(draft: Draft, known: Pipeline, edited: Pipeline) -> Pipeline:
+def _cap_permissions_after_edit(draft: Draft, known: Pipeline, edited: Pipeline) -> Pipeline:
     """Return the edited pipeline, ensuring that an edit never raises the pipeline's permissions.
 
     `edited` carries the editor's permissions.
@@ -95,7 +97,7 @@ def _cap_edit_permissions(draft: Draft, known: Pipeline, edited: Pipeline) -> Pi
     state, editor = draft.state, edited.owner
     rights = lowest_permission_level(known.author_rights, edited.author_rights)
     delegate = find_delegate(state, "pipeline", known.name)
-    before = None if delegate is None else owners.find_ownership(state, delegate)
+    before = None if delegate is None else owner_authorization.find_ownership(state, delegate)
     if before is None:
         return replace(edited, author_rights=rights)
 
@@ -105,7 +107,11 @@ def _cap_edit_permissions(draft: Draft, known: Pipeline, edited: Pipeline) -> Pi
         This happens after a CI key rotation, for example.
         """
         is_same = person is not None and editor is not None and person.user_id == editor.user_id
-        return editor if person and is_same and owners.explain_invalid_api_key(state, person, draft.time_s) else person
+        return (
+            editor
+            if person and is_same and owner_authorization.explain_invalid_api_key(state, person, draft.time_s)
+            else person
+        )
 
     power = before.node_power
     if power is not None:
@@ -142,14 +148,14 @@ def set_ownership(draft: Draft, command: SetOwnership) -> AnyOutcome:
     for user_id in row.user_ids:
         if user_id not in draft.state.users:
             return not_found("user", user_id)
-    before = owners.find_ownership(draft.state, delegate)
+    before = owner_authorization.find_ownership(draft.state, delegate)
     draft.put(row)
     if pipeline is not None and (row != before or command.author_rights is not None):
         rights = command.author_rights or pipeline.author_rights
         pipeline = replace(pipeline, author_rights=rights, updated_at_s=draft.time_s)
         draft.put(pipeline)
         _cancel_runs_of_former_owner(draft, pipeline.name)
-        _update_previews(draft, pipeline)
+        _propagate_settings_to_previews(draft, pipeline)
     return Done()
 
 
@@ -180,7 +186,7 @@ def record_watched_files(draft: Draft, command: WatchStackFiles) -> AnyOutcome:
     return Done()
 
 
-def report_ignored_file(draft: Draft, command: ReportIgnoredFile) -> AnyOutcome:
+def record_ignored_build_file(draft: Draft, command: ReportIgnoredFile) -> AnyOutcome:
     known = draft.state.pipelines.get(command.name)
     if known is None:
         return not_found("pipeline", command.name)
@@ -188,14 +194,14 @@ def report_ignored_file(draft: Draft, command: ReportIgnoredFile) -> AnyOutcome:
     return Done()
 
 
-def _update_previews(draft: Draft, parent: Pipeline) -> None:
+def _propagate_settings_to_previews(draft: Draft, parent: Pipeline) -> None:
     """Propagate new settings to the pull request previews. The leader ends previews that are no longer allowed."""
     if parent.spec.stack_config is None or (settings := parent.spec.stack_config.previews) is None:
         return
     for preview in previews.list_previews(draft.state, parent.namespace):
         child = find_stack_pipeline(draft.state, preview.id) if preview.status == "active" else None
         if child is not None:
-            draft.put(previews.derive_pipeline(draft.state, parent, preview, child))
+            draft.put(previews.derive_preview_pipeline(draft.state, parent, preview, child))
             if (tenant := draft.state.find_preview_tenant(preview)) is not None:
                 payer = previews.find_quota_tenant(draft.state, parent)
                 draft.put_tenant(replace(tenant, resource_quotas=settings.quotas, payer=payer))
@@ -214,7 +220,7 @@ def _refuse_preview_change(link: PreviewLink) -> Refusal:
 
 def _check_secrets_exist(draft: Draft, row: Pipeline) -> Refusal | None:
     for field, secret in row.spec.secrets.items():
-        if find_key(make_namespace_lookup(draft.state, "secrets"), row.namespace, secret) is None:
+        if find_row_key(make_namespace_lookup(draft.state, "secrets"), row.namespace, secret) is None:
             return invalid(f"{field}: there is no secret {secret!r} in namespace {row.namespace!r}")
     return None
 
@@ -233,11 +239,11 @@ def remove(draft: Draft, name: str) -> Done:
     for notice in sorted(draft.state.pipeline_notices.values(), key=lambda notice: notice.id):
         if notice.run.pipeline == name:
             draft.delete(PipelineNotice, notice.id)
-    resolve_alert(draft, name)
+    resolve_pipeline_failed_alert(draft, name)
     alert.resolve_alert_of_kind(draft, AlertKind.POLL_FAILED, name)
-    draft.emit(EventType.PIPELINE_DELETED, [f"pipeline/{name}"], name=name)
+    draft.emit_event(EventType.PIPELINE_DELETED, [f"pipeline/{name}"], name=name)
     if (pipeline := draft.state.pipelines[name]).spec.stack_config is not None:
-        forget_checkpoint(draft, pipeline.namespace)
+        delete_checkpoint_if_unneeded(draft, pipeline.namespace)
     draft.delete(Pipeline, name)
     return Done()
 
@@ -252,7 +258,7 @@ def set_webhook(draft: Draft, command: SetPipelineHook) -> AnyOutcome:
     return Done()
 
 
-def pin_host_key(draft: Draft, command: PinHostKey) -> AnyOutcome:
+def pin_ssh_host_key(draft: Draft, command: PinHostKey) -> AnyOutcome:
     """Pin the Git server's SSH host key on first use.
 
     If two nodes connect at the same time and see different keys, the second one is refused.
@@ -269,16 +275,16 @@ def pin_host_key(draft: Draft, command: PinHostKey) -> AnyOutcome:
 
 def find_by_webhook(state: State, hook: str) -> Pipeline | None:
     """Return the pipeline that has this webhook, or None."""
-    return next((state.pipelines[key] for key in state.find(lookups.PIPELINES_BY_HOOK, hook)), None)
+    return next((state.pipelines[key] for key in state.find(secondary_indexes.PIPELINES_BY_HOOK, hook)), None)
 
 
-def push(draft: Draft, command: PushToPipeline) -> AnyOutcome:
+def handle_git_push(draft: Draft, command: PushToPipeline) -> AnyOutcome:
     pipeline = draft.state.pipelines.get(command.name)
     if pipeline is None:
         return not_found("pipeline", command.name)
     if command.delivery and command.delivery in pipeline.deliveries:
         return Done()
-    commit = _choose_commit(draft.state, pipeline, command)
+    commit = _choose_commit_to_build(draft.state, pipeline, command)
     for run in runs_of(draft.state, pipeline.name):
         if run.status is PipelineRunStatus.PENDING and _push_supersedes_run(command.commit, run):
             end_with_status(draft, run, PipelineRunStatus.CANCELED, f"a newer commit was pushed: {command.commit.hash}")
@@ -293,7 +299,7 @@ def push(draft: Draft, command: PushToPipeline) -> AnyOutcome:
     return outcome
 
 
-def _choose_commit(state: State, pipeline: Pipeline, command: PushToPipeline) -> Commit | None:
+def _choose_commit_to_build(state: State, pipeline: Pipeline, command: PushToPipeline) -> Commit | None:
     """Return the commit to build for a push, or None to use the branch's head when the run starts."""
     pushed = command.commit
     if command.before is None:
@@ -314,14 +320,18 @@ def _push_supersedes_run(pushed: Commit, run: PipelineRun) -> bool:
     return run.reason == "push" and not pushed.tag and (run.commit is None or not run.commit.tag)
 
 
-def trigger(draft: Draft, command: TriggerPipeline) -> AnyOutcome:
+def trigger_manual_run(draft: Draft, command: TriggerPipeline) -> AnyOutcome:
     pipeline = draft.state.pipelines.get(command.name)
     if pipeline is None:
         return not_found("pipeline", command.name)
     if pipeline.preview_of is not None:
         # The branch of a fork is not in the repository.
         return queue_run(draft, pipeline, "manual", Commit(hash=pipeline.newest))
-    if command.tag and pipeline.spec.stack_config is not None and not pipeline.spec.triggers.matches_tag(command.tag):
+    if (
+        command.tag
+        and pipeline.spec.stack_config is not None
+        and not pipeline.spec.effective_triggers.matches_tag(command.tag)
+    ):
         # The run has the owner's permissions, and a tag may point to a commit that the owner never accepted.
         return invalid(f"tag: expected one that stack {pipeline.namespace!r} follows, got {command.tag!r}")
     return queue_run(draft, pipeline, "manual", Commit(tag=command.tag) if command.tag else None)
@@ -338,7 +348,7 @@ def roll_back(draft: Draft, command: RollBackPipeline) -> AnyOutcome:
     return queue_run(draft, pipeline, "rollback", command.commit)
 
 
-def schedule(draft: Draft, command: SchedulePipeline) -> AnyOutcome:
+def start_scheduled_run(draft: Draft, command: SchedulePipeline) -> AnyOutcome:
     """Start a scheduled run, unless another run is already pending or the tenant is suspended."""
     pipeline = draft.state.pipelines.get(command.name)
     if pipeline is None:

@@ -9,9 +9,9 @@ from typing import cast
 
 from msgspec.structs import replace
 
-from consensus.apply import alert, app, deployment, git_commit, naming, ownership
+from consensus.apply import alert, app, deployed_commit, deployment, name_resolution, ownership
 from consensus.apply.draft import Draft
-from consensus.apply.stack import forget_checkpoint
+from consensus.apply.stack_checkpoint import delete_checkpoint_if_unneeded
 from consensus.commands import (
     AdvancePipelineRun,
     AssignPipelineRun,
@@ -23,13 +23,13 @@ from consensus.commands import (
     EndPipelineRun,
     RerunPipeline,
 )
-from consensus.log.features import OWNERS, STACK_STATES
+from consensus.log.feature_levels import OWNERS, STACK_STATES
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster import REHEARSAL
 from consensus.model.deployment import Change
 from consensus.model.event import EventType
-from consensus.model.host_access import host_access, is_delegated
+from consensus.model.host_access import host_access, is_delegated_to_ordinary_users
 from consensus.model.namespace import format_for_command
 from consensus.model.node import Node, NodeStatus
 from consensus.model.pipeline import Pipeline, PipelineDeployment
@@ -39,28 +39,28 @@ from consensus.model.pipeline_run import (
     IMAGE,
     BuiltImage,
     Commit,
-    Deployed,
+    DeployedImage,
     PipelineNotice,
     PipelineRun,
     PipelineRunStatus,
-    ReachedStep,
+    StartedStep,
 )
 from consensus.model.pipeline_stack import DeployedCommit
 from consensus.model.restore import Restore
 from consensus.model.secret import SecretAccess
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, RunStarted, conflict, not_found
-from consensus.queries.backups.dumps import list_node_privileges
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.queries.security import owners
+from consensus.queries.backups.database_dumps import list_node_privileges
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.queries.security import owner_authorization
 from consensus.queries.security.delegates import has_node_privileges
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.stack_deploys import list_deploys
 from consensus.queries.stacks.stack_drift import fingerprint_stack_objects
 from consensus.queries.stacks.stack_history import find_next_history_position, is_failed_build
 from consensus.queries.stacks.stack_state import find_current_deploy
-from consensus.store import lookups
-from consensus.store.names import find_key, find_or_make_key
+from consensus.store import secondary_indexes
+from consensus.store.name_resolution import find_or_make_row_key, find_row_key
 from consensus.store.state import State
 
 MAX_WAITING_RUNS = 20
@@ -76,10 +76,12 @@ _END_EVENTS = {
 def docker_nodes(state: State, namespace: str) -> list[Node]:
     """Return the nodes that can run the pipelines of `namespace`, including currently unreachable ones."""
     owner = state.find_required_tenant_label(namespace)
-    return [node for node in state.nodes.values() if node.facts.engine == "docker" and node.belongs_to(owner)]
+    return [
+        node for node in state.nodes.values() if node.facts.engine == "docker" and node.is_dedicated_to_tenant(owner)
+    ]
 
 
-def obstacle(state: State, namespace: str) -> str:
+def explain_run_blocker(state: State, namespace: str) -> str:
     """Return why no pipeline run in `namespace` can start now, or "" if one can."""
     owner, docker = state.find_required_tenant_label(namespace), docker_nodes(state, namespace)
     if not docker and owner:
@@ -91,12 +93,12 @@ def obstacle(state: State, namespace: str) -> str:
     if not any(node.schedulable for node in docker):
         return (
             "no node with a Docker engine takes new containers:"
-            f" {'; '.join(sorted(map(_explain_unschedulable, docker)))}"
+            f" {'; '.join(sorted(map(_explain_node_unschedulable, docker)))}"
         )
     return ""
 
 
-def _explain_unschedulable(node: Node) -> str:
+def _explain_node_unschedulable(node: Node) -> str:
     """Return why the node accepts no new containers."""
     obstacle = node.obstacle
     if node.status is not NodeStatus.READY:
@@ -110,7 +112,7 @@ def _explain_unschedulable(node: Node) -> str:
 
 def runs_of(state: State, pipeline: str) -> list[PipelineRun]:
     """Return a pipeline's runs, oldest first."""
-    runs = (state.pipeline_runs[key] for key in state.find(lookups.RUNS_BY_PIPELINE, pipeline))
+    runs = (state.pipeline_runs[key] for key in state.find(secondary_indexes.RUNS_BY_PIPELINE, pipeline))
     return sorted(runs, key=lambda run: run.number)
 
 
@@ -119,11 +121,11 @@ def queue_run(draft: Draft, pipeline: Pipeline, reason: str, commit: Commit | No
 
     If no node can execute it, a user's request is refused immediately, while a run for a push or a schedule waits.
     """
-    if draft.state.is_rehearsal:
+    if draft.state.is_restore_rehearsal:
         return conflict(f"pipelines are suspended: {REHEARSAL}")
-    if draft.state.is_suspended(pipeline.namespace):
+    if draft.state.is_namespace_suspended(pipeline.namespace):
         return conflict(f"the tenant of namespace {pipeline.namespace!r} is suspended")
-    missing = obstacle(draft.state, pipeline.namespace) if reason in USER_RUN_REASONS else ""
+    missing = explain_run_blocker(draft.state, pipeline.namespace) if reason in USER_RUN_REASONS else ""
     if missing:
         return conflict(missing)
     runs = runs_of(draft.state, pipeline.name)
@@ -154,10 +156,10 @@ def queue_run(draft: Draft, pipeline: Pipeline, reason: str, commit: Commit | No
 
 def _emit_run_event(draft: Draft, event_type: EventType, run: PipelineRun) -> None:
     about = {"pipeline": run.pipeline, "run_id": run.id, "number": run.number, "status": run.status}
-    draft.emit(event_type, [f"pipeline/{run.pipeline}"], **about, message=run.message)
+    draft.emit_event(event_type, [f"pipeline/{run.pipeline}"], **about, message=run.message)
 
 
-def _put(draft: Draft, run: PipelineRun) -> None:
+def _store_run_and_notify(draft: Draft, run: PipelineRun) -> None:
     """Store `run`. If it has just started or ended, queue notifications for the webhook and the commit status."""
     before = draft.state.pipeline_runs[run.id]
     draft.put(run)
@@ -181,7 +183,7 @@ def _get_notification_stage(run: PipelineRun) -> int:
     return int(run.status is PipelineRunStatus.RUNNING and run.commit is not None and bool(run.commit.hash))
 
 
-def delete_delivered_notice(draft: Draft, command: EndPipelineNotice) -> AnyOutcome:
+def delete_delivered_notification(draft: Draft, command: EndPipelineNotice) -> AnyOutcome:
     """Delete a delivered notification, unless the run's status has changed since and must be sent again."""
     notice = draft.state.pipeline_notices.get(command.id)
     if notice is not None and notice.run.status is command.status:
@@ -191,23 +193,23 @@ def delete_delivered_notice(draft: Draft, command: EndPipelineNotice) -> AnyOutc
 
 def end_with_status(draft: Draft, run: PipelineRun, status: PipelineRunStatus, message: str) -> Done:
     ended = replace(run, status=status, message=message, ended_at_s=draft.time_s)
-    if _is_history_entry(draft.state, ended):
+    if _needs_stack_history_entry(draft.state, ended):
         ended = replace(ended, position=find_next_history_position(draft.state, run.namespace))
-    _put(draft, ended)
+    _store_run_and_notify(draft, ended)
     _emit_run_event(draft, _END_EVENTS[status], ended)
     # No alert for a broken pull request: its author sees the commit status.
     if status is PipelineRunStatus.FAILED and draft.state.pipelines[run.pipeline].preview_of is None:
-        _raise_alert(draft, ended)
+        _raise_pipeline_failed_alert(draft, ended)
     elif status is PipelineRunStatus.SUCCESS:
-        resolve_alert(draft, run.pipeline)
+        resolve_pipeline_failed_alert(draft, run.pipeline)
         _record_stack_commit(draft, ended)
-        ownership.finalize_node_privileges(draft, draft.state.pipelines[run.pipeline])
+        ownership.drop_unneeded_node_privileges(draft, draft.state.pipelines[run.pipeline])
     # A settings change may have repaired the run's deploy before its node reported the end.
-    git_commit.resolve_failed_run_if_deployed(draft, run.namespace)
+    deployed_commit.resolve_failed_run_if_deployed(draft, run.namespace)
     return Done()
 
 
-def _is_history_entry(state: State, run: PipelineRun) -> bool:
+def _needs_stack_history_entry(state: State, run: PipelineRun) -> bool:
     """Return whether an ended run gets its own entry in a stack's history, which is so for a failed build without a
     deploy.
     """
@@ -260,44 +262,44 @@ def _record_stack_commit(draft: Draft, run: PipelineRun) -> None:
         commit=run.commit, is_rollback=run.reason == "rollback", at_s=draft.time_s, objects=objects
     )
     draft.put(replace(pipeline, deployed=deployed, installed=installed))
-    forget_checkpoint(draft, pipeline.namespace)
+    delete_checkpoint_if_unneeded(draft, pipeline.namespace)
 
 
-def _raise_alert(draft: Draft, run: PipelineRun) -> None:
+def _raise_pipeline_failed_alert(draft: Draft, run: PipelineRun) -> None:
     name = run.pipeline
     message = f"run {run.number} of pipeline {name}: {run.message.partition(chr(10))[0]}"
     alert.raise_alert_of_kind(draft, AlertKind.PIPELINE_FAILED, name, Severity.WARNING, f"pipeline/{name}", message)
 
 
-def resolve_alert(draft: Draft, pipeline: str) -> None:
+def resolve_pipeline_failed_alert(draft: Draft, pipeline: str) -> None:
     alert.resolve_alert_of_kind(draft, AlertKind.PIPELINE_FAILED, pipeline)
 
 
 def assign_run_to_node(draft: Draft, command: AssignPipelineRun) -> AnyOutcome:
     run = draft.state.pipeline_runs.get(command.run_id)
-    if run is None or run.status.ended or run.is_handed_over:
+    if run is None or run.status.ended or run.has_begun_deployment:
         return conflict(f"run {command.run_id!r} needs no node")
-    if stop := owners.explain_stopped_delegate(draft.state, "pipeline", run.pipeline, draft.time_s):
+    if stop := owner_authorization.explain_stopped_delegate(draft.state, "pipeline", run.pipeline, draft.time_s):
         return end_with_status(draft, run, PipelineRunStatus.FAILED, stop)
     home, pipeline = make_namespace_lookup(draft.state, "secrets"), draft.state.pipelines[run.pipeline]
     for secret in sorted({*pipeline.spec.secrets.values()}):
-        if key := find_key(home, pipeline.secret_namespace, secret):
+        if key := find_row_key(home, pipeline.secret_namespace, secret):
             draft.put(SecretAccess(secret=key, at_s=draft.time_s))
-    _put(
+    _store_run_and_notify(
         draft,
         replace(
             run,
             status=PipelineRunStatus.RUNNING,
             node_id=command.node_id,
             attempt=run.attempt + 1,
-            steps=[ReachedStep(CLONE, draft.time_s)],
+            steps=[StartedStep(CLONE, draft.time_s)],
             tests=None,
         ),
     )
     return Done()
 
 
-def _require_current_run(draft: Draft, run_id: str, attempt: int) -> PipelineRun | Refusal:
+def _find_active_run_or_refuse(draft: Draft, run_id: str, attempt: int) -> PipelineRun | Refusal:
     run = draft.state.pipeline_runs.get(run_id)
     if run is None:
         return not_found("run", run_id)
@@ -308,8 +310,8 @@ def _require_current_run(draft: Draft, run_id: str, attempt: int) -> PipelineRun
     return run
 
 
-def advance(draft: Draft, command: AdvancePipelineRun) -> AnyOutcome:
-    run = _require_current_run(draft, command.run_id, command.attempt)
+def advance_run_step(draft: Draft, command: AdvancePipelineRun) -> AnyOutcome:
+    run = _find_active_run_or_refuse(draft, command.run_id, command.attempt)
     if isinstance(run, Refusal):
         return run
     if refusal := _check_owner_permissions(draft, run, command.step):
@@ -318,22 +320,22 @@ def advance(draft: Draft, command: AdvancePipelineRun) -> AnyOutcome:
         pipeline = draft.state.pipelines[run.pipeline]
         draft.put(replace(pipeline, newest=command.commit.tag or command.commit.hash))
     run = _advance_to_step(draft, run, command.step)
-    _put(draft, replace(run, commit=command.commit or run.commit, tests=command.tests or run.tests))
+    _store_run_and_notify(draft, replace(run, commit=command.commit or run.commit, tests=command.tests or run.tests))
     return Done()
 
 
 def _check_owner_permissions(draft: Draft, run: PipelineRun, step: str) -> Refusal | None:
     """Return a refusal if the pipeline's owner lacks the permissions for `step`."""
     state, pipeline = draft.state, draft.state.pipelines[run.pipeline]
-    if stop := owners.explain_stopped_delegate(state, "pipeline", run.pipeline, draft.time_s):
+    if stop := owner_authorization.explain_stopped_delegate(state, "pipeline", run.pipeline, draft.time_s):
         return conflict(stop)
     if (
         step == IMAGE
         and state.feature_level >= OWNERS
-        and not owners.may_use_node_privileges(state, pipeline, draft.time_s)
+        and not owner_authorization.may_use_node_privileges(state, pipeline, draft.time_s)
     ):
-        image = pipeline.name_image(run.commit or Commit())
-        if reason := owners.explain_privileged_image(state, pipeline.namespace, image):
+        image = pipeline.make_image_name(run.commit or Commit())
+        if reason := owner_authorization.explain_privileged_image_name(state, pipeline.namespace, image):
             return conflict(f"{reason}: {_format_privilege_hint(pipeline)}")
     return None
 
@@ -345,11 +347,11 @@ def _format_privilege_hint(pipeline: Pipeline) -> str:
 
 def _advance_to_step(draft: Draft, run: PipelineRun, step: str) -> PipelineRun:
     """Return `run` advanced to `step`."""
-    return run if run.step == step else replace(run, steps=[*run.steps, ReachedStep(step, draft.time_s)])
+    return run if run.step == step else replace(run, steps=[*run.steps, StartedStep(step, draft.time_s)])
 
 
 def deploy(draft: Draft, command: DeployPipelineRun) -> AnyOutcome:
-    run = _require_current_run(draft, command.run_id, command.attempt)
+    run = _find_active_run_or_refuse(draft, command.run_id, command.attempt)
     if isinstance(run, Refusal):
         return run
     if run.deployed is not None:
@@ -359,7 +361,7 @@ def deploy(draft: Draft, command: DeployPipelineRun) -> AnyOutcome:
         return refusal
     pipeline = draft.state.pipelines[run.pipeline]
     config = pipeline.spec.deployment_config or PipelineDeployment()
-    key = find_or_make_key(make_namespace_lookup(draft.state, "apps"), pipeline.namespace, pipeline.app)
+    key = find_or_make_row_key(make_namespace_lookup(draft.state, "apps"), pipeline.namespace, pipeline.app)
     if key in draft.state.apps:
         spec = draft.state.apps[key].spec
         outcome = _check_node_privileges(draft, pipeline, spec) or _deploy_to_existing_app(
@@ -372,7 +374,7 @@ def deploy(draft: Draft, command: DeployPipelineRun) -> AnyOutcome:
     if pipeline.author_rights == "namespaces" and key in draft.state.apps:
         draft.put_app(replace(draft.state.apps[key], confined=True))
     deployment_id = outcome.deployment_id if isinstance(outcome, Recorded) else ""
-    deployed = Deployed(image=command.image.name, digest=command.image.digest, deployment_id=deployment_id)
+    deployed = DeployedImage(image=command.image.name, digest=command.image.digest, deployment_id=deployment_id)
     draft.put(replace(_advance_to_step(draft, run, DEPLOY), deployed=deployed))
     return Done()
 
@@ -380,13 +382,13 @@ def deploy(draft: Draft, command: DeployPipelineRun) -> AnyOutcome:
 def _check_node_privileges(draft: Draft, pipeline: Pipeline, spec: AppSpec) -> Refusal | None:
     """Return a refusal if the app has privileged access to its node, and the pipeline may not use that."""
     if draft.state.feature_level >= OWNERS:
-        if not has_node_privileges(draft.state, spec) or owners.may_use_node_privileges(
+        if not has_node_privileges(draft.state, spec) or owner_authorization.may_use_node_privileges(
             draft.state, pipeline, draft.time_s
         ):
             return None
         access = ", ".join(sorted(list_node_privileges(draft.state, spec)))
         return conflict(f"app {spec.name!r} has access to its node ({access}): {_format_privilege_hint(pipeline)}")
-    powers = () if pipeline.author_rights == "nodes" or is_delegated(spec) else host_access(spec)
+    powers = () if pipeline.author_rights == "nodes" or is_delegated_to_ordinary_users(spec) else host_access(spec)
     if not powers:
         return None
     return conflict(
@@ -417,12 +419,12 @@ def _deploy_new_app(draft: Draft, pipeline: Pipeline, config: PipelineDeployment
         labels={"environment": config.environment} if config.environment else {},
         update_strategy=config.strategy,
     )
-    named = naming.resolve_names(draft, DeployApp(spec))
-    return named if isinstance(named, Refusal) else app.deploy(draft, cast("DeployApp", named))
+    named = name_resolution.resolve_names(draft, DeployApp(spec))
+    return named if isinstance(named, Refusal) else app.create_app(draft, cast("DeployApp", named))
 
 
 def end(draft: Draft, command: EndPipelineRun) -> AnyOutcome:
-    run = _require_current_run(draft, command.run_id, command.attempt)
+    run = _find_active_run_or_refuse(draft, command.run_id, command.attempt)
     if isinstance(run, Refusal):
         return run
     return end_with_status(

@@ -15,18 +15,18 @@ from msgspec.structs import replace
 from consensus import commands
 from consensus.apply import (
     app,
-    backup,
     certificate,
     cluster_image,
     config_file,
-    copy_record,
+    generic_rows,
     job,
     pipeline,
-    rows,
     secret,
     service,
     tenant,
     volume,
+    volume_backup,
+    volume_copy_tracking,
 )
 from consensus.apply.draft import Draft
 from consensus.model.event import EventType
@@ -35,11 +35,11 @@ from consensus.model.pipeline_run import Commit
 from consensus.model.preview import ENDED_PREVIEW_TTL_S, PREVIEW_LABEL, Preview, PullRequest, make_preview_id
 from consensus.model.tenant import Tenant
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
-from consensus.queries.namespaces import NAMED_TABLES, make_namespace_lookup
+from consensus.queries.namespace_authorization import NAMED_TABLES, make_namespace_lookup
 from consensus.queries.stacks import previews
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.previews import PreviewStep
-from consensus.store.names import make_key
+from consensus.store.name_resolution import make_row_key
 from consensus.store.tables import list_keys
 
 _RETRY_S = 60.0
@@ -49,10 +49,10 @@ _DELETIONS: Mapping[str, Callable[[Draft, str], AnyOutcome]] = {
     "apps": lambda draft, key: app.delete(draft, commands.DeleteApp(key)),
     "jobs": lambda draft, key: job.delete(draft, commands.DeleteJob(key)),
     "services": lambda draft, key: service.delete(draft, commands.DeleteService(key)),
-    "backup_schedules": lambda draft, key: backup.delete(draft, commands.DeleteBackupSchedule(key)),
+    "backup_schedules": lambda draft, key: volume_backup.delete(draft, commands.DeleteBackupSchedule(key)),
     # Force the deletion, because the apps' containers are still stopping.
     "volumes": lambda draft, key: volume.delete(draft, commands.DeleteVolume(key, force=True)),
-    "kept_copies": lambda draft, key: copy_record.delete_kept(draft, commands.DeleteKeptCopy(key)),
+    "kept_copies": lambda draft, key: volume_copy_tracking.delete_kept(draft, commands.DeleteKeptCopy(key)),
     "secrets": lambda draft, key: secret.delete(draft, commands.DeleteSecret(key)),
     "config_files": lambda draft, key: config_file.delete(draft, commands.DeleteConfigFile(key)),
     "certificates": lambda draft, key: certificate.delete(draft, commands.DeleteCertificate(key)),
@@ -61,13 +61,13 @@ _DELETIONS: Mapping[str, Callable[[Draft, str], AnyOutcome]] = {
 assert {*_DELETIONS} >= NAMED_TABLES, "a preview would leave something behind"
 
 
-def record(draft: Draft, command: commands.RecordPullRequest) -> AnyOutcome:
+def record_pull_request(draft: Draft, command: commands.RecordPullRequest) -> AnyOutcome:
     request, state = command.request, draft.state
     name = make_preview_id(command.stack, request.number)
     known = state.previews.get(name)
     if known is None:
         is_forgotten = request.changed_at_s < draft.time_s - ENDED_PREVIEW_TTL_S
-        if is_forgotten or previews.explain_exclusion(state, command.stack, request):
+        if is_forgotten or previews.explain_excluded_pull_request(state, command.stack, request):
             return Done()
         waiting = sum(row.status == "waiting" for row in previews.list_previews(state, command.stack))
         if request.state == "open" and waiting >= previews.MAX_WAITING:
@@ -87,7 +87,7 @@ def record(draft: Draft, command: commands.RecordPullRequest) -> AnyOutcome:
         status = "waiting" if row.status == "ended" else row.status
         row = replace(row, status=status, since_s=draft.time_s, message="" if row.status == "ended" else row.message)
         draft.put(row)
-        if status == "active" and not previews.explain_exclusion(state, row.stack, request):
+        if status == "active" and not previews.explain_excluded_pull_request(state, row.stack, request):
             return _start_preview_run(draft, row)
     else:
         draft.put(row)
@@ -126,18 +126,18 @@ def advance(draft: Draft, command: commands.AdvancePreview) -> AnyOutcome:
     step, message = previews.find_next_preview_step(draft.state, row, draft.time_s)
     match step:
         case PreviewStep.START:
-            return _start(draft, row)
+            return _create_preview(draft, row)
         case PreviewStep.EXPLAIN:
             draft.put(replace(row, message=message))
         case PreviewStep.END:
             _mark_ended(draft, row, message)
         case PreviewStep.EMPTY:
-            if problem := _empty(draft, row):
+            if problem := _delete_preview_objects(draft, row):
                 draft.put(replace(row, message=f"not deleted yet: {problem}", retry_at_s=draft.time_s + _RETRY_S))
             elif row.retry_at_s:
                 draft.put(replace(row, message="", retry_at_s=0.0))
         case PreviewStep.RELEASE:
-            return _release(draft, row)
+            return _release_namespace(draft, row)
         case PreviewStep.FORGET:
             draft.delete(Preview, row.id)
         case None:
@@ -147,7 +147,7 @@ def advance(draft: Draft, command: commands.AdvancePreview) -> AnyOutcome:
     return Done()
 
 
-def _start(draft: Draft, row: Preview) -> AnyOutcome:
+def _create_preview(draft: Draft, row: Preview) -> AnyOutcome:
     state, now_s = draft.state, draft.time_s
     parent, settings = find_stack_pipeline(state, row.stack), previews.find_preview_settings(state, row.stack)
     assert parent is not None
@@ -173,9 +173,11 @@ def _start(draft: Draft, row: Preview) -> AnyOutcome:
     tenant.emit_tenant_event(draft, EventType.TENANT_CREATED, own)
     row = replace(row, status="active", message="", has_namespace=True, since_s=now_s, retry_at_s=0.0)
     draft.put(row)
-    key = make_key(make_namespace_lookup(state, "pipelines"), row.id, row.id)
+    key = make_row_key(make_namespace_lookup(state, "pipelines"), row.id, row.id)
     child = Pipeline(name=key, namespace=row.id, spec=parent.spec, created_at_s=now_s, updated_at_s=now_s)
-    outcome = rows.create(draft, commands.CreatePipeline(previews.derive_pipeline(state, parent, row, child)))
+    outcome = generic_rows.create(
+        draft, commands.CreatePipeline(previews.derive_preview_pipeline(state, parent, row, child))
+    )
     _emit_preview_event(draft, EventType.PREVIEW_STARTED, row)
     return outcome if isinstance(outcome, Refusal) else _start_preview_run(draft, row)
 
@@ -184,7 +186,7 @@ def _start_preview_run(draft: Draft, row: Preview) -> AnyOutcome:
     """Start a pipeline run for the pull request's commit."""
     child = find_stack_pipeline(draft.state, row.id)
     assert child is not None, "only the end of a preview deletes its pipeline"
-    return pipeline.push(draft, commands.PushToPipeline(child.name, "", Commit(hash=row.request.commit)))
+    return pipeline.handle_git_push(draft, commands.PushToPipeline(child.name, "", Commit(hash=row.request.commit)))
 
 
 def _mark_ended(draft: Draft, row: Preview, reason: str) -> None:
@@ -194,7 +196,7 @@ def _mark_ended(draft: Draft, row: Preview, reason: str) -> None:
         _emit_preview_event(draft, EventType.PREVIEW_ENDED, ended)
 
 
-def _empty(draft: Draft, row: Preview) -> str:
+def _delete_preview_objects(draft: Draft, row: Preview) -> str:
     """Delete a preview's objects. Return why an object could not be deleted, or "" if all were."""
     if draft.state.find_preview_tenant(row) is None:
         # An admin has taken the namespace over. Only the pipeline, which cannot run on its own, is deleted.
@@ -202,11 +204,11 @@ def _empty(draft: Draft, row: Preview) -> str:
         assert child is not None
         pipeline.remove(draft, child.name)
         return ""
-    refusals = [outcome for outcome in delete_objects(draft, row.id) if isinstance(outcome, Refusal)]
+    refusals = [outcome for outcome in delete_namespace_objects(draft, row.id) if isinstance(outcome, Refusal)]
     return refusals[0].message if refusals else ""
 
 
-def delete_objects(draft: Draft, namespace: str) -> Iterator[AnyOutcome]:
+def delete_namespace_objects(draft: Draft, namespace: str) -> Iterator[AnyOutcome]:
     for table, delete in _DELETIONS.items():
         for key in list_keys(draft.state, table, namespace):
             # Automatic snapshots are deleted with their volume.
@@ -217,7 +219,7 @@ def delete_objects(draft: Draft, namespace: str) -> Iterator[AnyOutcome]:
             yield cluster_image.untag_image(draft, commands.RemoveImageName(namespace, image.name))
 
 
-def _release(draft: Draft, row: Preview) -> AnyOutcome:
+def _release_namespace(draft: Draft, row: Preview) -> AnyOutcome:
     draft.put(replace(row, has_namespace=False))
     if draft.state.find_preview_tenant(row) is not None:
         tenant.assign_namespace(draft, commands.AssignNamespace(tenant_id=row.id, namespace=row.id, assigned=False))
@@ -230,4 +232,4 @@ def _release(draft: Draft, row: Preview) -> AnyOutcome:
 
 def _emit_preview_event(draft: Draft, event_type: EventType, row: Preview) -> None:
     about = {"name": row.id, "stack": row.stack, "number": row.request.number, "message": row.message}
-    draft.emit(event_type, [f"preview/{row.id}"], **about)
+    draft.emit_event(event_type, [f"preview/{row.id}"], **about)

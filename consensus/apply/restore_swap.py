@@ -11,34 +11,34 @@ from msgspec.structs import replace
 
 from consensus.apply import (
     cluster_image,
-    database,
-    edited_contents,
-    restore,
+    content_drift,
+    database_reports,
     rollout,
     stack_deploy,
     stack_rendering,
+    stack_restore,
     stack_state,
-    volume_data,
+    volume_data_replacement,
 )
 from consensus.apply.draft import Draft
-from consensus.apply.task import forget
+from consensus.apply.task import delete_task_record
 from consensus.commands import BeginSwap, FinishSwap, PushImage
-from consensus.log.features import STACK_STATES
+from consensus.log.feature_levels import STACK_STATES
 from consensus.model.anonymous_volume import AnonymousMount, AppVolumes
 from consensus.model.app import App, StoppedApp
 from consensus.model.backup_policy import StackBackup, StackBackupSettings
 from consensus.model.backup_selection import split_node_and_path
-from consensus.model.copy_record import Undo, copy_id
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.ownership import Person
 from consensus.model.restore import Restore, RestoreStatus, VolumeRestore
+from consensus.model.stack_backup_contents import StackContents
 from consensus.model.stack_checkpoint import StackCheckpoint
-from consensus.model.stack_contents import StackContents
 from consensus.model.volume import ServerAccess
+from consensus.model.volume_copies import Undo, copy_id
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
 from consensus.queries.backups import restores
 from consensus.queries.stacks.stack_deploys import find_row_by_name
-from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
+from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -46,16 +46,16 @@ _COPIED_TABLES = ("apps", "jobs", "services", "volumes", "secrets", "config_file
 
 
 def begin(draft: Draft, command: BeginSwap) -> AnyOutcome:
-    if isinstance(row := restore.find_unfinished_restore(draft, command.id, command.version), Refusal):
+    if isinstance(row := stack_restore.find_unfinished_restore(draft, command.id, command.version), Refusal):
         return row
-    if row.kind != "cluster" and (obstacle := restore.explain_blocker(draft.state, row)):
+    if row.kind != "cluster" and (obstacle := stack_restore.explain_restore_blocker(draft.state, row)):
         return conflict(obstacle)
     draft.put(replace(row, is_swapping=True))
     # End any rollouts: they, or their automatic rollback, would run other code on the restored data.
     reason = f"superseded by restore {row.number}"
     stack_deploy.fail_deploy_for_restore(draft, row.stack, reason, row.number)
     for key in list_keys(draft.state, "apps", row.stack):
-        if short(key) not in row.spared:
+        if strip_namespace(key) not in row.spared:
             rollout.abandon_deployments(draft, draft.state.apps[key], reason)
     if row.contents is None:
         return Done()
@@ -63,36 +63,39 @@ def begin(draft: Draft, command: BeginSwap) -> AnyOutcome:
         draft.delete(StackCheckpoint, row.stack)
     for each in row.volumes:
         # The restored data may be from another major version, which its server will report.
-        database.reset_for_deleted_volume(draft, restores.find_volume_key(draft.state, row.stack, each.name))
-    return _tag_images(draft, row.contents.objects) or Done()
+        database_reports.reset_for_deleted_volume(draft, restores.find_volume_key(draft.state, row.stack, each.name))
+    return _tag_restored_images(draft, row.contents.objects) or Done()
 
 
-def _tag_images(draft: Draft, wanted: StackContents) -> Refusal | None:
+def _tag_restored_images(draft: Draft, wanted: StackContents) -> Refusal | None:
     for image in wanted.images:
-        version, present = image.current, draft.state.find_held_image(image.name, wanted.namespace)
+        version, present = image.current, draft.state.find_registry_image(image.name, wanted.namespace)
         if version is None or (present is not None and present.digest == version.digest):
             continue
         # The image is missing only in a dry run, which does not load it.
         held = (
-            draft.state.find_held_image(restores.format_digest_reference(image, version), wanted.namespace) or version
+            draft.state.find_registry_image(restores.format_digest_reference(image, version), wanted.namespace)
+            or version
         )
-        if isinstance(outcome := cluster_image.push(draft, PushImage(wanted.namespace, image.name, held)), Refusal):
+        if isinstance(
+            outcome := cluster_image.record_pushed_image(draft, PushImage(wanted.namespace, image.name, held)), Refusal
+        ):
             return outcome
     return None
 
 
 def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
-    if isinstance(row := restore.find_unfinished_restore(draft, command.id), Refusal):
+    if isinstance(row := stack_restore.find_unfinished_restore(draft, command.id), Refusal):
         return row
     if row.status is not RestoreStatus.STOPPING or not row.is_swapping or restores.list_running_tasks(draft.state, row):
         return conflict("the stack has not stopped")
     if problem := next(filter(None, (_explain_unusable_data(draft.state, row, each) for each in row.volumes)), ""):
         return conflict(problem)
     for task in restores.list_tasks_to_stop(draft.state, row):
-        forget(draft, task, recreate=False)
-    volumes = tuple(_swap_volume(draft, row, each) for each in row.volumes)
+        delete_task_record(draft, task, recreate=False)
+    volumes = tuple(_swap_in_restored_volume_data(draft, row, each) for each in row.volumes)
     if row.contents is not None:
-        _restore_internal_state(draft, row.contents.objects)
+        _restore_state_not_in_specs(draft, row.contents.objects)
         _restore_backup_settings(draft, row, row.contents.objects)
         _restore_permission_limits(draft, row.contents.objects)
     for key in list_keys(draft.state, "apps", row.stack):
@@ -101,7 +104,11 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
         if old.previous is not None:
             draft.put(replace(old, previous=None))
     before = {spec.name for spec in restores.list_workloads(draft.before, row.stack)}
-    created = (short(spec.name) for spec in restores.list_workloads(draft.state, row.stack) if spec.name not in before)
+    created = (
+        strip_namespace(spec.name)
+        for spec in restores.list_workloads(draft.state, row.stack)
+        if spec.name not in before
+    )
     swapped = replace(
         row,
         volumes=volumes,
@@ -115,11 +122,11 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
     )
     if row.kind == "clone" and draft.state.feature_level >= STACK_STATES:
         _record_cloned_objects(draft, row.stack)
-    restore.start_services(draft, swapped)
+    stack_restore.start_services(draft, swapped)
     if row.contents is not None:
-        rendering = edited_contents.renumber_restored_versions(draft.state, row.stack, row.contents.objects)
-        stack_rendering.restore_rendering(draft, row.stack, rendering)
-        stack_state.record_restore(draft, swapped, row.contents.objects.deploy)
+        rendering = content_drift.renumber_restored_versions(draft.state, row.stack, row.contents.objects)
+        stack_rendering.install_rendered_specs_directly(draft, row.stack, rendering)
+        stack_state.record_restore_as_current_deploy(draft, swapped, row.contents.objects.deploy)
     return Done()
 
 
@@ -143,14 +150,16 @@ def _list_skipped_one_shots(row: Restore, wanted: StackContents) -> tuple[str, .
     empty = {name for name, volume in wanted.volumes.items() if volume.type == "local" and row.source.point}
     empty.difference_update(each.name for each in row.volumes if each.source != "empty")
     specs = (wanted.apps[name] for name in wanted.completed if name in wanted.apps)
-    return tuple(sorted({*row.completed, *(spec.name for spec in specs if empty.isdisjoint(spec.written_volumes))}))
+    return tuple(
+        sorted({*row.completed, *(spec.name for spec in specs if empty.isdisjoint(spec.sharing_by_writable_volume))})
+    )
 
 
 def _explain_unusable_data(state: State, row: Restore, new: VolumeRestore) -> str:
     volume = restores.find_volume(state, row.stack, new.name)
     if volume is None or volume.type != "local":
         return f"volume {new.name!r} was deleted"
-    if is_lost_or_removed(state, new.node_id):
+    if is_node_lost_or_removed(state, new.node_id):
         return f"node {new.node_id}, which has the restored data of volume {new.name!r}, is unreachable"
     if new.awaits_excluded_files:
         return f"the restored data of volume {new.name!r} still lacks the excluded files"
@@ -160,12 +169,12 @@ def _explain_unusable_data(state: State, row: Restore, new: VolumeRestore) -> st
     return ""
 
 
-def _swap_volume(draft: Draft, row: Restore, new: VolumeRestore) -> VolumeRestore:
+def _swap_in_restored_volume_data(draft: Draft, row: Restore, new: VolumeRestore) -> VolumeRestore:
     volume = draft.state.volumes[restores.find_volume_key(draft.state, row.stack, new.name)]
     live = find_live_copy(draft.state, volume.name, volume.node_id)
     # Record no index, so that `volume undo` cannot return to a half-loaded dump.
     order = Undo(cause=f"restore {row.number} of the stack", index=0 if row.lacks_data else draft.index)
-    volume_data.swap(draft, volume, new.node_id, new.engine_name, order)
+    volume_data_replacement.swap_unused_volume_data(draft, volume, new.node_id, new.engine_name, order)
     # A restore test of a stack that cannot start only checks its dumps, which the fetch has already done.
     is_loaded = (
         row.kind == "test" and new.source == "dump" and not find_row_by_name(draft.state, "apps", row.stack, new.app)
@@ -188,7 +197,7 @@ def _restore_backup_settings(draft: Draft, row: Restore, wanted: StackContents) 
         draft.put(StackBackup(stack=wanted.namespace, settings=settings, included_by=person))
 
 
-def _restore_internal_state(draft: Draft, wanted: StackContents) -> None:
+def _restore_state_not_in_specs(draft: Draft, wanted: StackContents) -> None:
     """Restore the state that no API request can set, such as domain pages and stopped or paused flags."""
     for name in sorted(wanted.apps):
         if (app := find_row_by_name(draft.state, "apps", wanted.namespace, name)) is None:
@@ -225,10 +234,12 @@ def _restore_permission_limits(draft: Draft, wanted: StackContents) -> None:
 
 def _restore_anonymous_volumes(draft: Draft, app: App, wanted: StackContents) -> None:
     def resolve(mounts: tuple[AnonymousMount, ...]) -> tuple[AnonymousMount, ...]:
-        found = ((each, restores.find_volume(draft.state, wanted.namespace, short(each.volume))) for each in mounts)
+        found = (
+            (each, restores.find_volume(draft.state, wanted.namespace, strip_namespace(each.volume))) for each in mounts
+        )
         return tuple(replace(each, volume=volume.name) for each, volume in found if volume and volume.type == "local")
 
-    saved = sorted(wanted.anonymous_volumes[short(app.name)].items())
+    saved = sorted(wanted.anonymous_volumes[strip_namespace(app.name)].items())
     slots = {key: replace(slot, used=resolve(slot.used), unused=resolve(slot.unused)) for key, slot in saved}
     known = draft.state.app_volumes.get(app.name) or AppVolumes(app=app.name)
     draft.put(replace(known, slots=known.slots | slots))

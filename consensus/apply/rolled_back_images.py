@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from consensus.apply.draft import Draft
-from consensus.log.features import ROLLED_BACK_IMAGES
+from consensus.log.feature_levels import ROLLED_BACK_IMAGES
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.image_pin import digests_by_image
@@ -20,10 +20,12 @@ MAX_KEPT_DIGESTS = 20
 
 def record_rollback(draft: Draft, abandoned: Iterable[AppSpec], restored: AppSpec) -> None:
     """Record the rollback of a deployment."""
-    _record(draft, [found.digest for spec in abandoned for found in digests_by_image(spec).values()], restored)
+    _store_abandoned_digests(
+        draft, [found.digest for spec in abandoned for found in digests_by_image(spec).values()], restored
+    )
 
 
-def record_if_reverting(draft: Draft, app: App, target: AppSpec) -> None:
+def record_digests_if_reverting(draft: Draft, app: App, target: AppSpec) -> None:
     """Record the abandoned digests if a starting deployment returns to an earlier digest.
 
     `app rollback` and a stack's rollback are deployments of this kind.
@@ -35,10 +37,10 @@ def record_if_reverting(draft: Draft, app: App, target: AppSpec) -> None:
             earlier = (digests_by_image(draft.state.specs[app.name, entry.revision]).get(tag) for entry in app.history)
             if any(each is not None and each.digest == found.digest for each in earlier):
                 abandoned.append(running[tag].digest)
-    _record(draft, abandoned, target)
+    _store_abandoned_digests(draft, abandoned, target)
 
 
-def _record(draft: Draft, abandoned: Iterable[str], target: AppSpec) -> None:
+def _store_abandoned_digests(draft: Draft, abandoned: Iterable[str], target: AppSpec) -> None:
     known, wanted = (
         list_rolled_back_digests(draft.state, target.name),
         {each.digest for each in digests_by_image(target).values()},

@@ -11,14 +11,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.apply import rolled_back_images, update_snapshot
-from consensus.apply.data_pins import pin_versions, unpin_live_updated_mounts
+from consensus.apply import pre_update_snapshot, rolled_back_images
+from consensus.apply.deployment_hook import begin_hook, stop_hooks
 from consensus.apply.draft import Draft
-from consensus.apply.hook import begin_hook, stop_hooks
+from consensus.apply.secret_version_pins import pin_versions, unpin_live_updated_mounts
 from consensus.apply.service import create_app_services, delete_unused_services
-from consensus.apply.task import mark_app_failed, restore_completion, retire
-from consensus.apply.volume import ensure_volumes
-from consensus.log.features import (
+from consensus.apply.task import mark_for_removal, mark_migration_app_failed, restore_completion
+from consensus.apply.volume import create_missing_volumes
+from consensus.log.feature_levels import (
     ENDING_APPS,
     MEASURED_STATES,
     PUBLISH_MODES,
@@ -28,20 +28,20 @@ from consensus.log.features import (
     STACK_STATES,
     WHOLE_DEPLOYS,
 )
-from consensus.model.app import App, Revision, Standby
+from consensus.model.app import App, BlueGreenStandby, Revision
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
-from consensus.model.deployment import Change, Deployment, DeploymentStatus, Share, count_steps
+from consensus.model.deployment import Change, Deployment, DeploymentStatus, RevisionReplicaCount, count_rollout_steps
 from consensus.model.event import EventType
 from consensus.model.image import image_fields
-from consensus.model.run import JobRunStatus
-from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen, Canary, RollingUpdate, Simple, Strategy
+from consensus.model.job_run import JobRunStatus
+from consensus.model.update_strategy import ABTesting, BaseStrategy, BlueGreen, Canary, RollingUpdate, Simple, Strategy
 from consensus.queries.apps.awaited_ports import routes_to_new_port
 from consensus.queries.apps.dependencies import is_one_shot
-from consensus.queries.apps.followed_apps import record_dependency_versions
-from consensus.queries.apps.singletons import is_singleton
-from consensus.queries.stacks.migrations import needs_explicit_rerun, reruns_only_on_request
-from consensus.queries.stacks.operations import find_rollout_conflict
-from consensus.queries.stacks.stack_state import has_succeeded
+from consensus.queries.apps.dependency_restarts import record_dependency_versions
+from consensus.queries.apps.singleton_services import must_stop_before_replacement
+from consensus.queries.stacks.migrations import must_not_rerun_after_abort, reruns_only_on_request
+from consensus.queries.stacks.operation_conflicts import find_rollout_conflict
+from consensus.queries.stacks.stack_state import has_one_shot_succeeded
 from consensus.store.anonymous_volumes import list_inherited_mounts
 from consensus.store.state import State
 
@@ -97,7 +97,7 @@ def compute_new_revision_specs(app: App, deployment: Deployment) -> list[AppSpec
 def are_replicas_compatible(state: State, one: AppSpec, other: AppSpec) -> bool:
     """Whether replicas of one spec are also valid replicas of the other."""
     same = {name: getattr(one, name) for name in _IN_PLACE_FIELDS}
-    if (state.feature_level >= PUBLISH_MODES and _differ_only_in_publishing(state, one.ports, other.ports)) or (
+    if (state.feature_level >= PUBLISH_MODES and _differ_only_in_port_publishing(state, one.ports, other.ports)) or (
         state.feature_level >= STACK_SETTINGS and _differ_only_in_route_ports(state, one, other)
     ):
         same["ports"] = one.ports
@@ -130,16 +130,16 @@ def _differ_only_in_route_ports(state: State, one: AppSpec, other: AppSpec) -> b
     return all(node is not None and node.facts.engine == "docker" for node in nodes)
 
 
-def _differ_only_in_publishing(state: State, before: Sequence[Port], after: Sequence[Port]) -> bool:
+def _differ_only_in_port_publishing(state: State, before: Sequence[Port], after: Sequence[Port]) -> bool:
     """Return whether the ports differ only in how the nodes publish them, which containers cannot see."""
     moves = state.feature_level >= WHOLE_DEPLOYS
     return len(before) == len(after) and all(
-        old == new or (old.unpublished == new.unpublished and (moves or old.host_port == new.host_port))
+        old == new or (old.unpublished_copy == new.unpublished_copy and (moves or old.host_port == new.host_port))
         for old, new in zip(before, after, strict=True)
     )
 
 
-def is_only_monitoring(state: State, deployment: Deployment) -> bool:
+def is_in_monitoring_phase(state: State, deployment: Deployment) -> bool:
     """Return whether the rollout is done and only being monitored, so that it may end early for a new deployment."""
     if state.feature_level < MEASURED_STATES or deployment.status is not DeploymentStatus.IN_PROGRESS:
         return False
@@ -160,7 +160,7 @@ def put_deployment(draft: Draft, deployment: Deployment, **changes: Any) -> Depl
     return deployment
 
 
-def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
+def begin_deployment(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     """Start a deployment with its pre hook, or else its first step. The app keeps its spec until promotion."""
     deployment = replace(_with_target_image(app, deployment), replicas=_compute_target_replicas(app, deployment))
     specs = compute_new_revision_specs(app, deployment)
@@ -170,12 +170,16 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
         # would be part of a run.
         deployment, same = replace(deployment, strategy=RollingUpdate()), True
     requested = deployment.strategy
-    if not same and needs_rolling_update(draft.state, app, specs[0], requested):
+    if not same and must_fall_back_to_rolling_update(draft.state, app, specs[0], requested):
         deployment = replace(deployment, strategy=_as_rolling_update(requested))
     if draft.state.feature_level >= ENDING_APPS and isinstance(deployment.strategy, RollingUpdate | Simple):
         deployment = replace(deployment, one_shot=is_one_shot(draft.state, app, specs[0]))
     strategy = deployment.strategy
-    if not same and isinstance(strategy, RollingUpdate) and is_singleton(draft.state, app, specs[0], strategy):
+    if (
+        not same
+        and isinstance(strategy, RollingUpdate)
+        and must_stop_before_replacement(draft.state, app, specs[0], strategy)
+    ):
         # Store the order, because it must also hold for a rollback, when the replica that it was inferred from is gone.
         deployment = replace(deployment, strategy=replace(strategy, order="stop-first"))
     hooks = deployment.strategy.hooks
@@ -183,18 +187,18 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     if app.standby is not None and not same and _can_reuse_standby(draft, app, deployment, specs[0]):
         revisions: tuple[int, ...] = (app.standby.revision,)
         deployment = replace(deployment, forgiven=_retire_broken_replicas(draft, app, app.standby.revision))
-        app = replace(app, standby=Standby(app.standby.revision, deployment.replicas))
+        app = replace(app, standby=BlueGreenStandby(app.standby.revision, deployment.replicas))
     else:
-        app = end_standby(draft, app)
+        app = retire_standby_replicas(draft, app)
         revisions = (app.revision,) if same else tuple(draft.put_spec(spec) for spec in specs)
         if not same and not is_migration:
-            _request_snapshots(draft, app, deployment, specs, revisions)
+            _request_pre_update_snapshots(draft, app, deployment, specs, revisions)
     if is_migration:
-        _request_snapshots(draft, app, deployment, specs, revisions, hook=deployment.id)
+        _request_pre_update_snapshots(draft, app, deployment, specs, revisions, hook=deployment.id)
     for spec in specs:
         # The volumes must exist before the first replica is placed. Otherwise each node would create its own.
-        ensure_volumes(draft, spec)
-    rolled_back_images.record_if_reverting(draft, app, specs[0])
+        create_missing_volumes(draft, spec)
+    rolled_back_images.record_digests_if_reverting(draft, app, specs[0])
     app = record_dependency_versions(draft.state, app, specs[0], starts=not same)
     app = replace(app, rollout=deployment.id, data_versions=deployment.data_versions)
     draft.put_app(app)
@@ -208,7 +212,7 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
         new_revisions=revisions,
         in_place=same,
         previous_replicas=app.spec.replicas,
-        steps=count_steps(deployment.strategy, app.spec.replicas),
+        steps=count_rollout_steps(deployment.strategy, app.spec.replicas),
         message="",
     )
     emit_deployment_event(draft, EventType.DEPLOYMENT_STARTED, deployment)
@@ -220,17 +224,19 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     if find_rollout_conflict(draft.state, deployment) is not None:
         # Stay before the first step. The leader starts it once the conflicting operation has ended.
         return deployment
-    return start(draft, app, deployment)
+    return start_first_step(draft, app, deployment)
 
 
-def _request_snapshots(
+def _request_pre_update_snapshots(
     draft: Draft, app: App, deployment: Deployment, specs: list[AppSpec], revisions: tuple[int, ...], *, hook: str = ""
 ) -> None:
     """Request pre-update snapshots of the app's volumes.
 
     Automatic deployments for new secrets and configs request no new snapshots.
     """
-    list_volumes = update_snapshot.list_pre_hook_snapshot_volumes if hook else update_snapshot.list_volumes_to_snapshot
+    list_volumes = (
+        pre_update_snapshot.list_pre_hook_snapshot_volumes if hook else pre_update_snapshot.list_volumes_to_snapshot
+    )
     volumes = list_volumes(draft.state, app, specs)
     earlier = (draft.state.specs[app.name, entry.revision] for entry in app.history)
     is_repair = bool(volumes) and (
@@ -238,12 +244,12 @@ def _request_snapshots(
     )
     for volume in volumes:
         if deployment.reason:
-            update_snapshot.extend_pending_snapshot(draft, volume, app, revisions)
+            pre_update_snapshot.add_revisions_to_pending_snapshot(draft, volume, app, revisions)
         else:
-            update_snapshot.request_snapshot(draft, volume, app, revisions, is_repair=is_repair, hook=hook)
+            pre_update_snapshot.request_snapshot(draft, volume, app, revisions, is_repair=is_repair, hook=hook)
 
 
-def needs_rolling_update(state: State, app: App, spec: AppSpec, strategy: Strategy) -> bool:
+def must_fall_back_to_rolling_update(state: State, app: App, spec: AppSpec, strategy: Strategy) -> bool:
     """Return whether `strategy` must be replaced by a rolling update.
 
     That is the case if the strategy would run old and new replicas at the same time, but the new replicas must inherit
@@ -284,7 +290,7 @@ def _retire_broken_replicas(draft: Draft, app: App, revision: int) -> int:
     failing = [task for task in draft.state.list_app_tasks(app.name) if task.revision == revision and task.failing]
     for task in failing:
         if not task.serving:
-            retire(draft, task)
+            mark_for_removal(draft, task)
     return sum(task.serving for task in failing)
 
 
@@ -307,10 +313,10 @@ def _with_target_image(app: App, deployment: Deployment) -> Deployment:
     return replace(deployment, image=target.image, image_digest=target.image_digest)
 
 
-def start(draft: Draft, app: App, deployment: Deployment) -> Deployment:
+def start_first_step(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     """Begin the first step. A change that needs no new replicas is promoted at once."""
     if isinstance(deployment.strategy, BlueGreen) and not deployment.in_place:
-        draft.put_app(replace(app, standby=Standby(deployment.new_revision, deployment.replicas)))
+        draft.put_app(replace(app, standby=BlueGreenStandby(deployment.new_revision, deployment.replicas)))
     deployment = put_deployment(draft, deployment, step=1, step_at_s=draft.time_s, message="")
     if deployment.in_place:
         deployment = promote_spec(draft, app, deployment)
@@ -318,16 +324,16 @@ def start(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     return deployment
 
 
-def end_standby(draft: Draft, app: App) -> App:
+def retire_standby_replicas(draft: Draft, app: App) -> App:
     """Remove the standby replicas in this same log entry, so that they do not briefly receive requests."""
     if app.standby is None:
         return app
     revision, app = app.standby.revision, replace(app, standby=None)
     for task in draft.state.list_app_tasks(app.name):
         if task.revision == revision:
-            retire(draft, task)
+            mark_for_removal(draft, task)
     draft.put_app(app)
-    draft.forget_unused_specs(app.name, [revision])
+    draft.delete_unused_specs(app.name, [revision])
     return app
 
 
@@ -337,13 +343,13 @@ def promote_spec(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     spec = draft.state.specs[app.name, new]
     standby = None
     if isinstance(deployment.strategy, BlueGreen) and not deployment.in_place and deployment.strategy.keep_old_s > 0:
-        standby = Standby(old, app.spec.replicas, draft.time_s + deployment.strategy.keep_old_s)
+        standby = BlueGreenStandby(old, app.spec.replicas, draft.time_s + deployment.strategy.keep_old_s)
     if deployment.in_place:
         target = compute_target_spec(app, deployment)
         spec = replace(spec, **{name: getattr(target, name) for name in (*_IN_PLACE_FIELDS, *_WITH_LIVE_PINS, "ports")})
     app = replace(app, standby=standby)
     reason = f"{deployment.id}: {deployment.reason or spec.image}"
-    before = set_spec(draft, app, spec.sized(deployment.replicas), new, reason)
+    before = set_app_spec_with_history(draft, app, spec.sized(deployment.replicas), new, reason)
     return put_deployment(
         draft,
         deployment,
@@ -354,7 +360,7 @@ def promote_spec(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     )
 
 
-def set_spec(draft: Draft, app: App, spec: AppSpec, revision: int, reason: str) -> int:
+def set_app_spec_with_history(draft: Draft, app: App, spec: AppSpec, revision: int, reason: str) -> int:
     """Make `spec`, which is stored under `revision`, the app's spec, and add it to the history.
 
     If `revision` is the app's current revision, the replicas keep running: `spec` replaces the old spec under that
@@ -368,7 +374,7 @@ def set_spec(draft: Draft, app: App, spec: AppSpec, revision: int, reason: str) 
     changed_in_place = revision == app.revision and stored != replace(spec, replicas=stored.replicas)
     if changed_in_place:
         before = draft.put_spec(stored)
-        draft.change_spec(revision, spec)
+        draft.replace_stored_spec(revision, spec)
         history = tuple(replace(entry, revision=before) if entry.revision == revision else entry for entry in history)
     if changed_in_place or revision != app.revision:
         number = history[-1].number + 1 if history else 1
@@ -380,8 +386,8 @@ def set_spec(draft: Draft, app: App, spec: AppSpec, revision: int, reason: str) 
     create_app_services(draft, app)
     if app.service_names != previous_services:
         delete_unused_services(draft, previous_services, app.name)
-    draft.forget_unused_specs(app.name, [entry.revision for entry in forgotten])
-    draft.emit(
+    draft.delete_unused_specs(app.name, [entry.revision for entry in forgotten])
+    draft.emit_event(
         EventType.SERVICE_UPDATED,
         [f"service/{app.service_name}", f"app/{app.name}"],
         name=app.service_name,
@@ -399,30 +405,34 @@ def begin_rollback(draft: Draft, app: App, deployment: Deployment, reason: str) 
         serving = Counter(
             task.revision for task in draft.state.list_app_tasks(app.name) if draft.state.takes_traffic(task)
         )
-        deployment = replace(deployment, serving_at_rollback=tuple(Share(*each) for each in sorted(serving.items())))
+        deployment = replace(
+            deployment, serving_at_rollback=tuple(RevisionReplicaCount(*each) for each in sorted(serving.items()))
+        )
     specs = draft.state.specs
     restored = specs[app.name, deployment.old_revision] if deployment.promoted else app.spec
     rolled_back_images.record_rollback(draft, (specs[app.name, each] for each in deployment.new_revisions), restored)
     if not deployment.promoted:
         if app.standby is not None:
-            app = replace(app, standby=Standby(app.standby.revision, 0, 0.0))
+            app = replace(app, standby=BlueGreenStandby(app.standby.revision, 0, 0.0))
         draft.put_app(replace(app, rollout=deployment.id))
         is_recorded = draft.state.feature_level >= STACK_STATES and app.spec.namespace in draft.state.stack_states
         if is_recorded and not deployment.in_place:
-            if has_succeeded(draft.state, app):
+            if has_one_shot_succeeded(draft.state, app):
                 restore_completion(draft, app)
-            elif deployment.one_shot and needs_explicit_rerun(draft.state, app):
-                mark_app_failed(draft, app)
+            elif deployment.one_shot and must_not_rerun_after_abort(draft.state, app):
+                mark_migration_app_failed(draft, app)
         return _mark_rolling_back(draft, deployment, reason)
     old = deployment.old_revision
-    standby = Standby(deployment.new_revision, 0, 0.0) if _can_standby_take_over(draft, app, deployment) else None
+    standby = (
+        BlueGreenStandby(deployment.new_revision, 0, 0.0) if _can_standby_take_over(draft, app, deployment) else None
+    )
     spec = draft.state.specs[app.name, old]
     spec = spec.sized(_replicas_after_rollback(app, deployment, spec))
-    ensure_volumes(draft, spec)
+    create_missing_volumes(draft, spec)
     app = replace(app, rollout=deployment.id, standby=standby)
     deployment = _mark_rolling_back(draft, deployment, reason)
     same = deployment.new_revision == app.revision and are_replicas_compatible(draft.state, app.spec, spec)
-    set_spec(draft, app, spec, app.revision if same else old, f"{deployment.id} rolled back")
+    set_app_spec_with_history(draft, app, spec, app.revision if same else old, f"{deployment.id} rolled back")
     return deployment
 
 
@@ -461,13 +471,13 @@ def finish(draft: Draft, app: App, deployment: Deployment, status: DeploymentSta
     deployment = put_deployment(draft, deployment, status=status, completed_at_s=draft.time_s, message=message)
     good = status is DeploymentStatus.COMPLETED
     draft.put_app(replace(app, rollout="", failed_rollout="" if good else app.failed_rollout))
-    draft.forget_unused_specs(app.name, [deployment.old_revision, *deployment.new_revisions])
+    draft.delete_unused_specs(app.name, [deployment.old_revision, *deployment.new_revisions])
     return deployment
 
 
-def scale_deployment(draft: Draft, app: App, replicas: int) -> None:
+def scale_app_during_deployment(draft: Draft, app: App, replicas: int) -> None:
     """Scale an app during its deployment. The new count also applies after the deployment or its rollback."""
-    deployment = draft.state.find_deployment(app)
+    deployment = draft.state.find_active_deployment(app)
     if deployment is not None:
         put_deployment(draft, deployment, replicas=replicas, previous_replicas=replicas)
     standby = app.standby
@@ -480,10 +490,10 @@ def apply_spec_without_rollout(draft: Draft, app: App, deployment: Deployment) -
     """Give an app without replicas its new spec, without hooks, snapshots or an automatic rollback."""
     spec = compute_target_spec(app, deployment).sized(deployment.replicas)
     revision, app = draft.put_spec(spec), replace(app, data_versions=deployment.data_versions)
-    ensure_volumes(draft, spec)
+    create_missing_volumes(draft, spec)
     # Otherwise an automatic image update would repeat the migration that the restore has undone.
-    rolled_back_images.record_if_reverting(draft, app, spec)
-    before = set_spec(
+    rolled_back_images.record_digests_if_reverting(draft, app, spec)
+    before = set_app_spec_with_history(
         draft, record_dependency_versions(draft.state, app, spec), spec, revision, f"restored: {spec.image}"
     )
     done = replace(deployment, started_at_s=draft.time_s, old_revision=before, new_revisions=(revision,), promoted=True)
@@ -493,13 +503,13 @@ def apply_spec_without_rollout(draft: Draft, app: App, deployment: Deployment) -
 
 def abandon_deployments(draft: Draft, app: App, message: str) -> None:
     """End the deployments of an app that has no replicas, keeping its current spec."""
-    running = draft.state.find_deployment(app)
+    running = draft.state.find_active_deployment(app)
     fail_unfinished_deployments(draft, app, message)
-    draft.put_app(replace(end_standby(draft, app), rollout="", failed_rollout=""))
+    draft.put_app(replace(retire_standby_replicas(draft, app), rollout="", failed_rollout=""))
     if running is not None:
         abandoned = (draft.before.specs.get((app.name, each)) for each in running.new_revisions)
         rolled_back_images.record_rollback(draft, filter(None, abandoned), app.spec)
-        draft.forget_unused_specs(app.name, [running.old_revision, *running.new_revisions])
+        draft.delete_unused_specs(app.name, [running.old_revision, *running.new_revisions])
 
 
 def fail_unfinished_deployments(draft: Draft, app: App, message: str = "the app was deleted") -> None:
@@ -524,4 +534,4 @@ def emit_deployment_event(draft: Draft, event_type: EventType, deployment: Deplo
         "total_steps": deployment.total_steps,
         "message": deployment.message,
     }
-    draft.emit(event_type, [f"deployment/{deployment.id}", f"app/{deployment.app}"], **{**about, **more})
+    draft.emit_event(event_type, [f"deployment/{deployment.id}", f"app/{deployment.app}"], **{**about, **more})

@@ -26,7 +26,7 @@ _IS_ON = conflict("the second factor is on already; to change the device, turn i
 _REPLACED = conflict("the second factor was removed or replaced meanwhile")
 
 
-def begin(draft: Draft, command: BeginSecondFactor) -> AnyOutcome:
+def begin_enrolment(draft: Draft, command: BeginSecondFactor) -> AnyOutcome:
     if command.user_id not in draft.state.users:
         return not_found("user", command.user_id)
     if find_second_factor(draft.state, command.user_id) is not None:
@@ -47,13 +47,13 @@ def confirm_enrolment(draft: Draft, command: ConfirmSecondFactor) -> AnyOutcome:
             is_confirmed=True,
             recovery_hashes=command.recovery_hashes,
             kept_token_id=command.token_id,
-            kept_version=_invalidate_tokens(draft, command.user_id),
+            kept_version=_invalidate_user_tokens(draft, command.user_id),
         )
     )
     return Done()
 
 
-def use_code(draft: Draft, command: UseCode) -> AnyOutcome:
+def consume_one_time_code(draft: Draft, command: UseCode) -> AnyOutcome:
     factor = _consume_code(draft, find_second_factor(draft.state, command.user_id), command.proof)
     if isinstance(factor, Refusal):
         return factor
@@ -89,7 +89,7 @@ def remove(draft: Draft, command: RemoveSecondFactor) -> AnyOutcome:
     if command.proof is not None and isinstance(refusal := _consume_code(draft, factor, command.proof), Refusal):
         return refusal
     delete_user_factor(draft, command.user_id)
-    _invalidate_tokens(draft, command.user_id)
+    _invalidate_user_tokens(draft, command.user_id)
     return Done()
 
 
@@ -120,7 +120,7 @@ def _consume_code(draft: Draft, factor: SecondFactor | None, proof: Proof) -> Se
     return USED if proof.step <= factor.last_step else replace(unlocked, last_step=proof.step)
 
 
-def _invalidate_tokens(draft: Draft, user_id: str) -> int:
+def _invalidate_user_tokens(draft: Draft, user_id: str) -> int:
     """Invalidate the user's tokens by incrementing the credentials version, and return the new version."""
     user = draft.state.users[user_id]
     draft.put(replace(user, credentials_version=user.credentials_version + 1))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import versions
+from consensus.apply import secret_config_versions
 from consensus.apply.draft import Draft
 from consensus.commands import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.model.event import EventType
@@ -23,14 +23,14 @@ def create(draft: Draft, command: CreateSecret) -> AnyOutcome:
     row = replace(row, versions=[], created_at_s=draft.time_s)
     row = _add_secret_version(draft, row, row.created_by, command.value, command.author_rights)
     draft.put(row)
-    versions.emit_version_event(draft, EventType.SECRET_CREATED, row)
+    secret_config_versions.emit_version_event(draft, EventType.SECRET_CREATED, row)
     return Done()
 
 
 def _add_secret_version(draft: Draft, row: Secret, by: str, value: SealedValue, rights: AuthorRights | None) -> Secret:
     if value.data_key.id not in draft.state.data_keys:
         draft.put(value.data_key)
-    return versions.with_version(
+    return secret_config_versions.add_version(
         draft, row, by, SecretVersion, sealed=value.sealed, data_key=value.data_key.id, author_rights=rights
     )
 
@@ -44,9 +44,9 @@ def update(draft: Draft, command: UpdateSecret) -> AnyOutcome:
             return invalid(f"{name}: only secrets of type registry have it, and {row.name!r} is of type {row.type}")
     if command.value is not None and command.version != row.version + 1:
         return conflict(f"secret {row.name!r} got another value meanwhile: try again")
-    if refusal := versions.update_author_permissions(draft, row, command):
+    if refusal := secret_config_versions.update_author_permissions(draft, row, command):
         return refusal
-    changed = versions.changed(
+    changed = secret_config_versions.with_updated_fields(
         draft,
         row,
         command.by,
@@ -59,7 +59,7 @@ def update(draft: Draft, command: UpdateSecret) -> AnyOutcome:
         changed = _add_secret_version(draft, changed, command.by, command.value, command.author_rights)
     if changed is not row:
         draft.put(changed)
-        versions.emit_version_event(draft, EventType.SECRET_UPDATED, changed)
+        secret_config_versions.emit_version_event(draft, EventType.SECRET_UPDATED, changed)
     return Done()
 
 
@@ -67,10 +67,10 @@ def delete(draft: Draft, command: DeleteSecret) -> AnyOutcome:
     row = draft.state.secrets.get(command.name)
     if row is None:
         return not_found("secret", command.name)
-    refusal = versions.check_unused(draft, row, "secret")
+    refusal = secret_config_versions.check_unused(draft, row, "secret")
     if refusal is None:
-        versions.emit_version_event(draft, EventType.SECRET_DELETED, row)
-        versions.forget(draft, row, SecretVersion)
+        secret_config_versions.emit_version_event(draft, EventType.SECRET_DELETED, row)
+        secret_config_versions.delete_with_versions(draft, row, SecretVersion)
         if row.name in draft.state.secret_accesses:
             draft.delete(SecretAccess, row.name)
     return refusal or Done()

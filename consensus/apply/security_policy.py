@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from consensus.apply import rows
+from consensus.apply import generic_rows
 from consensus.apply.draft import Draft
 from consensus.commands import DeleteSecurityPolicy, UpdateSecurityPolicy
 from consensus.model.security_policy import DEFAULT
-from consensus.model.strategy import Strategy
+from consensus.model.update_strategy import Strategy
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Refusal, conflict
 from consensus.queries.apps import image_policy
@@ -15,13 +15,13 @@ from consensus.queries.apps import image_policy
 def update(draft: Draft, command: UpdateSecurityPolicy) -> AnyOutcome:
     if command.row.id == DEFAULT and DEFAULT not in draft.state.image_policies:
         draft.put(command.row)
-    return rows.update(draft, command)
+    return generic_rows.update(draft, command)
 
 
 def delete(draft: Draft, command: DeleteSecurityPolicy) -> AnyOutcome:
     if command.name == DEFAULT and DEFAULT not in draft.state.image_policies:
         return conflict(f"security policy {DEFAULT!r} is built in; it only warns")
-    return rows.delete(draft, command)
+    return generic_rows.delete(draft, command)
 
 
 def check_image_policies(draft: Draft, spec: WorkloadSpec, strategy: Strategy | None = None) -> Refusal | None:
@@ -32,7 +32,9 @@ def check_image_policies(draft: Draft, spec: WorkloadSpec, strategy: Strategy | 
     if not draft.state.image_policies:
         return None
     brought = image_policy.find_new_images(draft.state, spec.name, image_policy.list_images(spec, strategy))
-    for image, objection in image_policy.evaluate_images(draft.state, brought, spec.namespace, draft.time_s):
+    for image, objection in image_policy.list_image_policy_violations(
+        draft.state, brought, spec.namespace, draft.time_s
+    ):
         if objection.blocks:
             return conflict(image_policy.describe_violation(image, objection))
     return None

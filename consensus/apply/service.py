@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 from consensus.apply.draft import Draft
 from consensus.commands import CreateService, DeleteService, UpdateService
-from consensus.log.features import NAMES_PER_NAMESPACE
+from consensus.log.feature_levels import NAMES_PER_NAMESPACE
 from consensus.model.app import App
 from consensus.model.event import EventType
 from consensus.model.namespace import format_for_url
-from consensus.model.network import Network
+from consensus.model.overlay_network import Network
 from consensus.model.published_port import PublishedPort
 from consensus.model.service import Service, free_address
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
@@ -28,14 +28,14 @@ def create(draft: Draft, command: CreateService) -> AnyOutcome:
             f"service {command.name!r} already exists; PUT /services/{format_for_url(command.name)} changes it"
         )
     service = Service(name=command.name, namespace=command.namespace, created_at_s=draft.time_s, own=True)
-    return _put(draft, replace(service, **command.given()))
+    return _validate_and_store(draft, replace(service, **command.get_changed_settings()))
 
 
 def update(draft: Draft, command: UpdateService) -> AnyOutcome:
     service = draft.state.services.get(command.name)
     if service is None:
         return not_found("service", command.name)
-    return _put(draft, replace(service, **command.given()))
+    return _validate_and_store(draft, replace(service, **command.get_changed_settings()))
 
 
 def delete(draft: Draft, command: DeleteService) -> AnyOutcome:
@@ -45,7 +45,7 @@ def delete(draft: Draft, command: DeleteService) -> AnyOutcome:
     apps = sorted(draft.state.apps_by_service.get(service.name, ()))
     if apps:
         return conflict(f"service {service.name!r} is that of {', '.join(apps[:5])}: it goes with its last app")
-    _end(draft, service)
+    _delete_and_emit(draft, service)
     return Done()
 
 
@@ -53,8 +53,8 @@ def create_app_services(draft: Draft, app: App) -> None:
     """Create the services of `app` that do not exist."""
     for name in app.service_names:
         if name not in draft.state.services:
-            _store(draft, Service(name=name, namespace=app.spec.namespace, created_at_s=draft.time_s))
-            _emit_update(draft, name, app.name)
+            _store_with_virtual_ip(draft, Service(name=name, namespace=app.spec.namespace, created_at_s=draft.time_s))
+            _emit_service_updated(draft, name, app.name)
 
 
 def delete_unused_services(draft: Draft, names: Iterable[str], app: str) -> None:
@@ -62,19 +62,19 @@ def delete_unused_services(draft: Draft, names: Iterable[str], app: str) -> None
     for name in names:
         service = draft.state.services.get(name)
         if service is not None and not service.own and not draft.state.apps_by_service.get(name):
-            _end(draft, service, app)
+            _delete_and_emit(draft, service, app)
 
 
-def _put(draft: Draft, service: Service) -> AnyOutcome:
-    refusal = _check_port_conflict(draft, service) or _check_endpoint_ports(service)
+def _validate_and_store(draft: Draft, service: Service) -> AnyOutcome:
+    refusal = _check_port_conflict(draft, service) or _check_external_endpoint_ports(service)
     if refusal is not None:
         return refusal
-    _store(draft, service)
-    _emit_update(draft, service.name)
+    _store_with_virtual_ip(draft, service)
+    _emit_service_updated(draft, service.name)
     return Done()
 
 
-def _store(draft: Draft, service: Service) -> None:
+def _store_with_virtual_ip(draft: Draft, service: Service) -> None:
     if not service.virtual_ip:
         taken = draft.state.service_by_address
         # If no address is free, the service still works through its published ports and its name.
@@ -84,14 +84,14 @@ def _store(draft: Draft, service: Service) -> None:
     draft.put_service(service)
 
 
-def _end(draft: Draft, service: Service, app: str | None = None) -> None:
+def _delete_and_emit(draft: Draft, service: Service, app: str | None = None) -> None:
     draft.delete_service(service)
-    _emit_update(draft, service.name, app)
+    _emit_service_updated(draft, service.name, app)
 
 
-def _emit_update(draft: Draft, name: str, app: str | None = None) -> None:
+def _emit_service_updated(draft: Draft, name: str, app: str | None = None) -> None:
     resources = [f"service/{name}", *([] if app is None else [f"app/{app}"])]
-    draft.emit(EventType.SERVICE_UPDATED, resources, name=name, **({} if app is None else {"app": app}))
+    draft.emit_event(EventType.SERVICE_UPDATED, resources, name=name, **({} if app is None else {"app": app}))
 
 
 def _check_port_conflict(draft: Draft, service: Service) -> Refusal | None:
@@ -107,7 +107,7 @@ def _check_port_conflict(draft: Draft, service: Service) -> Refusal | None:
     return None
 
 
-def _check_endpoint_ports(service: Service) -> Refusal | None:
+def _check_external_endpoint_ports(service: Service) -> Refusal | None:
     """Return a refusal if an external endpoint has no port and the service's target port is a name.
 
     Only apps define port names, so such an endpoint cannot resolve it.

@@ -5,29 +5,29 @@ from __future__ import annotations
 from consensus.apply import certificate
 from consensus.apply.draft import Draft
 from consensus.commands import ChangeSettings, SetSetting, UnsetSetting
-from consensus.log.features import CERTIFICATE_DIRECTORIES
+from consensus.log.feature_levels import CERTIFICATE_DIRECTORIES
 from consensus.model.domain_settings import API_DOMAIN, DomainSettings
-from consensus.model.setting import Setting, SettingDefinition, Value, kinds, read_settings_section
+from consensus.model.setting import Setting, SettingDefinition, Value, get_setting_definitions, read_settings_section
 from consensus.outcomes import AnyOutcome, Done, conflict, invalid, not_found
-from consensus.queries.network.domains import list_domain_specs
+from consensus.queries.network.domains import list_app_specs_using_domain
 
 
 def set_setting(draft: Draft, command: SetSetting) -> AnyOutcome:
-    return change(draft, ChangeSettings({command.key: command.value}))
+    return change_settings(draft, ChangeSettings({command.key: command.value}))
 
 
-def change(draft: Draft, command: ChangeSettings) -> AnyOutcome:
+def change_settings(draft: Draft, command: ChangeSettings) -> AnyOutcome:
     parsed: dict[str, Value | None] = {}
     for key, value in sorted(command.values.items()):
         kind = _find_setting_definition(draft, key)
         if kind is None:
             return not_found("setting", key)
         try:
-            parsed[key] = None if value is None else kind.parsed(value)
+            parsed[key] = None if value is None else kind.parse_value(value)
         except ValueError as error:
             return invalid(str(error))
     if domain := parsed.get(API_DOMAIN):
-        for app, _ in list_domain_specs(draft.state, str(domain)):
+        for app, _ in list_app_specs_using_domain(draft.state, str(domain)):
             return conflict(f"{API_DOMAIN}: app {app!r} has a route for {domain}; remove it, or choose another domain")
     before = read_settings_section(draft.state.settings, DomainSettings)
     for key, new in parsed.items():
@@ -35,20 +35,20 @@ def change(draft: Draft, command: ChangeSettings) -> AnyOutcome:
             draft.put(Setting(key=key, value=new, set_at_s=draft.time_s))
         elif key in draft.state.settings:
             draft.delete(Setting, key)
-    return _check_domain_settings(draft, before)
+    return _check_domains_and_retry_orders(draft, before)
 
 
-def unset(draft: Draft, command: UnsetSetting) -> AnyOutcome:
+def reset_to_default(draft: Draft, command: UnsetSetting) -> AnyOutcome:
     """Reset a setting to its default. Does nothing if it was not set."""
     if _find_setting_definition(draft, command.key) is None and command.key not in draft.state.settings:
         return not_found("setting", command.key)
     before = read_settings_section(draft.state.settings, DomainSettings)
     if command.key in draft.state.settings:
         draft.delete(Setting, command.key)
-    return _check_domain_settings(draft, before)
+    return _check_domains_and_retry_orders(draft, before)
 
 
-def _check_domain_settings(draft: Draft, before: DomainSettings) -> AnyOutcome:
+def _check_domains_and_retry_orders(draft: Draft, before: DomainSettings) -> AnyOutcome:
     """Reject conflicting domain settings, and retry failed certificate orders if their settings have changed."""
     domains = read_settings_section(draft.state.settings, DomainSettings)
     if domains.http_port == domains.https_port:
@@ -62,5 +62,5 @@ def _check_domain_settings(draft: Draft, before: DomainSettings) -> AnyOutcome:
 
 def _find_setting_definition(draft: Draft, key: str) -> SettingDefinition | None:
     """Return a setting's definition, or None if it is unknown, or some node's version does not support it yet."""
-    kind = kinds().get(key)
+    kind = get_setting_definitions().get(key)
     return None if kind is None or kind.level > draft.state.feature_level else kind

@@ -10,24 +10,24 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from consensus.apply import rollout
+from consensus.apply.deployment_hook import stop_hooks
 from consensus.apply.draft import Draft
-from consensus.apply.hook import stop_hooks
-from consensus.apply.stack_rollouts import find_running_deployment
+from consensus.apply.stack_change_blockers import find_running_deployment
 from consensus.apply.task import restore_completion
-from consensus.log.features import STACK_STATES
+from consensus.log.feature_levels import STACK_STATES
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.event import EventType
 from consensus.model.job import Job, JobSpec
-from consensus.model.namespace import short
-from consensus.model.run import JobRunStatus
+from consensus.model.job_run import JobRunStatus
+from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import Migration, MigrationStatus, StackDeploy, StackDeployStatus
-from consensus.queries.apps.dependencies import get_next_revision, has_ended
+from consensus.queries.apps.dependencies import get_next_revision, will_never_serve
 from consensus.queries.apps.lost_replicas import is_on_lost_node
-from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys, list_replicas
-from consensus.store import lookups
+from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys, list_desired_replicas
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 _UNFINISHED = (MigrationStatus.RUNNING, MigrationStatus.UNKNOWN)
@@ -43,7 +43,7 @@ def list_migrations(objects: ReplacedObjects) -> list[str]:
     return sorted((*apps, *jobs))
 
 
-def attach_migrations(state: State, row: StackDeploy) -> StackDeploy:
+def with_migration_records(state: State, row: StackDeploy) -> StackDeploy:
     """Return the deploy with a record for each migration, tied to the revision that runs it.
 
     A migration whose change is still queued has no revision yet.
@@ -65,12 +65,12 @@ def attach_migrations(state: State, row: StackDeploy) -> StackDeploy:
 def update_migration_records(draft: Draft) -> None:
     """After an entry is applied, update the deploys' migration records, without bumping the deploys' versions."""
     state = draft.state
-    if not (terms := state.list_terms(lookups.DEPLOYS_BY_MIGRATION)):
+    if not (terms := state.list_terms(secondary_indexes.DEPLOYS_BY_MIGRATION)):
         return
-    names, tables = set(map(short, draft.touched_apps)), {table for table, _ in draft.written}
+    names, tables = set(map(strip_namespace, draft.touched_apps)), {table for table, _ in draft.written}
     is_any = not tables.isdisjoint(("nodes", "runs"))
     for stack, name in sorted(term for term in terms if is_any or term[1] in names):
-        for key in sorted(state.get_indexed_keys(lookups.DEPLOYS_BY_MIGRATION, (stack, name))):
+        for key in sorted(state.get_indexed_keys(secondary_indexes.DEPLOYS_BY_MIGRATION, (stack, name))):
             row = draft.state.stack_deploys[key]
             if (seen := _refresh_migration_record(state, row, name, row.migrations[name])) != row.migrations[name]:
                 draft.put(replace(row, migrations=row.migrations | {name: seen}))
@@ -110,10 +110,10 @@ def _refresh_migration_record(state: State, row: StackDeploy, name: str, known: 
 
 def _get_app_migration_status(state: State, app: App, revision: int) -> MigrationStatus | None:
     """Return the migration status of an app's revision, or None if the revision has no replicas."""
-    tasks = [task for task in list_replicas(state, app) if task.revision == revision]
+    tasks = [task for task in list_desired_replicas(state, app) if task.revision == revision]
     if not tasks:
         return None
-    if running := [task for task in tasks if task.node_id is not None and not has_ended(task)]:
+    if running := [task for task in tasks if task.node_id is not None and not will_never_serve(task)]:
         return (
             MigrationStatus.UNKNOWN
             if any(is_on_lost_node(state, each) for each in running)
@@ -121,7 +121,7 @@ def _get_app_migration_status(state: State, app: App, revision: int) -> Migratio
         )
     if all(task.has_completed for task in tasks):
         return MigrationStatus.SUCCEEDED
-    has_failed = any(has_ended(task) and not task.has_completed for task in tasks)
+    has_failed = any(will_never_serve(task) and not task.has_completed for task in tasks)
     return MigrationStatus.FAILED if has_failed else MigrationStatus.PENDING
 
 
@@ -143,7 +143,7 @@ def mark_one_shots_completed(draft: Draft, stack: str, names: Iterable[str]) -> 
             stop_hooks(draft, update, "the one-shot does not run again")
             if not update.promoted:
                 update = rollout.promote_spec(draft, app, update)
-            app = rollout.end_standby(draft, draft.state.apps[app.name])
+            app = rollout.retire_standby_replicas(draft, draft.state.apps[app.name])
             update = rollout.finish(draft, app, update, DeploymentStatus.COMPLETED, "restored without running it again")
             rollout.emit_deployment_event(draft, EventType.DEPLOYMENT_COMPLETED, update)
         restore_completion(draft, app := draft.state.apps[app.name])

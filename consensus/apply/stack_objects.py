@@ -11,25 +11,25 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from consensus.apply.naming import to_user_facing_spec
-from consensus.apply.stack_rollouts import find_target_spec
-from consensus.log.features import STACK_STATES
+from consensus.apply.name_resolution import to_user_facing_spec
+from consensus.apply.stack_change_blockers import find_target_spec
+from consensus.log.feature_levels import STACK_STATES
 from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL, AppSpec
 from consensus.model.mounts import DataMount
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.apps import data_uses
-from consensus.queries.apps.dependencies import get_next_revision, is_stopped, list_unmet_dependencies
+from consensus.queries.apps import secret_and_config_usage
+from consensus.queries.apps.dependencies import get_next_revision, is_app_stopped, list_unmet_dependencies
 from consensus.queries.stacks.stack_deploys import (
-    find_open_deploy,
+    find_deploy_in_progress,
+    find_newest_settings_version,
     find_row_by_name,
-    find_settings_version,
     list_deploys,
 )
 from consensus.queries.stacks.stack_rendering import find_rendering
-from consensus.queries.stacks.stack_state import has_succeeded
+from consensus.queries.stacks.stack_state import has_one_shot_succeeded
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
 
@@ -46,7 +46,7 @@ def list_stack_members(state: State, table: str, stack: str) -> list[Any]:
 def list_succeeded_one_shots(state: State, stack: str) -> list[str]:
     """Return the one-shot apps whose current specs have run successfully, for `ReplacedObjects.completed`."""
     apps = list_stack_members(state, "apps", stack) if state.feature_level >= STACK_STATES else ()
-    return sorted(short(app.name) for app in apps if has_succeeded(state, app))
+    return sorted(strip_namespace(app.name) for app in apps if has_one_shot_succeeded(state, app))
 
 
 def map_stopped_replica_counts(state: State, stack: str) -> dict[str, int]:
@@ -56,7 +56,7 @@ def map_stopped_replica_counts(state: State, stack: str) -> dict[str, int]:
     """
     apps = list_stack_members(state, "apps", stack) if state.feature_level >= STACK_STATES else ()
     stops = filter(None, (state.stopped_apps.get(app.name) for app in apps if not app.spec.is_global))
-    return dict(sorted((short(each.app), each.replicas) for each in stops if not each.by_spec))
+    return dict(sorted((strip_namespace(each.app), each.replicas) for each in stops if not each.by_spec))
 
 
 def capture_last_working_members(state: State, stack: str) -> ReplacedObjects:
@@ -64,8 +64,8 @@ def capture_last_working_members(state: State, stack: str) -> ReplacedObjects:
 
     The failed migration, and the services that wait for it, are captured at their versions from before that deploy.
     """
-    present = capture_stack_members(state, stack, ReplacedObjects())
-    apps = {short(app.name): app for app in list_stack_members(state, "apps", stack)}
+    present = capture_members_after_rollouts(state, stack, ReplacedObjects())
+    apps = {strip_namespace(app.name): app for app in list_stack_members(state, "apps", stack)}
     done = [
         name
         for name in list_succeeded_one_shots(state, stack)
@@ -77,9 +77,12 @@ def capture_last_working_members(state: State, stack: str) -> ReplacedObjects:
     earlier = {name: row.baseline.apps.get(name) for name in rejected}
     for name, app in apps.items():
         awaited = list_unmet_dependencies(state, app.name, get_next_revision(state, app))
-        if any(short(each.name) in rejected for each in awaited):
+        if any(strip_namespace(each.name) in rejected for each in awaited):
             earlier[name] = row.baseline.apps.get(name)
-    earlier = {name: spec and _stop(spec) if is_stopped(state, apps[name]) else spec for name, spec in earlier.items()}
+    earlier = {
+        name: spec and _with_zero_replicas(spec) if is_app_stopped(state, apps[name]) else spec
+        for name, spec in earlier.items()
+    }
     completed = {*done}.difference(earlier) | earlier.keys() & {*row.baseline.completed}
     # Use the baseline's rendering, because the current source has the rejected migration too. That deploy's other
     # changes then count as manual.
@@ -89,12 +92,12 @@ def capture_last_working_members(state: State, stack: str) -> ReplacedObjects:
     )
 
 
-def capture_stable_members(state: State, stack: str) -> ReplacedObjects:
+def capture_last_completed_members(state: State, stack: str) -> ReplacedObjects:
     """Capture the stack's last completed deploy plus any manual changes.
 
     Unlike the live members, the result is never half-deployed.
     """
-    row, deploy = state.stack_states.get(stack), find_open_deploy(state, stack)
+    row, deploy = state.stack_states.get(stack), find_deploy_in_progress(state, stack)
     baseline, present = None if row is None else row.baseline, capture_last_working_members(state, stack)
     if deploy is None or deploy.status is StackDeployStatus.FINISHING or baseline is None or not baseline.apps:
         return present
@@ -104,7 +107,12 @@ def capture_stable_members(state: State, stack: str) -> ReplacedObjects:
 def list_failed_migrations(state: State, stack: str) -> list[str]:
     """Return the migrations that a failed deploy has left at a version that has not succeeded."""
     row = state.stack_states.get(stack)
-    if row is None or row.baseline is None or not row.baseline.apps or find_open_deploy(state, stack) is not None:
+    if (
+        row is None
+        or row.baseline is None
+        or not row.baseline.apps
+        or find_deploy_in_progress(state, stack) is not None
+    ):
         return []
     listed, completed = (
         {name for each in list_deploys(state, stack) for name in each.migrations},
@@ -113,8 +121,8 @@ def list_failed_migrations(state: State, stack: str) -> list[str]:
     return sorted(
         name
         for app in list_stack_members(state, "apps", stack)
-        if (name := short(app.name)) in listed and (name in completed or name not in row.baseline.apps)
-        if not has_succeeded(state, app) or get_next_revision(state, app) != app.revision
+        if (name := strip_namespace(app.name)) in listed and (name in completed or name not in row.baseline.apps)
+        if not has_one_shot_succeeded(state, app) or get_next_revision(state, app) != app.revision
     )
 
 
@@ -135,28 +143,28 @@ def _add_manual_changes(baseline: ReplacedObjects, deploy: StackDeploy, present:
     )
 
 
-def _stop(spec: AppSpec) -> AppSpec:
+def _with_zero_replicas(spec: AppSpec) -> AppSpec:
     return replace(spec, replicas=0)
 
 
-def capture_stack_members(state: State, stack: str, pending: ReplacedObjects) -> ReplacedObjects:
+def capture_members_after_rollouts(state: State, stack: str, pending: ReplacedObjects) -> ReplacedObjects:
     """Capture the stack's members as they will be when its rollouts and the `pending` changes are done."""
     apps = (find_target_spec(state, app) for app in list_stack_members(state, "apps", stack))
     jobs = (job.unpaused_spec for job in list_stack_members(state, "jobs", stack))
     files = find_row_by_name(state, "secrets", stack, STACK_LABEL)
     return ReplacedObjects(
         apps=_merge_pending_changes(
-            {short(spec.name): to_user_facing_spec(state, spec, pins=True) for spec in apps},
-            {name: spec and _pin_newest_versions(state, spec) for name, spec in pending.apps.items()},
+            {strip_namespace(spec.name): to_user_facing_spec(state, spec, pins=True) for spec in apps},
+            {name: spec and _pin_newest_secrets_and_configs(state, spec) for name, spec in pending.apps.items()},
         ),
         jobs=_merge_pending_changes(
-            {short(spec.name): to_user_facing_spec(state, spec) for spec in jobs}, pending.jobs
+            {strip_namespace(spec.name): to_user_facing_spec(state, spec) for spec in jobs}, pending.jobs
         ),
         policies=_merge_pending_changes(
             {row.name: row for row in list_stack_members(state, "network_policies", stack)}, pending.policies
         ),
         files_version=0 if files is None else files.version,
-        settings_version=find_settings_version(state, stack),
+        settings_version=find_newest_settings_version(state, stack),
         completed=pending.completed,
         stopped=map_stopped_replica_counts(state, stack),
         rendering=pending.rendering or find_rendering(state, stack),
@@ -167,9 +175,9 @@ def _merge_pending_changes(present: Mapping[str, T], pending: Mapping[str, T | N
     return {name: each for name, each in sorted({**present, **pending}.items()) if each is not None}
 
 
-def _pin_newest_versions(state: State, spec: W) -> W:
+def _pin_newest_secrets_and_configs(state: State, spec: W) -> W:
     def pin(table: str, mount: DataMount) -> DataMount:
-        row = None if mount.version else find_row_by_name(state, table, spec.namespace, short(mount.name))
+        row = None if mount.version else find_row_by_name(state, table, spec.namespace, strip_namespace(mount.name))
         return mount if row is None else replace(mount, pinned=row.version)
 
-    return data_uses.map_data_mounts(spec, pin)
+    return secret_and_config_usage.transform_secret_and_config_mounts(spec, pin)

@@ -10,22 +10,22 @@ from msgspec.structs import replace
 
 from consensus.apply import stack_state
 from consensus.apply.draft import Draft
-from consensus.apply.manual_changes import list_changed_fields, unpin_versions
-from consensus.apply.naming import to_user_facing_spec
+from consensus.apply.manual_changes import list_changed_fields, unpin_secret_and_config_versions
+from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.commands import SetStackRendering
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.stack_rendering import RenderedUpdate, Rendering, Unapplied
 from consensus.outcomes import AnyOutcome, Done
-from consensus.queries.stacks.stack_deploys import find_row_by_name, find_settings_version
+from consensus.queries.stacks.stack_deploys import find_newest_settings_version, find_row_by_name
 from consensus.store.state import State
 
 
-def set_rendering(draft: Draft, command: SetStackRendering) -> AnyOutcome:
+def store_rendered_specs(draft: Draft, command: SetStackRendering) -> AnyOutcome:
     stack = command.stack
-    apply_finished_rollouts(draft, stack)
+    sync_rendering_with_rollouts(draft, stack)
     row = draft.state.stack_states.get(stack)
     if command.rendering is None:
-        restore_rendering(draft, stack, None)
+        install_rendered_specs_directly(draft, stack, None)
         return Done()
     state, apps, updates = draft.state, dict(command.rendering.apps), {}
     applied = {} if row is None or row.rendering is None else row.rendering.apps
@@ -37,20 +37,22 @@ def set_rendering(draft: Draft, command: SetStackRendering) -> AnyOutcome:
         is_own = app.rollout not in draft.before.deployments or (row is not None and name in row.updates)
         if is_own or spec != applied.get(name, spec):
             updates[name] = RenderedUpdate(app.rollout, spec)
-            apps[name] = applied.get(name) or unpin_versions(to_user_facing_spec(state, app.spec, pins=True))
-    rendering, version = replace(command.rendering, apps=apps), find_settings_version(state, stack)
+            apps[name] = applied.get(name) or unpin_secret_and_config_versions(
+                to_user_facing_spec(state, app.spec, pins=True)
+            )
+    rendering, version = replace(command.rendering, apps=apps), find_newest_settings_version(state, stack)
     stack_state.update(draft, stack, rendering=rendering, updates=updates, rendered_settings=version)
     return Done()
 
 
-def restore_rendering(draft: Draft, stack: str, rendering: Rendering | None) -> None:
+def install_rendered_specs_directly(draft: Draft, stack: str, rendering: Rendering | None) -> None:
     """Install a rendering directly, without waiting for rollouts, as when restoring a recovery point."""
     if rendering is not None or stack in draft.state.stack_states:
-        version = 0 if rendering is None else find_settings_version(draft.state, stack)
+        version = 0 if rendering is None else find_newest_settings_version(draft.state, stack)
         stack_state.update(draft, stack, rendering=rendering, updates={}, rendered_settings=version)
 
 
-def apply_finished_rollouts(draft: Draft, stack: str) -> None:
+def sync_rendering_with_rollouts(draft: Draft, stack: str) -> None:
     """Update the rendering for each rollout of a rendered spec that has completed or failed."""
     state, row = draft.state, draft.state.stack_states.get(stack)
     if row is None or row.rendering is None:
@@ -60,7 +62,7 @@ def apply_finished_rollouts(draft: Draft, stack: str) -> None:
     for name in row.updates.keys() - updates.keys():
         update = row.updates[name]
         deployment = state.deployments.get(update.deployment_id)
-        if deployment is not None and _kept_new_spec(deployment):
+        if deployment is not None and _app_kept_new_spec(deployment):
             apps[name] = update.spec
         else:
             fields = list_changed_fields(apps[name], update.spec)
@@ -70,7 +72,7 @@ def apply_finished_rollouts(draft: Draft, stack: str) -> None:
         stack_state.update(draft, stack, rendering=rendering, updates=updates)
 
 
-def _kept_new_spec(deployment: Deployment) -> bool:
+def _app_kept_new_spec(deployment: Deployment) -> bool:
     """Return whether the app kept the deployment's new spec.
 
     The app keeps the spec if the deployment completed, or if it failed after promotion without a rollback, as a

@@ -9,31 +9,31 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.apply import git_commit
+from consensus.apply import deployed_commit
 from consensus.apply.draft import Draft
 from consensus.apply.stack_migrations import list_migrations
 from consensus.apply.stack_objects import (
-    capture_stable_members,
-    capture_stack_members,
+    capture_last_completed_members,
+    capture_members_after_rollouts,
     list_failed_migrations,
     list_stack_members,
     list_succeeded_one_shots,
 )
-from consensus.log.features import STACK_STATES, STORED_SOURCES
-from consensus.model.namespace import short
+from consensus.log.feature_levels import STACK_STATES, STORED_SOURCES
+from consensus.model.namespace import strip_namespace
 from consensus.model.restore import Restore
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import SavedDeploy, StackDeploy, StackDeployStatus, make_deploy_id
 from consensus.model.stack_state import CurrentDeploy, StackState
 from consensus.queries.apps.dependencies import (
     get_next_revision,
-    has_ended,
     is_completion_awaited,
     list_unmet_dependencies,
+    will_never_serve,
 )
-from consensus.queries.stacks.inferred_state import infer_current_deploy
-from consensus.queries.stacks.stack_deploys import find_row_by_name, is_migration, list_deploys, list_replicas
-from consensus.queries.stacks.stack_state import find_current_deploy, has_succeeded
+from consensus.queries.stacks.legacy_state_inference import infer_current_deploy
+from consensus.queries.stacks.stack_deploys import find_row_by_name, is_migration, list_deploys, list_desired_replicas
+from consensus.queries.stacks.stack_state import find_current_deploy, has_one_shot_succeeded
 from consensus.store.state import State
 
 
@@ -50,16 +50,18 @@ def update(draft: Draft, stack: str, **changes: Any) -> None:
         draft.put(changed)
     new, old = changed.current, None if row is None else row.current
     if new is not None and (old is None or (old.number, old.restore) != (new.number, new.restore)):
-        git_commit.record_deployed_commit(draft, stack, new)
+        deployed_commit.record_deployed_commit(draft, stack, new)
 
 
-def record_baseline(draft: Draft, stack: str) -> None:
+def record_pre_deploy_state(draft: Draft, stack: str) -> None:
     """Save the stack's specs from before this log entry, which submits or starts a deploy, as the stack's
     `baseline`.
     """
     if (before := draft.before).feature_level >= STACK_STATES:
-        started, completed = map_running_revisions(before, stack), map_completed_revisions(before, stack)
-        update(draft, stack, baseline=capture_stable_members(before, stack), started=started, completed=completed)
+        started, completed = map_running_revisions(before, stack), map_completed_one_shot_revisions(before, stack)
+        update(
+            draft, stack, baseline=capture_last_completed_members(before, stack), started=started, completed=completed
+        )
 
 
 def map_running_revisions(state: State, stack: str) -> dict[str, int]:
@@ -68,40 +70,42 @@ def map_running_revisions(state: State, stack: str) -> dict[str, int]:
     This is recorded because the deploy may add a migration that such a service would otherwise have to wait for.
     """
     return {
-        short(app.name): app.revision
+        strip_namespace(app.name): app.revision
         for app in sorted(list_stack_members(state, "apps", stack), key=lambda app: app.name)
         if not is_completion_awaited(state, app)
-        if not all(map(has_ended, list_replicas(state, app)))
+        if not all(map(will_never_serve, list_desired_replicas(state, app)))
         if all(each.condition != "completed" for each in list_unmet_dependencies(state, app.name, app.revision))
     }
 
 
-def map_completed_revisions(state: State, stack: str) -> dict[str, int]:
+def map_completed_one_shot_revisions(state: State, stack: str) -> dict[str, int]:
     return {
         name: find_row_by_name(state, "apps", stack, name).revision for name in list_succeeded_one_shots(state, stack)
     }
 
 
-def record_rollback(draft: Draft, row: StackDeploy) -> None:
+def mark_rolled_back_services_started(draft: Draft, row: StackDeploy) -> None:
     """Record the services that an automatic rollback restores as already started.
 
     These services have served before, so they need not wait for any migration, even one that failed.
     """
-    apps = (app for app in list_stack_members(draft.state, "apps", row.stack) if short(app.name) not in row.down)
+    apps = (
+        app for app in list_stack_members(draft.state, "apps", row.stack) if strip_namespace(app.name) not in row.down
+    )
     started = {
-        short(app.name): get_next_revision(draft.state, app)
+        strip_namespace(app.name): get_next_revision(draft.state, app)
         for app in sorted(apps, key=lambda app: app.name)
         if not is_completion_awaited(draft.state, app)
     }
     update(draft, row.stack, started=started)
 
 
-def record_result(draft: Draft, row: StackDeploy) -> None:
+def record_deploy_result(draft: Draft, row: StackDeploy) -> None:
     """Record the end of a deploy."""
     if draft.state.feature_level < STACK_STATES or row.status is StackDeployStatus.SUPERSEDED:
         return
     stack = row.stack
-    update(draft, stack, completed=map_completed_revisions(draft.state, stack))
+    update(draft, stack, completed=map_completed_one_shot_revisions(draft.state, stack))
     if row.status is StackDeployStatus.SUCCEEDED:
         set_current_deploy(draft, row)
         update(draft, stack, baseline=None, started={})
@@ -111,7 +115,7 @@ def record_result(draft: Draft, row: StackDeploy) -> None:
         if not list_failed_migrations(draft.state, stack):
             update(draft, stack, baseline=None)
         apps = list_stack_members(draft.state, "apps", stack)
-        if all(has_succeeded(draft.state, app) for app in apps if is_migration(draft.state, app)):
+        if all(has_one_shot_succeeded(draft.state, app) for app in apps if is_migration(draft.state, app)):
             update(draft, stack, started={})
 
 
@@ -136,7 +140,7 @@ def _find_rollback_target(state: State, row: StackDeploy) -> StackDeploy | None:
     Only a deploy whose mode is not `atomic` can be such a target.
     """
     current = find_current_deploy(state, row.stack)
-    present = capture_stack_members(state, row.stack, ReplacedObjects())
+    present = capture_members_after_rollouts(state, row.stack, ReplacedObjects())
     for each in reversed(list_deploys(state, row.stack)):
         if current is not None and each.number <= current.number:
             break
@@ -146,12 +150,12 @@ def _find_rollback_target(state: State, row: StackDeploy) -> StackDeploy | None:
     return None
 
 
-def record_restore(draft: Draft, row: Restore, saved: SavedDeploy | None) -> None:
+def record_restore_as_current_deploy(draft: Draft, row: Restore, saved: SavedDeploy | None) -> None:
     """Record the objects that a restore has just installed as the stack's current deploy."""
     state, stack = draft.state, row.stack
     if state.feature_level < STACK_STATES:
         return
-    objects = capture_stack_members(state, stack, ReplacedObjects())
+    objects = capture_members_after_rollouts(state, stack, ReplacedObjects())
     if not (objects.apps or objects.jobs):
         return
     if saved is None:

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from consensus.apply import alert
 from consensus.apply.draft import Draft
 from consensus.commands import ExtendOverlay, RaiseAlert, ReportOverlay, ResolveAlert
-from consensus.log.features import FIELDS_SINCE
+from consensus.log.feature_levels import FIELDS_SINCE
 from consensus.model.alert import Alert, AlertKind, Severity
-from consensus.model.network import Network, OverlayMode, range_problem, subnets
 from consensus.model.node import Node
+from consensus.model.overlay_network import Network, OverlayMode, iter_node_subnets, range_problem
 from consensus.outcomes import AnyOutcome, Done, conflict, invalid, not_found
 
 EXHAUSTED, EXHAUSTED6 = AlertKind.OVERLAY_EXHAUSTED, AlertKind.OVERLAY_EXHAUSTED_IPV6
@@ -37,7 +37,7 @@ def add_address_range(draft: Draft, command: ExtendOverlay) -> AnyOutcome:
     return Done()
 
 
-def report(draft: Draft, command: ReportOverlay) -> AnyOutcome:
+def record_overlay_report(draft: Draft, command: ReportOverlay) -> AnyOutcome:
     node = draft.state.nodes.get(command.node_id)
     if node is None:
         return not_found("node", command.node_id)
@@ -55,7 +55,7 @@ def allocate_subnets(draft: Draft) -> None:
         ("subnet6", network.ranges6, EXHAUSTED6, "got no IPv6 subnet, and its containers have IPv4"),
     ):
         lacking = _assign_free_subnets(draft, field, ranges) if ranges else []
-        _update_alert(draft, kind, lacking, words)
+        _update_range_exhausted_alert(draft, kind, lacking, words)
 
 
 def _assign_free_subnets(draft: Draft, field: str, ranges: tuple[str, ...]) -> list[str]:
@@ -63,7 +63,7 @@ def _assign_free_subnets(draft: Draft, field: str, ranges: tuple[str, ...]) -> l
     lacking = sorted(node.id for node in draft.state.nodes.values() if _needs_subnet(node, field))
     if lacking:
         taken = {getattr(node, field) for node in draft.state.nodes.values()}
-        free = (subnet for subnet in subnets(ranges) if subnet not in taken)
+        free = (subnet for subnet in iter_node_subnets(ranges) if subnet not in taken)
         for node_id, subnet in zip(list(lacking), free, strict=False):
             draft.put_node(replace(draft.state.nodes[node_id], **{field: subnet}))
             lacking.remove(node_id)
@@ -74,7 +74,7 @@ def _needs_subnet(node: Node, field: str) -> bool:
     return getattr(node, field) is None and node.facts.overlay is not OverlayMode.OFF
 
 
-def _update_alert(draft: Draft, kind: AlertKind, lacking: list[str], words: str) -> None:
+def _update_range_exhausted_alert(draft: Draft, kind: AlertKind, lacking: list[str], words: str) -> None:
     alert_id = kind.get_lifecycle_id()
     is_raised = alert_id in draft.state.alerts
     if lacking and not is_raised:

@@ -9,29 +9,29 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.apply import run, versions
+from consensus.apply import job_run, secret_config_versions
 from consensus.apply.draft import Draft
-from consensus.apply.slots import choose_free_slots
+from consensus.apply.replica_slots import choose_free_slots
 from consensus.apply.volume import bind_unbound_volumes
 from consensus.commands import CreateTasks, PlaceTasks, RemoveTasks, ReportTasks, RescheduleTasks
-from consensus.log.features import AWAITED_REPLICAS, NAMES_PER_NAMESPACE, PATIENT_ROLLOUTS
+from consensus.log.feature_levels import AWAITED_REPLICAS, NAMES_PER_NAMESPACE, PATIENT_ROLLOUTS
 from consensus.model.app import App, ObservedPorts
 from consensus.model.devices import choose_devices
 from consensus.model.event import EventType
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import Node, NodeStatus
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
-from consensus.queries.apps.dependencies import has_ended, keeps_old_revision
-from consensus.queries.apps.devices import map_device_holders
+from consensus.queries.apps.dependencies import replaces_lost_with_old_revision, will_never_serve
+from consensus.queries.apps.devices import map_devices_to_tasks
 from consensus.queries.apps.expected_ports import collect_declared_ports
-from consensus.queries.apps.lost_replicas import is_on_lost_node, is_stranded
+from consensus.queries.apps.lost_replicas import is_on_lost_node, is_stuck_on_unusable_node
 from consensus.queries.backups.restores import is_task_blocked_by_restore
-from consensus.queries.stacks.operations import find_migration_conflict
-from consensus.queries.stacks.stack_state import is_blocked_by_rollback
-from consensus.queries.volumes.volume_groups import may_mount_on
-from consensus.queries.volumes.volume_moves import find_resuming_node
-from consensus.queries.volumes.writers import belongs_to_app, must_wait_for_lost_node
+from consensus.queries.stacks.operation_conflicts import find_migration_conflict
+from consensus.queries.stacks.stack_state import is_migration_blocked_by_rollback
+from consensus.queries.volumes.single_writer_rule import belongs_to_app, must_wait_for_lost_node
+from consensus.queries.volumes.volume_drain_blockers import find_draining_node_to_resume_on
+from consensus.queries.volumes.volume_groups import may_mount_volumes_on_node
 
 
 def create_task(draft: Draft, app: App, slot: int, revision: int = 0) -> Task:
@@ -43,7 +43,7 @@ def create_task(draft: Draft, app: App, slot: int, revision: int = 0) -> Task:
 
 def _make_task(draft: Draft, app: App, slot: int, revision: int) -> Task:
     return Task(
-        id=f"{short(app.name)}.{slot}.{draft.generate_id()}",
+        id=f"{strip_namespace(app.name)}.{slot}.{draft.generate_id()}",
         app=app.name,
         slot=slot,
         revision=revision,
@@ -59,7 +59,7 @@ def restore_completion(draft: Draft, app: App) -> None:
     _create_finished_tasks(draft, app, status)
 
 
-def mark_app_failed(draft: Draft, app: App) -> None:
+def mark_migration_app_failed(draft: Draft, app: App) -> None:
     """Give a migration failed tasks, so that it runs again only on an explicit start or a deploy."""
     message = "this version has not succeeded; the next start or deploy runs it"
     _create_finished_tasks(draft, app, TaskStatus(state=TaskState.FAILED, final=True, message=message))
@@ -70,10 +70,12 @@ def _create_finished_tasks(draft: Draft, app: App, status: TaskStatus) -> None:
     for task in draft.state.list_app_tasks(app.name):
         has_result = task.status.final and task.status.state is status.state
         is_present = task.wanted and (task.revision, task.generation) == (app.revision, app.generation)
-        if is_present and (has_result or task.has_completed or (task.node_id is not None and not has_ended(task))):
+        if is_present and (
+            has_result or task.has_completed or (task.node_id is not None and not will_never_serve(task))
+        ):
             kept.add(task.slot)
         else:
-            retire(draft, task)
+            mark_for_removal(draft, task)
     slots = (
         sorted(app.places.keys() - kept)
         if app.spec.is_global
@@ -92,13 +94,13 @@ def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
         if placement.node_id is None:
             draft.put_task(replace(task, placement_message=placement.message, waits_for=placement.waits_for))
             continue
-        if task.app in draft.state.apps and is_blocked_by_rollback(draft.state, draft.state.apps[task.app]):
+        if task.app in draft.state.apps and is_migration_blocked_by_rollback(draft.state, draft.state.apps[task.app]):
             continue
         node = draft.state.nodes.get(placement.node_id)
         if node is not None and _can_place_on(draft, node, task) and not is_task_blocked_by_restore(draft.state, task):
             if find_migration_conflict(draft.state, task) is not None:
                 continue
-            if not may_mount_on(draft.state, task, node.id) or not _reserve_devices(draft, node, task):
+            if not may_mount_volumes_on_node(draft.state, task, node.id) or not _reserve_devices(draft, node, task):
                 continue
             status = replace(task.status, state=TaskState.ASSIGNED)
             task = replace(task, node_id=node.id, placement_message="", waits_for=None, status=status)
@@ -109,16 +111,16 @@ def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
 
 def _can_place_on(draft: Draft, node: Node, task: Task) -> bool:
     is_bound = task.bound_to == node.id and node.accepts_bound_tasks
-    return node.schedulable or is_bound or find_resuming_node(draft.state, task) == node.id
+    return node.schedulable or is_bound or find_draining_node_to_resume_on(draft.state, task) == node.id
 
 
 def _reserve_devices(draft: Draft, node: Node, task: Task) -> bool:
     """Reserve the devices that the task needs on the node, and return whether there are enough."""
     state = draft.state
-    needs = state.resolve_spec(task).device_needs
+    needs = state.resolve_task_spec(task).device_requests
     if not needs:
         return True
-    holding = choose_devices(needs, node.devices, map_device_holders(state, node).keys())
+    holding = choose_devices(needs, node.devices, map_devices_to_tasks(state, node).keys())
     if holding is None:
         return False
     present = state.task_ids_by_node.get(node.id, ())
@@ -135,7 +137,7 @@ def create(draft: Draft, command: CreateTasks) -> AnyOutcome:
     revision = command.revision or app.revision
     if (app.name, revision) not in draft.state.specs:
         return conflict(f"app {app.name!r} has no revision {revision} any more")
-    if not draft.state.is_live(app, revision):
+    if not draft.state.is_revision_desired(app, revision):
         return conflict(f"app {app.name!r} wants no replicas of revision {revision} now")
     slots, state = frozenset(command.slots), draft.state
     replicas = map(state.tasks.__getitem__, state.task_ids_by_app.get(app.name, ()))
@@ -158,11 +160,15 @@ def remove(draft: Draft, command: RemoveTasks) -> AnyOutcome:
         if command.preempted_by and task.wanted:
             task = _record_preemption(draft, task, command.preempted_by)
         if task.run:
-            run.stop(draft, task)
+            job_run.stop_task(draft, task)
             continue
-        retire(draft, task)
-        app = draft.state.apps.get(task.app) if is_stranded(draft.state, task) else None
-        if app is not None and not app.spec.is_global and keeps_old_revision(draft.state, app, task.revision):
+        mark_for_removal(draft, task)
+        app = draft.state.apps.get(task.app) if is_stuck_on_unusable_node(draft.state, task) else None
+        if (
+            app is not None
+            and not app.spec.is_global
+            and replaces_lost_with_old_revision(draft.state, app, task.revision)
+        ):
             create_task(draft, app, task.slot, task.revision)
     return Done()
 
@@ -170,24 +176,24 @@ def remove(draft: Draft, command: RemoveTasks) -> AnyOutcome:
 def _record_preemption(draft: Draft, task: Task, by: str) -> Task:
     """Record in a task that the app `by` has preempted it, and emit an event."""
     by_app = draft.state.apps.get(by)
-    foreign = by_app is not None and by_app.spec.namespace != draft.state.resolve_spec(task).namespace
+    foreign = by_app is not None and by_app.spec.namespace != draft.state.resolve_task_spec(task).namespace
     if foreign and draft.state.feature_level >= NAMES_PER_NAMESPACE:
         by = "an app of another namespace"
     message = f"preempted: it makes room for {by}, which is more important"
     task = replace(task, placement_message=message, waits_for=None)
     draft.put_task(task)
-    _emit(draft, EventType.CONTAINER_PREEMPTED, task, message=message)
+    _emit_container_event(draft, EventType.CONTAINER_PREEMPTED, task, message=message)
     return task
 
 
-def reschedule(draft: Draft, command: RescheduleTasks) -> AnyOutcome:
+def replace_tasks_of_lost_nodes(draft: Draft, command: RescheduleTasks) -> AnyOutcome:
     """Replace the tasks whose node is still lost. A node may have come back since the leader's decision."""
     for task_id in command.task_ids:
         task = draft.state.tasks.get(task_id)
         if task is None or task.node_id is None:
             continue
         node = draft.state.nodes.get(task.node_id)
-        if node is None or not node.has_live_tasks:
+        if node is None or not node.tasks_count_as_alive:
             release(draft, task)
     return Done()
 
@@ -198,23 +204,23 @@ def release(draft: Draft, task: Task) -> None:
     A permanently finished task is kept without a node. Any other task is deleted, and replaced if it is still desired.
     """
     if not draft.state.is_permanently_finished(task):
-        forget(draft, task, recreate=task.wanted)
+        delete_task_record(draft, task, recreate=task.wanted)
         return
     if task.status.engine_id is not None:
-        _emit(draft, EventType.CONTAINER_DELETED, task, status="deleted")
+        _emit_container_event(draft, EventType.CONTAINER_DELETED, task, status="deleted")
     status = replace(task.status, engine_id=None, ip_address=None, ip6_address=None, port_map={})
     draft.put_task(replace(task, node_id=None, status=status))
 
 
-def retire(draft: Draft, task: Task) -> None:
+def mark_for_removal(draft: Draft, task: Task) -> None:
     """Mark a task for removal by its node's agent.
 
     If no agent can remove the task, delete its record immediately. The record stays if the task's replacement must wait
     for it to end.
     """
     node = None if task.node_id is None else draft.state.nodes.get(task.node_id)
-    if node is None or not (node.has_live_tasks or must_wait_for_lost_node(draft.state, task)):
-        forget(draft, task, recreate=False)
+    if node is None or not (node.tasks_count_as_alive or must_wait_for_lost_node(draft.state, task)):
+        delete_task_record(draft, task, recreate=False)
         return
     if task.desired_state is not DesiredState.REMOVED:
         was_serving = task.serving
@@ -224,7 +230,7 @@ def retire(draft: Draft, task: Task) -> None:
             _emit_service_updated(draft, retired)
 
 
-def forget(draft: Draft, task: Task, *, recreate: bool) -> None:
+def delete_task_record(draft: Draft, task: Task, *, recreate: bool) -> None:
     """Delete `task`. If `recreate` is true, create a new replica in its slot.
 
     For a running task, the emitted event says "stopped" if its agent removed it, and "lost" if its node is lost.
@@ -232,23 +238,25 @@ def forget(draft: Draft, task: Task, *, recreate: bool) -> None:
     draft.delete_task(task)
     if task.status.state is TaskState.RUNNING:
         node = None if task.node_id is None else draft.state.nodes.get(task.node_id)
-        state = TaskState.STOPPED if node is not None and node.has_live_tasks else TaskState.LOST
-        _emit(draft, EventType.CONTAINER_STOPPED, replace(task, status=TaskStatus(state=state)))
+        state = TaskState.STOPPED if node is not None and node.tasks_count_as_alive else TaskState.LOST
+        _emit_container_event(draft, EventType.CONTAINER_STOPPED, replace(task, status=TaskStatus(state=state)))
     if task.status.engine_id is not None:
-        _emit(draft, EventType.CONTAINER_DELETED, task, status="deleted")
+        _emit_container_event(draft, EventType.CONTAINER_DELETED, task, status="deleted")
     if task.serving:
         _emit_service_updated(draft, task)
     if task.run:
-        run.on_task_lost(draft, task)
+        job_run.on_task_lost(draft, task)
     app = draft.state.apps.get(task.app)
     if recreate and app is not None and not app.spec.is_global:
         if app.name not in draft.state.changing_apps:
             create_task(draft, app, task.slot)
-        elif draft.state.is_live(app, task.revision) or keeps_old_revision(draft.state, app, task.revision):
+        elif draft.state.is_revision_desired(app, task.revision) or replaces_lost_with_old_revision(
+            draft.state, app, task.revision
+        ):
             create_task(draft, app, task.slot, task.revision)
 
 
-def report(draft: Draft, command: ReportTasks) -> AnyOutcome:
+def apply_status_reports(draft: Draft, command: ReportTasks) -> AnyOutcome:
     node = draft.state.nodes.get(command.node_id)
     if node is None:
         return not_found("node", command.node_id)
@@ -258,11 +266,11 @@ def report(draft: Draft, command: ReportTasks) -> AnyOutcome:
         task = draft.state.tasks.get(item.task_id)
         if task is not None and task.node_id == node.id and item.status.follows(task.status):
             reported = replace(task, status=item.status, waits_for=item.waits_for, containers=item.containers)
-            _change_status(draft, task, reported)
+            _apply_task_status_change(draft, task, reported)
     for task_id in command.removed:
         task = draft.state.tasks.get(task_id)
         if task is not None and task.node_id == node.id and task.desired_state is DesiredState.REMOVED:
-            forget(draft, task, recreate=False)
+            delete_task_record(draft, task, recreate=False)
             _restart_deployment_deadline(draft, task)
     return Done()
 
@@ -273,7 +281,7 @@ def _restart_deployment_deadline(draft: Draft, task: Task) -> None:
     The deployment's version is not bumped, so that decisions in flight stay valid.
     """
     app = draft.state.apps.get(task.app)
-    deployment = None if app is None else draft.state.find_deployment(app)
+    deployment = None if app is None else draft.state.find_active_deployment(app)
     if deployment is not None and draft.state.feature_level >= PATIENT_ROLLOUTS:
         draft.put_deployment(replace(deployment, stopped_at_s=draft.time_s))
 
@@ -282,7 +290,7 @@ def _refuse_lost_node_report(node_id: str, status: NodeStatus) -> Refusal:
     return conflict(f"node {node_id!r} is {status}: its daemon must start again before it reports")
 
 
-def _change_status(draft: Draft, old: Task, task: Task) -> None:
+def _apply_task_status_change(draft: Draft, old: Task, task: Task) -> None:
     # A recycling task counts as up. Otherwise a worker that exits more often than its update's monitoring period would
     # never pass.
     is_up = task.serving or task.is_restarting_cleanly
@@ -293,10 +301,10 @@ def _change_status(draft: Draft, old: Task, task: Task) -> None:
     draft.put_task(task)
     before, status = old.status, task.status
     if status.engine_id is not None and status.engine_id != before.engine_id:
-        _emit(draft, EventType.CONTAINER_CREATED, task, status="created")
+        _emit_container_event(draft, EventType.CONTAINER_CREATED, task, status="created")
     _emit_start_stop_events(draft, before, task)
     if task.health is not old.health and Health.UNKNOWN is not task.health:
-        _emit(
+        _emit_container_event(
             draft,
             EventType.CONTAINER_HEALTH_CHANGED,
             task,
@@ -308,16 +316,16 @@ def _change_status(draft: Draft, old: Task, task: Task) -> None:
     if old.serving != task.serving or (in_parts and before.service_health != status.service_health):
         _emit_service_updated(draft, task)
     if status.image_architecture:
-        _record_architecture(draft, task)
+        _record_image_architecture(draft, task)
     if status.started_at_s not in (None, before.started_at_s):
-        versions.record_secret_access(draft, task)
+        secret_config_versions.record_secret_access(draft, task)
     if task.serving and (status.ports != before.ports or not old.serving):
-        _record_ports(draft, task)
+        _record_listening_ports(draft, task)
     if task.run:
-        run.on_task_change(draft, old, task)
+        job_run.on_task_change(draft, old, task)
 
 
-def _record_ports(draft: Draft, task: Task) -> None:
+def _record_listening_ports(draft: Draft, task: Task) -> None:
     """Record a serving replica's listening ports for its successors, which may start after it is gone."""
     app, ports = draft.state.apps.get(task.app), task.status.ports
     if ports is not None and app is not None and belongs_to_app(app, task):
@@ -334,22 +342,26 @@ def _emit_start_stop_events(draft: Draft, before: TaskStatus, task: Task) -> Non
     new_run = status.restart_count > before.restart_count
     unseen = not runs and status.state.terminal and status.started_at_s not in (None, before.started_at_s)
     if was_running and (not runs or new_run):
-        _emit(draft, EventType.CONTAINER_STOPPED, task, exit_code=status.exit_code)
+        _emit_container_event(draft, EventType.CONTAINER_STOPPED, task, exit_code=status.exit_code)
     if (runs and (not was_running or new_run)) or unseen:
-        _emit(draft, EventType.CONTAINER_STARTED, task, status=TaskState.RUNNING.word)
+        _emit_container_event(draft, EventType.CONTAINER_STARTED, task, status=TaskState.RUNNING.api_name)
     if unseen:
-        _emit(draft, EventType.CONTAINER_STOPPED, task, exit_code=status.exit_code)
+        _emit_container_event(draft, EventType.CONTAINER_STOPPED, task, exit_code=status.exit_code)
 
 
-def _record_architecture(draft: Draft, task: Task) -> None:
+def _record_image_architecture(draft: Draft, task: Task) -> None:
     """Store the image architecture that a node has found, for all replicas of the revision."""
     app, architecture = draft.state.apps.get(task.app), task.status.image_architecture
     if app is not None and app.architectures.get(task.revision) != architecture:
-        known = {revision: name for revision, name in app.architectures.items() if draft.state.is_live(app, revision)}
+        known = {
+            revision: name
+            for revision, name in app.architectures.items()
+            if draft.state.is_revision_desired(app, revision)
+        }
         draft.put_app(replace(app, architectures={**known, task.revision: architecture}))
 
 
-def _emit(draft: Draft, event_type: EventType, task: Task, **more: Any) -> None:
+def _emit_container_event(draft: Draft, event_type: EventType, task: Task, **more: Any) -> None:
     resources = [f"container/{task.id}", f"app/{task.app}"]
     if task.node_id is not None:
         resources.append(f"node/{task.node_id}")
@@ -359,13 +371,13 @@ def _emit(draft: Draft, event_type: EventType, task: Task, **more: Any) -> None:
         "name": task.name,
         "app": task.app,
         "node_id": task.node_id,
-        "status": task.status.state.word,
+        "status": task.status.state.api_name,
     }
-    draft.emit(event_type, resources, **{**about, **more})
+    draft.emit_event(event_type, resources, **{**about, **more})
 
 
 def _emit_service_updated(draft: Draft, task: Task) -> None:
     app = draft.state.apps.get(task.app)
     for service in () if app is None else app.service_names:
         resources = [f"service/{service}", f"app/{task.app}"]
-        draft.emit(EventType.SERVICE_UPDATED, resources, name=service, app=task.app)
+        draft.emit_event(EventType.SERVICE_UPDATED, resources, name=service, app=task.app)

@@ -13,7 +13,7 @@ from typing import Any
 from msgspec import convert, structs
 from msgspec.structs import replace
 
-from consensus.apply import run as runs
+from consensus.apply import job_run as runs
 from consensus.apply import user as users
 from consensus.apply.draft import Draft
 from consensus.commands import (
@@ -25,22 +25,22 @@ from consensus.commands import (
     SuspendTenant,
     UpdateTenant,
 )
-from consensus.log.features import BOUND_CREDENTIALS, CONFINED_WORKLOADS
+from consensus.log.feature_levels import BOUND_CREDENTIALS, CONFINED_WORKLOADS
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.event import EventType
 from consensus.model.host_access import host_access
 from consensus.model.job import Job
-from consensus.model.run import JobRunStatus
+from consensus.model.job_run import JobRunStatus
 from consensus.model.tenant import Quotas, Tenant, describe_exceeded_quotas
 from consensus.model.user import User
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.namespaces import NAMED_TABLES
-from consensus.queries.volumes.mirror_quota import count_tenant_use
+from consensus.queries.namespace_authorization import NAMED_TABLES
+from consensus.queries.volumes.mirror_quota import compute_tenant_quota_usage
+from consensus.store.quota_usage import compute_tenant_usage
 from consensus.store.state import State
 from consensus.store.tables import list_keys
-from consensus.store.tenancy import compute_tenant_usage
 
 
 def create(draft: Draft, command: CreateTenant) -> AnyOutcome:
@@ -53,7 +53,7 @@ def create(draft: Draft, command: CreateTenant) -> AnyOutcome:
         return refusal
     draft.put_tenant(tenant)
     emit_tenant_event(draft, EventType.TENANT_CREATED, tenant)
-    return _check_isolation_level(draft, tenant) or Done()
+    return _check_isolation_level_feasible(draft, tenant) or Done()
 
 
 def update(draft: Draft, command: UpdateTenant) -> AnyOutcome:
@@ -67,10 +67,10 @@ def update(draft: Draft, command: UpdateTenant) -> AnyOutcome:
     if command.quotas is not None:
         changes["resource_quotas"] = convert({**structs.asdict(tenant.resource_quotas), **command.quotas}, Quotas)
     _update_tenant_fields(draft, tenant, **changes)
-    return _check_isolation_level(draft, draft.state.tenants[tenant.id]) or Done()
+    return _check_isolation_level_feasible(draft, draft.state.tenants[tenant.id]) or Done()
 
 
-def suspend(draft: Draft, command: SuspendTenant) -> AnyOutcome:
+def set_suspended(draft: Draft, command: SuspendTenant) -> AnyOutcome:
     """Suspend or resume a tenant. Suspending stops its job runs; the leader removes and later recreates replicas."""
     tenant = draft.state.tenants.get(command.tenant_id)
     if tenant is None:
@@ -106,7 +106,7 @@ def assign_namespace(draft: Draft, command: AssignNamespace) -> AnyOutcome:
             return _check_namespaces_free(draft, [name]) or Done()
         _update_tenant_fields(draft, previous, namespaces=[each for each in previous.namespaces if each != name])
     _update_tenant_fields(draft, draft.state.tenants[tenant.id], namespaces=[*tenant.namespaces, name])
-    return _check_isolation_level(draft, draft.state.tenants[tenant.id]) or Done()
+    return _check_isolation_level_feasible(draft, draft.state.tenants[tenant.id]) or Done()
 
 
 def set_member(draft: Draft, command: SetMember) -> AnyOutcome:
@@ -136,13 +136,13 @@ def delete(draft: Draft, command: DeleteTenant) -> AnyOutcome:
     draft.delete_tenant(tenant)
     emit_tenant_event(draft, EventType.TENANT_DELETED, tenant)
     for user in sorted((user for user in draft.state.users.values() if user.tenant == tenant.id), key=lambda u: u.id):
-        _release(draft, user)
+        _remove_tenant_user(draft, user)
     if draft.state.feature_level >= BOUND_CREDENTIALS:
-        _revoke_scopes(draft, tenant.id)
+        _revoke_tenant_scopes(draft, tenant.id)
     return Done()
 
 
-def _revoke_scopes(draft: Draft, tenant_id: str) -> None:
+def _revoke_tenant_scopes(draft: Draft, tenant_id: str) -> None:
     """Remove a deleted tenant from roles, API keys and login providers.
 
     Otherwise their permissions would pass to the next tenant with the same id.
@@ -160,7 +160,7 @@ def _revoke_scopes(draft: Draft, tenant_id: str) -> None:
             draft.put(replace(provider, mappings=mappings))
 
 
-def _release(draft: Draft, user: User) -> None:
+def _remove_tenant_user(draft: Draft, user: User) -> None:
     """Delete a user who was created for a deleted tenant, unless the user now has roles, groups or other tenants."""
     if users.has_access_beyond_tenant(draft.state, user, user.tenant):
         draft.put(replace(user, tenant=""))
@@ -200,7 +200,7 @@ def _update_tenant_fields(draft: Draft, tenant: Tenant, **changes: Any) -> None:
 
 def emit_tenant_event(draft: Draft, event_type: EventType, tenant: Tenant) -> None:
     status = "suspended" if tenant.suspended else "active"
-    draft.emit(event_type, [f"tenant/{tenant.id}"], id=tenant.id, name=tenant.name, status=status)
+    draft.emit_event(event_type, [f"tenant/{tenant.id}"], id=tenant.id, name=tenant.name, status=status)
 
 
 # -- isolation
@@ -217,7 +217,7 @@ def check_isolation(draft: Draft) -> Refusal | None:
     return None
 
 
-def _check_isolation_level(draft: Draft, tenant: Tenant) -> Refusal | None:
+def _check_isolation_level_feasible(draft: Draft, tenant: Tenant) -> Refusal | None:
     """Return a refusal if the cluster, or an existing object, is incompatible with the tenant's isolation level."""
     if not tenant.is_network_isolated:
         return None
@@ -242,7 +242,7 @@ def _check_row_isolation(state: State, row: App | AppSpec | Job | Volume) -> Ref
         return None
     if isinstance(spec, Volume):
         wanted = ["type: hostpath"] if spec.type == "hostpath" else []
-        if spec.is_disguised_bind and state.feature_level >= CONFINED_WORKLOADS:
+        if spec.is_disguised_bind_mount and state.feature_level >= CONFINED_WORKLOADS:
             wanted.append("mount_options")
     else:
         wanted = list(host_access(spec))
@@ -279,7 +279,7 @@ def check_quotas(draft: Draft) -> Refusal | None:
         if tenant is None or known is None or known.namespaces != tenant.namespaces:
             continue
         has_room = tenant.resource_quotas.storage_limit is None and not tenant.suspended
-        count = compute_tenant_usage if has_room else count_tenant_use
+        count = compute_tenant_usage if has_room else compute_tenant_quota_usage
         used, uses = count(before, tenant), count(draft.state, tenant)
         if tenant.suspended and uses.exceeds(used):
             return conflict(f"tenant {tenant.id!r} is suspended")

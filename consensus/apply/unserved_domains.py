@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from consensus.apply import alert
 from consensus.apply.draft import Draft
-from consensus.log.features import STACK_INTENT
+from consensus.log.feature_levels import STACK_INTENT
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.queries.network.unserved_domains import explain_unserved_domain, list_unserved_domains
-from consensus.queries.stacks.stack_deploys import find_open_deploy, find_row_by_name
+from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, find_row_by_name
 from consensus.store.tables import find_namespace
 
 
@@ -25,14 +25,16 @@ def update_alerts_after_entry(draft: Draft) -> None:
             stacks.add(find_namespace(state, table, key) or find_namespace(before, table, key) or "")
     for stack in sorted(stacks):
         # Wait for the result of a deploy in progress, because it may be rolled back.
-        if (stack in state.stack_states or stack in before.stack_states) and find_open_deploy(state, stack) is None:
+        if (stack in state.stack_states or stack in before.stack_states) and find_deploy_in_progress(
+            state, stack
+        ) is None:
             _update_stack_alert(draft, stack)
 
 
 def _update_stack_alert(draft: Draft, stack: str) -> None:
     state = draft.state
     domains, settings = list_unserved_domains(state, stack), find_row_by_name(state, "secrets", stack, SETTINGS_SECRET)
-    if not domains or settings is None or state.is_restore_test(stack):
+    if not domains or settings is None or state.is_restore_test_namespace(stack):
         alert.resolve_alert_of_kind(draft, AlertKind.DOMAIN_UNSERVED, stack)
         return
     more = f"; `hivemind stack info {stack}` lists {len(domains) - 1} more" * (len(domains) > 1)

@@ -7,15 +7,15 @@ from collections.abc import Set
 from msgspec.structs import replace
 
 from consensus.apply import ownership, second_factor
-from consensus.apply.access import check_roles_exist
+from consensus.apply.access_control import check_roles_exist
 from consensus.apply.draft import Draft
 from consensus.commands import Batch, CreateApiKey, CreateUser, DeleteApiKey, DeleteUser, RevokeToken, UpdateUser
-from consensus.log.features import BOUND_CREDENTIALS
+from consensus.log.feature_levels import BOUND_CREDENTIALS
 from consensus.model.join_token import JoinToken
 from consensus.model.login_provider import ProviderUser
 from consensus.model.user import ApiKey, RevokedToken, Role, User, iter_key_and_ancestors
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 
@@ -53,7 +53,7 @@ def update(draft: Draft, command: UpdateUser) -> AnyOutcome:
     if command.password_hash:
         second_factor.clear_lockout(draft, user.id)
     if command.revoke_keys:
-        revoke_keys(draft, find_api_key_ids(draft.state, user.id))
+        revoke_api_keys_recursively(draft, find_api_key_ids(draft.state, user.id))
     return Done()
 
 
@@ -72,7 +72,7 @@ def delete(draft: Draft, command: DeleteUser) -> AnyOutcome:
         return not_found("user", command.user_id)
     if _is_last_admin(draft, user.id):
         return conflict(f"user {user.username!r} is the last admin")
-    tenants = [draft.state.tenants[key] for key in draft.state.find(lookups.TENANTS_BY_USER, user.id)]
+    tenants = [draft.state.tenants[key] for key in draft.state.find(secondary_indexes.TENANTS_BY_USER, user.id)]
     owned = min((tenant.id for tenant in tenants if tenant.owner_id == user.id), default=None)
     if owned is not None:
         # Older nodes record the same refusal in the audit log, without the advice.
@@ -91,7 +91,7 @@ def delete(draft: Draft, command: DeleteUser) -> AnyOutcome:
         if pipeline.owner is not None and pipeline.owner.user_id == user.id:
             draft.put(replace(pipeline, owner=None))
     second_factor.delete_user_factor(draft, user.id)
-    revoke_keys(draft, find_api_key_ids(draft.state, user.id))
+    revoke_api_keys_recursively(draft, find_api_key_ids(draft.state, user.id))
     if draft.state.feature_level >= BOUND_CREDENTIALS:
         # Spare the tokens of starting cloud machines: the cluster issued them, and no user has seen them.
         starting = {machine.joining.token_id for machine in draft.state.cloud_machines.values() if machine.joining}
@@ -137,24 +137,24 @@ def create_api_key(draft: Draft, command: CreateApiKey) -> AnyOutcome:
 def delete_api_key(draft: Draft, command: DeleteApiKey) -> AnyOutcome:
     if command.key_id not in draft.state.api_keys:
         return not_found("API key", command.key_id)
-    revoke_keys(draft, {command.key_id})
+    revoke_api_keys_recursively(draft, {command.key_id})
     return Done()
 
 
 def find_api_key_ids(state: State, user_id: str) -> set[str]:
     """Return the ids of the user's API keys."""
-    return set(state.find(lookups.API_KEYS_BY_CREATOR, user_id))
+    return set(state.find(secondary_indexes.API_KEYS_BY_CREATOR, user_id))
 
 
-def add_descendant_keys(state: State, key_ids: Set[str]) -> set[str]:
+def with_descendant_key_ids(state: State, key_ids: Set[str]) -> set[str]:
     """Return `key_ids` plus the ids of all keys that were created with those keys, directly or indirectly."""
     keys = state.api_keys
     return {key.id for key in keys.values() if any(each.id in key_ids for each in iter_key_and_ancestors(keys, key))}
 
 
-def revoke_keys(draft: Draft, key_ids: Set[str]) -> None:
+def revoke_api_keys_recursively(draft: Draft, key_ids: Set[str]) -> None:
     """Delete API keys, and the keys and join tokens that were created with them."""
-    revoked = add_descendant_keys(draft.state, key_ids)
+    revoked = with_descendant_key_ids(draft.state, key_ids)
     for key_id in sorted(revoked):
         draft.delete(ApiKey, key_id)
     for token_id, token in sorted(draft.state.join_tokens.items()):

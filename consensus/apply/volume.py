@@ -4,38 +4,45 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import backup, cluster_image, copy_record, database, update_snapshot, volume_group
+from consensus.apply import (
+    cluster_image,
+    database_reports,
+    pre_update_snapshot,
+    volume_backup,
+    volume_copy_tracking,
+    volume_group,
+)
 from consensus.apply.draft import Draft
 from consensus.commands import CreateVolume, DeleteVolume, RemoveImageName, SealMountOptions, SetVolumePolicy
 from consensus.model.app_spec import AppSpec
-from consensus.model.namespace import short
-from consensus.model.operation import Step
+from consensus.model.namespace import strip_namespace
+from consensus.model.operation import OperationStep
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.stacks.claims import Scope
-from consensus.queries.stacks.operations import explain_refusal
+from consensus.queries.stacks.operation_claims import ClaimedObjects
+from consensus.queries.stacks.operation_conflicts import explain_step_refusal
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.queries.volumes.replica_volumes import OWNER, explain_foreign_volume
+from consensus.queries.volumes.per_replica_volumes import OWNER, explain_volume_not_owned_by_app
 from consensus.queries.volumes.volume_groups import make_default_policy
 
 
-def ensure_volumes(draft: Draft, spec: WorkloadSpec) -> None:
+def create_missing_volumes(draft: Draft, spec: WorkloadSpec) -> None:
     """Create the volumes that `spec` mounts and that do not exist yet.
 
     A per-replica volume is created later, when its replica is placed on a node.
     """
-    for mount in spec.all_volumes:
+    for mount in spec.all_volume_mounts:
         if mount.name not in draft.state.volumes and not mount.per_replica:
             draft.put(Volume(name=mount.name, namespace=spec.namespace, created_at_s=draft.time_s))
     if isinstance(spec, AppSpec) and spec.database is not None:
-        database.set_default_volume_policies(draft, spec)
+        database_reports.set_default_volume_policies(draft, spec)
 
 
 def check_volume_ownership(draft: Draft, spec: AppSpec, replicas: int) -> Refusal | None:
     """Return a refusal if a replica would get an existing volume that was not created for the app."""
-    reason = explain_foreign_volume(draft.state, spec, replicas)
+    reason = explain_volume_not_owned_by_app(draft.state, spec, replicas)
     return conflict(f"volumes: {reason}") if reason else None
 
 
@@ -53,12 +60,12 @@ def create(draft: Draft, command: CreateVolume, *, per_node: bool = False) -> An
             return outcome
     if volume.type == "local" and volume.node_id is not None:
         if command.engine_name:
-            copy_record.record_live_copy(
+            volume_copy_tracking.record_live_copy(
                 draft, volume.name, volume.node_id, command.engine_name, line=draft.generate_id()
             )
         elif volume.cloned_from is None:
             volume_group.set_default_policy(draft, volume.name, per_node=per_node)
-            copy_record.authorize_empty_copy(draft, volume.name, volume.node_id)
+            volume_copy_tracking.authorize_empty_copy(draft, volume.name, volume.node_id)
     return Done()
 
 
@@ -66,7 +73,7 @@ def encrypt_mount_options(draft: Draft, command: SealMountOptions) -> AnyOutcome
     volume = draft.state.volumes.get(command.name)
     if volume is None:
         return not_found("volume", command.name)
-    if volume.created_at_s != command.created_at_s or not volume.has_password_to_seal:
+    if volume.created_at_s != command.created_at_s or not volume.has_password_to_encrypt:
         return conflict(f"volume {volume.name!r} has changed meanwhile")
     draft.put(volume.with_sealed_options(command.options_sealed))
     return Done()
@@ -76,14 +83,16 @@ def bind_unbound_volumes(draft: Draft, task: Task) -> None:
     """Bind the local volumes of `task` that have no node yet to the node of `task`."""
     spec = draft.state.specs[task.app, task.revision]
     # Bind replicated volumes first, because the others follow them into the storage pool.
-    for mount in sorted(spec.all_volumes, key=lambda mount: mount.policy is None or (mount.policy.copies or 1) == 1):
+    for mount in sorted(
+        spec.all_volume_mounts, key=lambda mount: mount.policy is None or (mount.policy.copies or 1) == 1
+    ):
         name = mount.resolve_for_replica(task.slot).name
         volume = draft.state.volumes.get(name)
         if volume is None and mount.per_replica:
             volume = Volume(
                 name=name,
                 namespace=spec.namespace,
-                labels={OWNER: short(task.app)},
+                labels={OWNER: strip_namespace(task.app)},
                 created_at_s=draft.time_s,
             )
             if mount.policy is not None:
@@ -91,7 +100,7 @@ def bind_unbound_volumes(draft: Draft, task: Task) -> None:
         if volume is not None and volume.type == "local" and volume.node_id is None:
             bind_as_empty_volume(draft, volume, task)
         elif volume is not None and task.node_id is not None:
-            copy_record.correct_pool_placement(draft, name, task.node_id)
+            volume_copy_tracking.assign_uncreated_copy_to_pool(draft, name, task.node_id)
 
 
 def bind_as_empty_volume(draft: Draft, volume: Volume, task: Task) -> None:
@@ -99,7 +108,7 @@ def bind_as_empty_volume(draft: Draft, volume: Volume, task: Task) -> None:
     volume_group.set_default_policy(draft, volume.name, per_node=bool(task.bound_to))
     draft.put(replace(volume, node_id=task.node_id))
     if task.node_id is not None and find_live_copy(draft.state, volume.name, task.node_id) is None:
-        copy_record.authorize_empty_copy(draft, volume.name, task.node_id)
+        volume_copy_tracking.authorize_empty_copy(draft, volume.name, task.node_id)
 
 
 def used_by(name: str, users: list[Task]) -> Refusal | None:
@@ -113,16 +122,18 @@ def delete(draft: Draft, command: DeleteVolume) -> AnyOutcome:
     volume = draft.state.volumes.get(command.name)
     if volume is None:
         return not_found("volume", command.name)
-    refusal = None if command.force else used_by(volume.name, draft.state.list_volume_users(volume.name))
-    scope = Scope(volumes=frozenset([volume.name]))
-    if not command.force and (reason := explain_refusal(draft.state, Step.VOLUME_DELETE, volume.namespace, scope)):
-        return refusal or conflict(f"volume {short(volume.name)!r} is in use, because {reason}")
+    refusal = None if command.force else used_by(volume.name, draft.state.list_tasks_mounting_volume(volume.name))
+    scope = ClaimedObjects(volumes=frozenset([volume.name]))
+    if not command.force and (
+        reason := explain_step_refusal(draft.state, OperationStep.VOLUME_DELETE, volume.namespace, scope)
+    ):
+        return refusal or conflict(f"volume {strip_namespace(volume.name)!r} is in use, because {reason}")
     if refusal is None:
-        backup.delete_volume_schedules(draft, volume.name)
-        database.reset_for_deleted_volume(draft, volume.name)
-        update_snapshot.forget_volume(draft, volume)
-        volume_group.leave_group(draft, volume.name, deleted=True)
-        copy_record.delete_data(draft, volume)
+        volume_backup.delete_volume_schedules(draft, volume.name)
+        database_reports.reset_for_deleted_volume(draft, volume.name)
+        pre_update_snapshot.update_snapshots_on_volume_delete(draft, volume)
+        volume_group.remove_volume_from_group(draft, volume.name, deleted=True)
+        volume_copy_tracking.discard_volume_data(draft, volume)
         if volume.type == "folder":
             cluster_image.untag_image(draft, RemoveImageName(namespace=volume.namespace, image=volume.image))
         draft.delete(Volume, volume.name)

@@ -1,8 +1,8 @@
 """Applies commands for replicated volumes: their policies, groups, mirrors and fences.
 
 Volumes that are mounted together form a *group*, which is replicated as a unit from its *writer* node to its *mirror*
-nodes. A *fence* stops a cut-off writer from writing, so that a mirror can safely take over. `volume_writer` changes a
-group's writer.
+nodes. A *fence* stops a cut-off writer from writing, so that a mirror can safely take over. `volume_writer_change`
+changes a group's writer.
 
 A node deletes its mirror only after `_discard` has marked it for deletion. That happens only while the writer has the
 data, or after a user has deleted the volume. If a mirror loses its record in any other way, its node keeps the data.
@@ -30,14 +30,14 @@ from consensus.commands import (
     SetVolumePolicy,
 )
 from consensus.commands.volume_group import GroupPlan
-from consensus.model.copy_record import is_pooled
-from consensus.model.namespace import short
-from consensus.model.quantity import Memory, catch_parse_problems, memory_bytes
+from consensus.model.namespace import strip_namespace
+from consensus.model.sizes_and_durations import Memory, catch_parse_problems, memory_bytes
 from consensus.model.volume import Volume
+from consensus.model.volume_copies import is_pooled
 from consensus.model.volume_group import (
     MAX_LEASE_S,
     DiscardedMirror,
-    InSync,
+    InSyncMirrors,
     Mirror,
     StoragePoolReport,
     VolumeGroup,
@@ -45,11 +45,11 @@ from consensus.model.volume_group import (
     mirror_id,
 )
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries.backups.undo import supports_undo
-from consensus.queries.volumes.copy_records import is_lost_or_removed, is_member
+from consensus.queries.backups.undo_copies import supports_undo
+from consensus.queries.volumes.copy_records import is_member, is_node_lost_or_removed
 from consensus.queries.volumes.volume_groups import (
     find_comounted_volumes,
-    find_group,
+    find_volume_group,
     has_lost_writer,
     is_in_pool,
     list_volumes_with_data_on,
@@ -58,7 +58,7 @@ from consensus.queries.volumes.volume_groups import (
 )
 
 
-def require_group(draft: Draft, group_id: str, epoch: int) -> VolumeGroup | Refusal:
+def find_group_at_epoch_or_refuse(draft: Draft, group_id: str, epoch: int) -> VolumeGroup | Refusal:
     group = draft.state.volume_groups.get(group_id)
     if group is None or group.epoch != epoch:
         return conflict("the volumes have got another writer or another group meanwhile")
@@ -72,16 +72,16 @@ def set_policy(draft: Draft, command: SetVolumePolicy) -> AnyOutcome:
         return not_found("volume", policy.volume)
     for field, message in policy.problems():
         return invalid(f"{field}: {message}")
-    if policy.needs_pool and (volume.type != "local" or volume.snapshot):
+    if policy.needs_storage_pool and (volume.type != "local" or volume.snapshot):
         field = "copies" if policy.copies > 1 else "pooled"
         kind = "a snapshot" if volume.snapshot else f"of type {volume.type}"
         return invalid(f"{field}: only local volumes have it, and this one is {kind}")
     if volume.type == "local":
         draft.put(policy)
-    return Done() if command.size is None else _resize(draft, volume, command.size)
+    return Done() if command.size is None else _resize_volume(draft, volume, command.size)
 
 
-def _resize(draft: Draft, volume: Volume, size: Memory) -> AnyOutcome:
+def _resize_volume(draft: Draft, volume: Volume, size: Memory) -> AnyOutcome:
     for field, message in catch_parse_problems("size", memory_bytes, size):
         return invalid(f"{field}: {message}")
     if volume.type != "local" or volume.snapshot:
@@ -92,7 +92,7 @@ def _resize(draft: Draft, volume: Volume, size: Memory) -> AnyOutcome:
     if volume.node_id is not None and not is_in_pool(draft.state, volume.name):
         return conflict(
             "size: it can change only while the volume is in the storage pool:"
-            f" `hivemind volume update {short(volume.name)} --pooled -n {volume.namespace}` moves it there"
+            f" `hivemind volume update {strip_namespace(volume.name)} --pooled -n {volume.namespace}` moves it there"
         )
     draft.put(replace(volume, size=size if memory_bytes(size) else None))
     return Done()
@@ -111,7 +111,7 @@ def set_default_policy(draft: Draft, volume: str, *, per_node: bool = False) -> 
         draft.put(policy)
 
 
-def add_replica(draft: Draft, command: AddReplica) -> AnyOutcome:
+def add_mirror(draft: Draft, command: AddReplica) -> AnyOutcome:
     state, names = draft.state, command.volumes
     if not names or not may_add_mirror(state, names):
         return conflict("the volumes have changed meanwhile")
@@ -124,7 +124,7 @@ def add_replica(draft: Draft, command: AddReplica) -> AnyOutcome:
     return arrange(draft, ArrangeGroups(command.writer, {}, (plan,)))
 
 
-def record_replica_blocker(draft: Draft, command: DelayReplica) -> AnyOutcome:
+def record_add_mirror_blocker(draft: Draft, command: DelayReplica) -> AnyOutcome:
     policy = draft.state.volume_policies.get(command.volume)
     if policy is None or not policy.awaits_replica:
         return conflict("the volume has changed meanwhile")
@@ -145,7 +145,7 @@ def record_storage_pool_report(draft: Draft, command: ReportPool) -> AnyOutcome:
 def arrange(draft: Draft, command: ArrangeGroups) -> AnyOutcome:
     before: list[VolumeGroup] = []
     for group_id, epoch in sorted(command.replaced.items()):
-        group = require_group(draft, group_id, epoch)
+        group = find_group_at_epoch_or_refuse(draft, group_id, epoch)
         if isinstance(group, Refusal):
             return group
         before.append(group)
@@ -156,14 +156,14 @@ def arrange(draft: Draft, command: ArrangeGroups) -> AnyOutcome:
     for group in before:
         draft.delete_volume_group(group)
     after = [
-        _apply_plan(
+        _with_planned_mirrors_and_fence(
             draft, alike.get(plan.volumes) or make_group(draft, plan.volumes, command.writer, keys, before), plan
         )
         for plan in command.plans
     ]
     for group in after:
         put_group(draft, group)
-    for key, node_id in sorted(_list_snapshot_holders(before) - _list_snapshot_holders(after)):
+    for key, node_id in sorted(_list_nodes_holding_snapshots(before) - _list_nodes_holding_snapshots(after)):
         _discard(draft, key, node_id)
     return Done()
 
@@ -217,7 +217,7 @@ def make_group(
     )
 
 
-def _apply_plan(draft: Draft, group: VolumeGroup, plan: GroupPlan) -> VolumeGroup:
+def _with_planned_mirrors_and_fence(draft: Draft, group: VolumeGroup, plan: GroupPlan) -> VolumeGroup:
     """Return the group with the mirrors and the fence of the plan."""
     known = {mirror.node_id: mirror for mirror in group.mirrors}
     group = replace(group, mirrors=tuple(known.get(node_id, Mirror(node_id)) for node_id in plan.mirrors))
@@ -232,12 +232,12 @@ def _apply_plan(draft: Draft, group: VolumeGroup, plan: GroupPlan) -> VolumeGrou
 def put_group(draft: Draft, group: VolumeGroup) -> None:
     """Store the group, and cancel the pending deletion of any mirror data that it needs again."""
     draft.put_volume_group(group)
-    for key, node_id in sorted(_list_snapshot_holders([group])):
+    for key, node_id in sorted(_list_nodes_holding_snapshots([group])):
         if mirror_id(key, node_id) in draft.state.mirror_discards:
             draft.delete(DiscardedMirror, mirror_id(key, node_id))
 
 
-def _list_snapshot_holders(groups: Iterable[VolumeGroup]) -> set[tuple[str, str]]:
+def _list_nodes_holding_snapshots(groups: Iterable[VolumeGroup]) -> set[tuple[str, str]]:
     """Return (replication key, node) for every node that holds the groups' snapshots.
 
     This includes the writers, which keep snapshots as the base of the next incremental transfer.
@@ -250,14 +250,14 @@ def _discard(draft: Draft, key: str, node_id: str) -> None:
         draft.put(DiscardedMirror(id=mirror_id(key, node_id), key=key, node_id=node_id))
 
 
-def leave_group(draft: Draft, volume: str, *, deleted: bool = False) -> None:
+def remove_volume_from_group(draft: Draft, volume: str, *, deleted: bool = False) -> None:
     """Remove a volume from its group, before it is deleted or its data is replaced.
 
     Its mirrors are discarded only if the writer has the data. Otherwise they may be the only copies left.
     """
     if deleted and volume in draft.state.volume_policies:
         draft.delete(VolumePolicy, volume)
-    group = find_group(draft.state, volume)
+    group = find_volume_group(draft.state, volume)
     if group is None:
         return
     if not has_lost_writer(draft.state, group):
@@ -278,16 +278,16 @@ def prepare_data_replacement(draft: Draft, volume: str, node_id: str, engine_nam
     its group.
     """
     state = draft.state
-    group = find_group(state, volume)
+    group = find_volume_group(state, volume)
     is_in_place = group is not None and group.writer == node_id and is_pooled(engine_name) and supports_undo(state)
     if group is None or not is_in_place or group.handover or group.failover or has_lost_writer(state, group):
-        leave_group(draft, volume)
+        remove_volume_from_group(draft, volume)
     else:
         draft.put_volume_group(replace(group, epoch=draft.index, mirrors=tuple(map(Mirror, group.mirror_ids))))
 
 
-def report_mirror(draft: Draft, command: ReportMirror) -> AnyOutcome:
-    group = require_group(draft, command.group, command.epoch)
+def record_mirror_status(draft: Draft, command: ReportMirror) -> AnyOutcome:
+    group = find_group_at_epoch_or_refuse(draft, command.group, command.epoch)
     if isinstance(group, Refusal):
         return group
     if command.node_id not in group.mirror_ids:
@@ -299,7 +299,7 @@ def report_mirror(draft: Draft, command: ReportMirror) -> AnyOutcome:
 
 
 def set_in_sync_mirrors(draft: Draft, command: SetInSync) -> AnyOutcome:
-    group = require_group(draft, command.group, command.epoch)
+    group = find_group_at_epoch_or_refuse(draft, command.group, command.epoch)
     if isinstance(group, Refusal):
         return group
     if group.failover is not None or has_lost_writer(draft.state, group):
@@ -307,12 +307,12 @@ def set_in_sync_mirrors(draft: Draft, command: SetInSync) -> AnyOutcome:
         return conflict(f"node {group.writer!r} counts as lost")
     if command.version != group.in_sync_version or not set(command.node_ids) <= set(group.mirror_ids):
         return conflict("the replicas have changed meanwhile")
-    draft.put_volume_group(replace(group, in_sync=InSync(group.epoch, command.version + 1, command.node_ids)))
+    draft.put_volume_group(replace(group, in_sync=InSyncMirrors(group.epoch, command.version + 1, command.node_ids)))
     return Done()
 
 
 def record_lag_bounds(draft: Draft, command: BoundLags) -> AnyOutcome:
-    group = require_group(draft, command.group, command.epoch)
+    group = find_group_at_epoch_or_refuse(draft, command.group, command.epoch)
     if isinstance(group, Refusal):
         return group
     draft.put_volume_group(replace(group, lag_bounds=command.bounds))
@@ -320,7 +320,7 @@ def record_lag_bounds(draft: Draft, command: BoundLags) -> AnyOutcome:
 
 
 def record_capacity_problem(draft: Draft, command: NoteRoom) -> AnyOutcome:
-    group = require_group(draft, command.group, command.epoch)
+    group = find_group_at_epoch_or_refuse(draft, command.group, command.epoch)
     if isinstance(group, Refusal):
         return group
     draft.put_volume_group(replace(group, no_room=command.problem))
@@ -334,7 +334,7 @@ def confirm_mirror_deletions(draft: Draft, command: ForgetMirrors) -> AnyOutcome
     return Done()
 
 
-def forget_node(draft: Draft, node_id: str) -> None:
+def delete_node_pool_and_mirror_rows(draft: Draft, node_id: str) -> None:
     """Delete a removed node's storage pool and mirror records.
 
     Otherwise a new node of that name would inherit them.
@@ -362,8 +362,8 @@ def forget_cluster(draft: Draft) -> None:
 # -- fences
 
 
-def report_fence(draft: Draft, command: ReportFence) -> AnyOutcome:
-    group = require_group(draft, command.group, command.epoch)
+def record_fence_status(draft: Draft, command: ReportFence) -> AnyOutcome:
+    group = find_group_at_epoch_or_refuse(draft, command.group, command.epoch)
     if isinstance(group, Refusal):
         return group
     if group.failover is not None:
@@ -377,10 +377,10 @@ def report_fence(draft: Draft, command: ReportFence) -> AnyOutcome:
     return Done()
 
 
-def extend_lease(draft: Draft, command: ExtendLease) -> AnyOutcome:
+def extend_writer_lease(draft: Draft, command: ExtendLease) -> AnyOutcome:
     if not 0 < command.seconds <= MAX_LEASE_S:
         return invalid(f"seconds: expected a number above 0 and up to {MAX_LEASE_S:g}, got {command.seconds:g}")
-    if is_lost_or_removed(draft.state, command.node_id):
+    if is_node_lost_or_removed(draft.state, command.node_id):
         return conflict(f"node {command.node_id!r} counts as lost")
     for _, group in sorted(draft.state.volume_groups.items()):
         if group.writer == command.node_id and group.fence != "off" and group.failover is None:

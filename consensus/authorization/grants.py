@@ -13,10 +13,10 @@ from msgspec.structs import replace
 
 from consensus.authorization.access import NAMESPACED, ROLE_ACCESS, Access, RequiredPermission
 from consensus.authorization.namespace_scope import EVERYWHERE, NOWHERE, NamespaceScope
-from consensus.authorization.scopes import add_previews, resolve_scope
+from consensus.authorization.scopes import add_preview_namespaces, resolve_scope
 from consensus.model.access import ANY, Permission
 from consensus.model.user import ApiKey, Role, User
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 
@@ -50,7 +50,7 @@ class Grant(Struct, frozen=True):
     permissions: tuple[ResolvedPermission, ...]
     tenants: tuple[ScopedAccess, ...] = ()
 
-    def reach(self, need: RequiredPermission) -> NamespaceScope:
+    def find_allowed_namespaces(self, need: RequiredPermission) -> NamespaceScope:
         """Return the namespaces in which the roles allow `need`."""
         if self.access >= need.access:
             return EVERYWHERE
@@ -67,7 +67,7 @@ class Grant(Struct, frozen=True):
 def _resolve_permission(state: State, permission: Permission) -> ResolvedPermission:
     scope = resolve_scope(state, permission.scope)
     return ResolvedPermission(
-        permission.verb, permission.resource, NamespaceScope(scope and add_previews(state, scope))
+        permission.verb, permission.resource, NamespaceScope(scope and add_preview_namespaces(state, scope))
     )
 
 
@@ -112,14 +112,15 @@ def find_tenant_roles(state: State, user_id: str) -> dict[str, str]:
     """Map the id of each of the user's tenants to the user's built-in role there. A tenant's owner is its admin."""
     return {
         tenant.id: Role.ADMIN.value if tenant.owner_id == user_id else tenant.members[user_id]
-        for tenant in map(state.tenants.__getitem__, state.find(lookups.TENANTS_BY_USER, user_id))
+        for tenant in map(state.tenants.__getitem__, state.find(secondary_indexes.TENANTS_BY_USER, user_id))
     }
 
 
 def _resolve_tenant_access(state: State, roles: Mapping[str, str]) -> tuple[ScopedAccess, ...]:
     return tuple(
         ScopedAccess(
-            ROLE_ACCESS[Role(role)], NamespaceScope(add_previews(state, frozenset(state.tenants[tenant_id].namespaces)))
+            ROLE_ACCESS[Role(role)],
+            NamespaceScope(add_preview_namespaces(state, frozenset(state.tenants[tenant_id].namespaces))),
         )
         for tenant_id, role in sorted(roles.items())
         if tenant_id in state.tenants

@@ -22,7 +22,7 @@ class NamespaceScope(Struct, frozen=True):
         """Return whether `namespace` is included. None stands for resources that belong to no namespace."""
         return self.namespaces is None or namespace in self.namespaces
 
-    def includes(self, other: NamespaceScope) -> bool:
+    def includes_scope(self, other: NamespaceScope) -> bool:
         return self & other == other
 
     def __and__(self, other: NamespaceScope) -> NamespaceScope:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.model.access import ANY
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 
@@ -20,9 +20,9 @@ def resolve_scope(state: State, scope: str) -> frozenset[str] | None:
     return frozenset({name}) if kind == "namespace" else frozenset()
 
 
-def add_previews(state: State, namespaces: frozenset[str]) -> frozenset[str]:
+def add_preview_namespaces(state: State, namespaces: frozenset[str]) -> frozenset[str]:
     """Return `namespaces` plus the namespaces of their stacks' pull request previews."""
     if not state.previews:
         return namespaces
-    rows = (state.previews[key] for key in state.find(lookups.PREVIEWS_BY_STACK, *namespaces))
+    rows = (state.previews[key] for key in state.find(secondary_indexes.PREVIEWS_BY_STACK, *namespaces))
     return namespaces.union(row.id for row in rows if row.has_namespace and state.find_preview_tenant(row))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.commands.base import Command, CreateRow, DeleteRow
-from consensus.model.address import FloatingAddress
+from consensus.model.floating_address import FloatingAddress
 
 
 class CreateAddress(CreateRow[FloatingAddress], frozen=True):

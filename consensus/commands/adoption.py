@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from consensus.commands.base import Command
-from consensus.model.adoption import AdoptedContainer
+from consensus.model.compose_adoption import AdoptedContainer
 
 
 class ReportAdoptionProgress(Command, frozen=True):

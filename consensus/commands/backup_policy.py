@@ -101,7 +101,7 @@ class ForgetStackBackup(Command, frozen=True):
 class RecordStateUpload(Command, frozen=True):
     """Record the result of uploading a backup of the cluster state.
 
-    `handled` is the value of `StateUploads.requested` in the uploaded state.
+    `handled` is the value of `ClusterStateUploadStatus.requested` in the uploaded state.
     """
 
     handled: int

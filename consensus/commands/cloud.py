@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.commands.base import Command, CreateRow, DeleteRow, UpdateRow
-from consensus.model.cloud_machine import CloudMachine, MachinePhase, MachineStage
+from consensus.model.cloud_machine import CloudMachine, MachineJoinStage, MachinePhase
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.join_token import JoinToken
 
@@ -39,7 +39,7 @@ class ReportCloudMachine(Command, frozen=True):
     instance_id: str = ""
     zone: str = ""
     message: str = ""
-    stage: MachineStage | None = None
+    stage: MachineJoinStage | None = None
 
 
 class DeleteCloudMachine(Command, frozen=True):

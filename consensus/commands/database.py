@@ -104,8 +104,8 @@ class FinishMajorUpgrade(Command, frozen=True, kw_only=True):
     """Record that the volume copy `engine_name` holds the data of the live copy `source`, converted to the new major
     version.
 
-    `mount_path` is where the volume is mounted. If `control_digest` is set (see `FirstStart`) and the app is running,
-    the upgrade stays in the state `starting` until `CompleteMajorUpgrade`.
+    `mount_path` is where the volume is mounted. If `control_digest` is set (see `PostUpgradeStartInfo`) and the app is
+    running, the upgrade stays in the state `starting` until `CompleteMajorUpgrade`.
     """
 
     app: str

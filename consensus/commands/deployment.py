@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from consensus.commands.base import Command
-from consensus.model.deployment import Change, FailedReplica, Move
-from consensus.model.strategy import Strategy
+from consensus.model.deployment import Change, DeploymentAction, FailedReplica
+from consensus.model.update_strategy import Strategy
 
 
 class CreateDeployment(Command, frozen=True):
@@ -55,7 +55,7 @@ class AdvanceDeployment(Command, frozen=True):
 
     deployment_id: str
     version: int
-    move: Move
+    move: DeploymentAction
     message: str = ""
     winner: int = 0
     failed_replicas: tuple[FailedReplica, ...] = ()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from consensus.commands.base import Command
 from consensus.model.job import JobSpec
-from consensus.model.run import JobRunStatus
+from consensus.model.job_run import JobRunStatus
 
 
 class CreateJob(Command, frozen=True):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.commands.base import Command
-from consensus.model.network import Encryption, OverlayReport
+from consensus.model.overlay_network import Encryption, OverlayReport
 
 
 class ExtendOverlay(Command, frozen=True):

@@ -7,7 +7,7 @@ from typing import Literal
 from msgspec import Struct
 
 from consensus.commands.base import Command
-from consensus.model.reboot import Stage
+from consensus.model.rolling_reboot import Stage
 
 
 class RebootPosition(Struct, frozen=True):
@@ -37,7 +37,7 @@ class CancelReboot(Command, frozen=True):
 class AdvanceReboot(Command, frozen=True):
     """Start the next stage of a rolling reboot.
 
-    `addresses` is stored in the `RebootStep` for the `draining` stage, and `boot` for the `rebooting` stage.
+    `addresses` is stored in the `NodeRebootProgress` for the `draining` stage, and `boot` for the `rebooting` stage.
     """
 
     position: RebootPosition

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.commands.base import Command
-from consensus.model.origin import StoredResponse
+from consensus.model.request_origin import StoredResponse
 
 
 class ClaimRequest(Command, frozen=True):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from consensus.commands.base import Command
 from consensus.model.restore import Restore, RestoreStatus, VolumeRestore
-from consensus.model.stack_contents import SealedContents
+from consensus.model.stack_backup_contents import SealedContents
 from consensus.model.stack_deploy import DeployFailure
 
 

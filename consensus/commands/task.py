@@ -6,7 +6,7 @@ from msgspec import Struct, field
 
 from consensus.commands.base import Command
 from consensus.model.task import TaskStatus
-from consensus.model.wait import AwaitsWriter, Wait
+from consensus.model.task_wait_reasons import AwaitsWriter, Wait
 
 
 class Placement(Struct, frozen=True, omit_defaults=True):

@@ -1,4 +1,4 @@
-"""Raft commands for volumes and the copies of their data on nodes (`consensus.model.copy_record`).
+"""Raft commands for volumes and the copies of their data on nodes (`consensus.model.volume_copies`).
 
 A volume's live copy holds its current data. A kept copy is older data that is retained, for example for undo.
 `engine_name` is a copy's volume name in the container engine.
@@ -7,8 +7,8 @@ A volume's live copy holds its current data. A kept copy is older data that is r
 from __future__ import annotations
 
 from consensus.commands.base import Command
-from consensus.model.copy_record import Comparison, CopyName, DumpLoad, FoundCopy
 from consensus.model.volume import Volume
+from consensus.model.volume_copies import Comparison, CopyName, DumpLoad, FoundCopy
 from consensus.model.volume_group import VolumePolicy
 
 

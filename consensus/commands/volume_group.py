@@ -9,7 +9,7 @@ from __future__ import annotations
 from msgspec import Struct, field
 
 from consensus.commands.base import Command
-from consensus.model.quantity import Memory
+from consensus.model.sizes_and_durations import Memory
 from consensus.model.volume_group import HandoverReason, Promotion, StoragePoolReport, VolumePolicy
 
 # -- from users

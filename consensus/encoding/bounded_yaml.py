@@ -4,7 +4,7 @@ A document is measured before any objects are built from it. The parser's events
 and merge key, in time proportional to the text. They also reveal the depth, which matters because libyaml's composer
 recurses in C and a deep document would crash the process.
 
-All functions may raise yaml.YAMLError and `consensus.model.expansion.TooLarge`.
+All functions may raise yaml.YAMLError and `consensus.model.expansion_limits.TooLarge`.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from typing import Any
 
 import yaml
 
-from consensus.model.expansion import (
+from consensus.model.expansion_limits import (
     MAX_DEPTH,
-    Allowance,
+    ExpansionBudget,
     TooLarge,
-    check_depth,
-    get_allowance,
+    check_nesting_depth,
+    get_expansion_budget,
 )
 
 FastLoader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -43,7 +43,7 @@ class MisleadingSpace(yaml.YAMLError):
     """A line has a tab or a no-break space where YAML needs a space. The message names the line."""
 
 
-def check_spaces(text: str) -> None:
+def refuse_no_break_spaces(text: str) -> None:
     """Raise `MisleadingSpace` if valid YAML has a no-break space in an indentation, or after a key or dash.
 
     Text copied from web pages often has these. The parser treats them as text, and so builds a different document.
@@ -51,14 +51,14 @@ def check_spaces(text: str) -> None:
     if _NO_BREAK not in text:
         return
     lines = text.split("\n")
-    for event in _parse(text, FastLoader):
+    for event in _parse_events(text, FastLoader):
         if isinstance(event, yaml.ScalarEvent) and not event.style and _NO_BREAK_AS_SYNTAX.match(event.value):
             mark: Any = event.start_mark
             if mark.line < len(lines) and not lines[mark.line][: mark.column].strip(" -"):
                 raise MisleadingSpace(f"line {mark.line + 1}: expected a plain space, got a no-break space")
 
 
-def _raise_if_misleading_space(text: str, error: yaml.MarkedYAMLError) -> None:
+def _raise_if_invalid_whitespace(text: str, error: yaml.MarkedYAMLError) -> None:
     """Raise `MisleadingSpace` if there is a tab or no-break space near the parse error."""
     mark = error.problem_mark or error.context_mark
     if mark is None:
@@ -96,31 +96,31 @@ class _ExpandedSize:
         self.expects_key = self.is_mapping and not self.expects_key
 
 
-def _parse(text: str | bytes, loader_class: Any) -> Iterator[Any]:
+def _parse_events(text: str | bytes, loader_class: Any) -> Iterator[Any]:
     try:
         yield from yaml.parse(text, loader_class)
     except yaml.MarkedYAMLError as error:
         # Newer versions of libyaml have a higher limit of their own, which they may meet while they look ahead.
         if error.problem == "exceeded maximum nesting depth":
-            check_depth(MAX_DEPTH + 1)
+            check_nesting_depth(MAX_DEPTH + 1)
         if isinstance(text, str):
-            _raise_if_misleading_space(text, error)
+            _raise_if_invalid_whitespace(text, error)
         raise
 
 
-def _check_document_limits(text: str | bytes, loader_class: Any, allowance: Allowance) -> None:
+def _check_document_limits(text: str | bytes, loader_class: Any, allowance: ExpansionBudget) -> None:
     anchors: dict[str, _ExpandedSize | None] = {}
     parents: list[_ExpandedSize] = []
     event: Any
-    for event in _parse(text, loader_class):
+    for event in _parse_events(text, loader_class):
         try:
-            _count(event, parents, anchors, allowance)
+            _count_parser_event(event, parents, anchors, allowance)
         except TooLarge as error:
             raise TooLarge(f"line {event.start_mark.line + 1}: {error}") from None
 
 
-def _count(
-    event: Any, parents: list[_ExpandedSize], anchors: dict[str, _ExpandedSize | None], allowance: Allowance
+def _count_parser_event(
+    event: Any, parents: list[_ExpandedSize], anchors: dict[str, _ExpandedSize | None], allowance: ExpansionBudget
 ) -> None:
     """Count one parser event against the limits.
 
@@ -137,13 +137,13 @@ def _count(
         if size is None:
             raise TooLarge(f"nested too deeply: the alias {event.anchor!r} contains itself")
         allowance.spend(size=size.characters, values=size.values - is_key)
-        check_depth(len(parents) + size.height)
+        check_nesting_depth(len(parents) + size.height)
     elif isinstance(event, yaml.CollectionStartEvent):
         parents.append(_ExpandedSize(anchor=event.anchor, is_mapping=isinstance(event, yaml.MappingStartEvent)))
         if event.anchor is not None:
             anchors[event.anchor] = None
         allowance.spend(values=1)
-        check_depth(len(parents))
+        check_nesting_depth(len(parents))
         return
     elif isinstance(event, yaml.CollectionEndEvent):
         size = parents.pop()
@@ -157,9 +157,9 @@ def _count(
 
 
 @contextmanager
-def open_loader(text: str | bytes, loader_class: Any, allowance: Allowance | None = None) -> Iterator[Any]:
+def open_loader(text: str | bytes, loader_class: Any, allowance: ExpansionBudget | None = None) -> Iterator[Any]:
     """Check `text` against the limits, and yield a loader of `loader_class` for it."""
-    _check_document_limits(text, loader_class, allowance or get_allowance())
+    _check_document_limits(text, loader_class, allowance or get_expansion_budget())
     loader = loader_class(text)
     try:
         yield loader
@@ -167,7 +167,7 @@ def open_loader(text: str | bytes, loader_class: Any, allowance: Allowance | Non
         loader.dispose()
 
 
-def load(text: str | bytes, loader_class: Any, allowance: Allowance | None = None) -> Any:
+def load(text: str | bytes, loader_class: Any, allowance: ExpansionBudget | None = None) -> Any:
     """Return the only document in `text`."""
     with open_loader(text, loader_class, allowance) as loader:
         return loader.get_single_data()
@@ -180,7 +180,7 @@ def load_all(text: str | bytes, loader_class: Any) -> Iterator[Any]:
             yield loader.get_data()
 
 
-def compose_all(text: str, allowance: Allowance) -> Iterator[yaml.Node]:
+def compose_all(text: str, allowance: ExpansionBudget) -> Iterator[yaml.Node]:
     """Yield the nodes of all documents in `text`."""
     with open_loader(text, FastLoader, allowance) as loader:
         while loader.check_node():

@@ -2,6 +2,6 @@
 
 entry.py          the encoding of commands in the log
 errors.py         the exceptions that a proposal can raise
-features.py       feature levels, which keep a command out of the log until every node can apply it
+feature_levels.py  feature levels, which keep a command out of the log until every node can apply it
 struct_fields.py  reflection helpers: a struct's fields, and the struct types that they can contain
 """

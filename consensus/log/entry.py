@@ -9,8 +9,8 @@ import msgspec
 from msgspec import Struct
 
 from consensus.commands import AnyCommand
-from consensus.log import features
-from consensus.model.origin import Origin
+from consensus.log import feature_levels
+from consensus.model.request_origin import Origin
 
 
 class CommandId(Struct, frozen=True):
@@ -76,7 +76,7 @@ def encode(entry: Entry) -> list[bytes]:
     return _split_into_log_entries(entry, _encoder.encode(entry))
 
 
-def encode_checked(entry: Entry) -> list[bytes]:
+def encode_and_verify_decodable(entry: Entry) -> list[bytes]:
     """Encode `entry` as one or more log entries, and verify that they can be decoded.
 
     An undecodable entry would stop the state machines of all nodes. Structs validate their types and bounds only when
@@ -124,12 +124,12 @@ def decode_entry(data: bytes | memoryview) -> Entry:
         entry = _entry_decoder.decode(data)
     except msgspec.DecodeError:
         # If the entry needs a higher feature level, report that instead, because it explains the error.
-        _require_supported_level(_level_decoder.decode(data).level)
+        _require_supported_feature_level(_level_decoder.decode(data).level)
         raise
-    _require_supported_level(entry.level)
+    _require_supported_feature_level(entry.level)
     return entry
 
 
-def _require_supported_level(level: int) -> None:
-    if level > features.LEVEL:
-        raise NewerEntry(features.describe_unsupported_level(level, "the entry")) from None
+def _require_supported_feature_level(level: int) -> None:
+    if level > feature_levels.LEVEL:
+        raise NewerEntry(feature_levels.describe_unsupported_level(level, "the entry")) from None

@@ -38,25 +38,25 @@ def list_fields(kind: type[Struct]) -> list[Field]:
         Field(
             name=field.name,
             default=field.default if field.default_factory is NODEFAULT else field.default_factory(),
-            is_reference=_is_reference(field.type),
-            structs=frozenset(find_structs(field.type)),
+            is_reference=_is_name_reference_type(field.type),
+            structs=frozenset(find_struct_types(field.type)),
         )
         for field in fields(kind)
     ]
 
 
-def _is_reference(annotation: Any) -> bool:
+def _is_name_reference_type(annotation: Any) -> bool:
     return annotation == Reference or (
-        get_origin(annotation) in (Union, UnionType) and any(map(_is_reference, get_args(annotation)))
+        get_origin(annotation) in (Union, UnionType) and any(map(_is_name_reference_type, get_args(annotation)))
     )
 
 
-def find_structs(annotation: Any) -> Iterator[type[Struct]]:
+def find_struct_types(annotation: Any) -> Iterator[type[Struct]]:
     """Yield the struct types in an annotation, without descending into their fields."""
     if isinstance(annotation, type) and issubclass(annotation, Struct):
         yield annotation
     for part in get_args(annotation):
-        yield from find_structs(part)
+        yield from find_struct_types(part)
 
 
 def contains_matching_struct(structs: Iterable[type[Struct]], is_wanted: Callable[[type[Struct]], bool]) -> bool:
@@ -64,10 +64,10 @@ def contains_matching_struct(structs: Iterable[type[Struct]], is_wanted: Callabl
 
     Stops at the first match, because a batch can contain every command type, and examining them all is slow.
     """
-    return any(map(is_wanted, walk_structs(structs)))
+    return any(map(is_wanted, walk_struct_types(structs)))
 
 
-def walk_structs(structs: Iterable[type[Struct]]) -> Iterator[type[Struct]]:
+def walk_struct_types(structs: Iterable[type[Struct]]) -> Iterator[type[Struct]]:
     """Yield each of `structs`, and each struct type nested in them at any depth, exactly once."""
     waiting = list(structs)
     known = set(waiting)

@@ -6,7 +6,7 @@ An add-on ("added") database is one that the user adds through a stack's setting
 from __future__ import annotations
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 
 IMAGE_LABEL = "hivemind.database-image"
 """The label that a data volume gets when its server is deleted. Its value is the image that last opened the data."""
@@ -14,23 +14,25 @@ SET_PASSWORD = "hivemind-set-password"
 """The name (``$0``) of the shell script that sets a starting server's password from its secret."""
 
 
-def name_data_volume(database: str) -> str:
+def make_data_volume_name(database: str) -> str:
     return f"{database}-data"
 
 
-def name_password_secret(database: str) -> str:
+def make_password_secret_name(database: str) -> str:
     return f"{database}.password"
 
 
 def find_added_database_volume(spec: AppSpec) -> str | None:
     """Return the name of the data volume if `spec` is an add-on database's, and otherwise None."""
-    name = short(spec.name)
-    if all(short(mount.name) != name_password_secret(name) for mount in spec.secrets):
+    name = strip_namespace(spec.name)
+    if all(strip_namespace(mount.name) != make_password_secret_name(name) for mount in spec.secrets):
         return None
-    return next((mount.name for mount in spec.volumes if short(mount.name) == name_data_volume(name)), None)
+    return next(
+        (mount.name for mount in spec.volumes if strip_namespace(mount.name) == make_data_volume_name(name)), None
+    )
 
 
-def applies_password(spec: AppSpec) -> bool:
+def sets_password_at_start(spec: AppSpec) -> bool:
     """Return whether `spec` is an add-on database that sets its password from its secret at each start.
 
     PostgreSQL and MariaDB servers that were added by version 0.7.0 keep the password from their first start.

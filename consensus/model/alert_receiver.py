@@ -9,11 +9,11 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct, field
 
 from consensus.encoding.timestamp import parse_deadline
+from consensus.model.address_validation import find_host_port_problems, url_problems
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.namespace import Name
 from consensus.model.observability_settings import URL_PATTERN, SecretName
-from consensus.model.quantity import Duration, duration_problems, duration_s
-from consensus.model.urls import find_host_port_problems, url_problems
+from consensus.model.sizes_and_durations import Duration, duration_problems, duration_s
 
 _RANKS = (Severity.INFO, Severity.WARNING, Severity.CRITICAL)
 _KINDS = ("webhook", "slack", "email", "alertmanager", "discord", "telegram", "ntfy", "heartbeat")
@@ -210,7 +210,7 @@ class AlertReceiver(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """The name of the target's secret, or "" if it has none."""
         return str(getattr(self, self.kind).secret) if self.kind else ""
 
-    def wants(self, severity: Severity) -> bool:
+    def accepts_severity(self, severity: Severity) -> bool:
         return _RANKS.index(severity) >= _RANKS.index(self.min_severity)
 
     def problems(self) -> Iterator[tuple[str, str]]:
@@ -223,7 +223,7 @@ class AlertReceiver(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             yield "webhook", "expected url or secret, got none"
         for name in ("webhook", "alertmanager", "telegram", "ntfy"):
             url = "" if kinds[name] is None else kinds[name].url
-            if (url and not is_url(url)) or (name in given and name != "webhook" and not url):
+            if (url and not is_url_without_credentials(url)) or (name in given and name != "webhook" and not url):
                 example = (
                     f"http://{name}:9093" if name in ("webhook", "alertmanager") else f"https://{name}.example.com"
                 )
@@ -279,6 +279,6 @@ def make_sent_alert_id(receiver: str, alert_id: str) -> str:
     return f"{receiver}/{alert_id}"
 
 
-def is_url(text: str) -> bool:
+def is_url_without_credentials(text: str) -> bool:
     """Return whether `text` is a URL without embedded credentials."""
     return re.fullmatch(URL_PATTERN, text) is not None

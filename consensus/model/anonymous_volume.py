@@ -57,7 +57,7 @@ class AppVolumes(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The anonymous volumes of an app. The row is deleted with the app; the volumes are not.
 
     Attributes:
-        slots: each slot's volumes, by `slot_key`.
+        slots: each slot's volumes, by `get_replica_slot_key`.
         left_behind: volumes that were abandoned because their node was lost. Their slots continued with new volumes.
     """
 
@@ -89,7 +89,7 @@ class VolumeAdoption(Struct, frozen=True):
     line: str
 
 
-def slot_key(task: Task) -> str:
+def get_replica_slot_key(task: Task) -> str:
     """Return the key under which a task's anonymous volumes are stored.
 
     The key is the task's slot (its replica number). For a global app it is the node, because a slot can pass from one
@@ -103,7 +103,7 @@ def map_containers_by_name(spec: AppSpec) -> dict[str, AppSpec | SideContainer]:
     return {"": spec, **{side.name: side for side in spec.side_containers}}
 
 
-def keeps_image_volumes(spec: AppSpec) -> bool:
+def persists_image_volume_paths(spec: AppSpec) -> bool:
     """Return whether the images' `VOLUME` paths get anonymous volumes.
 
     Pods of Helm releases never do. They are recognized by their label, since some predate `image_volumes`.
@@ -129,7 +129,7 @@ def list_container_anonymous_paths(
     Use this when looping over all containers.
     """
     paths = set(map(normalize_path, container.anonymous_volumes))
-    if keeps_image_volumes(spec):
+    if persists_image_volume_paths(spec):
         taken = {normalize_path(path) for _, path in mount_paths(container)}
         taken |= {normalize_path(mount.path("secret")) for mount in container.secrets if mount.env is None}
         taken |= {normalize_path(mount.path("config")) for mount in container.configs if mount.env is None}

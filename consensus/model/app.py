@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct, field
 
 from consensus.model.app_spec import AppSpec, Port
-from consensus.model.autoscale import Autoscaled
+from consensus.model.autoscale import LastAutoscaleChange
 from consensus.model.domain_page import DomainPage
 
 
@@ -26,7 +26,7 @@ def revision_to_log_index(revision: int) -> int:
     return revision if revision > 0 else -revision // 64
 
 
-class Standby(Struct, frozen=True):
+class BlueGreenStandby(Struct, frozen=True):
     """The second, complete set of replicas in a blue-green deployment, which gets no requests.
 
     If `until_s` is None, this is the new set. Otherwise it is the old set, which is kept until that time (Unix seconds;
@@ -88,8 +88,8 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
             it only on nodes that trust its namespace.
         pages: the maintenance and error pages, by domain. They are not part of the spec, so that a deploy does not end
             maintenance mode.
-        hostnames: the container hostnames that Docker chose and that replicas keep, by `slot_key`. They come from an
-            adopted Compose project, or from before feature level 7.
+        hostnames: the container hostnames that Docker chose and that replicas keep, by `get_replica_slot_key`. They
+            come from an adopted Compose project, or from before feature level 7.
     """
 
     spec: AppSpec
@@ -99,10 +99,10 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
     updated_at_s: float
     rollout: str = ""
     failed_rollout: str = ""
-    standby: Standby | None = None
+    standby: BlueGreenStandby | None = None
     history: tuple[Revision, ...] = ()
     places: dict[int, str] = field(default_factory=dict)
-    autoscaled: Autoscaled | None = None
+    autoscaled: LastAutoscaleChange | None = None
     architectures: dict[int, str] = field(default_factory=dict)
     data_versions: dict[str, int] = field(default_factory=dict)
     followed: dict[str, str] = field(default_factory=dict)
@@ -144,5 +144,5 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
         if self.spec.has_alias(service):
             # An alias gets the same ports, but only the app's own service publishes them.
             own = self.list_service_ports(self.service_name, spec)
-            ports += [port.unpublished for port in own]
+            ports += [port.unpublished_copy for port in own]
         return ports

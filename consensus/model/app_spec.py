@@ -15,12 +15,12 @@ from consensus.model.dependency import Dependency, dependency_problems
 from consensus.model.health_check import HealthCheck, PortName
 from consensus.model.http_route import HttpRoute, route_problems
 from consensus.model.image_update import ImageUpdates
-from consensus.model.namespace import Name, Reference, short
+from consensus.model.namespace import Name, Reference, strip_namespace
 from consensus.model.node import HostPort
 from consensus.model.published_port import PublishedPort, PublishMode, check_host_address, normalize_host_address
-from consensus.model.quantity import Duration, catch_parse_problems, duration_problems, duration_s
-from consensus.model.restart import RestartPolicy
-from consensus.model.strategy import AB_TEST_IN_SPEC_MESSAGE, ABTesting, Amount, Strategy, resolve_replica_count
+from consensus.model.restart_policy import RestartPolicy
+from consensus.model.sizes_and_durations import Duration, catch_parse_problems, duration_problems, duration_s
+from consensus.model.update_strategy import AB_TEST_IN_SPEC_MESSAGE, ABTesting, Amount, Strategy, resolve_replica_count
 from consensus.model.workload import PortNumber, WorkloadSpec
 
 MAX_REPLICAS = 100_000
@@ -61,7 +61,7 @@ class Port(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     mode: PublishMode = "ingress"
 
     @property
-    def number_in_service(self) -> int:
+    def effective_service_port(self) -> int:
         """The port number on the service's virtual address."""
         return self.service_port or self.container_port
 
@@ -73,7 +73,7 @@ class Port(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
         return PublishedPort(self.host_port, self.protocol, normalize_host_address(self.host_address))
 
     @property
-    def unpublished(self) -> Port:
+    def unpublished_copy(self) -> Port:
         """A copy of this port that is not published on the nodes."""
         return replace(self, host_port=None, host_address=None, mode="ingress")
 
@@ -183,18 +183,18 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return "dnsrr" if virtual.headless else "vip"
 
     def find_virtual_service(self, service: str) -> VirtualService | None:
-        return self._virtual_services_by_name.get(short(service)) if self.virtual_services else None
+        return self._virtual_services_by_name.get(strip_namespace(service)) if self.virtual_services else None
 
     @cached_property
     def _virtual_services_by_name(self) -> Mapping[str, VirtualService]:
         return {service.name: service for service in self.virtual_services}
 
-    def stable_name(self, slot: int) -> str | None:
+    def get_stable_hostname(self, slot: int) -> str | None:
         """Return the stable hostname of the replica in `slot`, numbered from 0, or None if the engine chooses it."""
-        return f"{short(self.name)}-{slot - 1}" if self.stable_names else None
+        return f"{strip_namespace(self.name)}-{slot - 1}" if self.stable_names else None
 
     @property
-    def is_checked(self) -> bool:
+    def has_serving_check(self) -> bool:
         """Whether the spec has a check that decides when a replica starts serving."""
         return self.serving_check is not None or self.startup_check is not None
 
@@ -210,7 +210,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     def sized(self, replicas: int) -> Self:
         """Return the spec with `replicas`, clamped to the range that `autoscale` allows."""
-        return replace(self, replicas=replicas if self.autoscale is None else self.autoscale.within(replicas))
+        return replace(self, replicas=replicas if self.autoscale is None else self.autoscale.clamp(replicas))
 
     @property
     def max_replicas(self) -> int:
@@ -366,7 +366,9 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 "min_available", lambda given: resolve_replica_count(given, 1, up=True), self.min_available
             )
         yield from ((f"restart.{name}", text) for name, text in self.restart.problems())
-        yield from self.check_problems(has_tcp_port=self.first_tcp_port is not None, port_names=self.tcp_port_names)
+        yield from self.health_check_problems(
+            has_tcp_port=self.first_tcp_port is not None, port_names=self.tcp_port_names
+        )
         yield from self._port_problems()
         yield from self._virtual_service_problems()
         if self.routes:
@@ -387,7 +389,9 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def _virtual_service_problems(self) -> Iterator[tuple[str, str]]:
         if not self.virtual_services:
             return
-        names = {short(name) for name in (self.service or self.name, *self.aliases, *self.ports_by_service) if name}
+        names = {
+            strip_namespace(name) for name in (self.service or self.name, *self.aliases, *self.ports_by_service) if name
+        }
         for i, service in enumerate(self.virtual_services):
             if service.name not in names:
                 yield f"virtual_services[{i}].name", f"expected a service of the app, once, got {service.name!r}"
@@ -421,7 +425,7 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 if (port.name, port.protocol) in names:
                     yield f"ports[{i}].name", f"another {port.protocol} port is called {port.name!r}"
                 names.add((port.name, port.protocol))
-            service, number = short(port.service or self.service or self.name), port.number_in_service
+            service, number = strip_namespace(port.service or self.service or self.name), port.effective_service_port
             target = targets.setdefault((service, number, port.protocol), port.container_port)
             if target != port.container_port:
                 place = "container_port" if port.service_port is None else "service_port"

@@ -22,7 +22,7 @@ _NAMES = {
 _ALSO_RUNS = {"amd64": ("386",), "arm64": ("arm",)}
 
 
-def architecture(name: str) -> str:
+def normalize_architecture(name: str) -> str:
     """Return the name that images use (GOARCH), such as ``amd64`` for ``x86_64``. Unknown names are kept."""
     given = name.strip().lower().partition("/")[0]
     return _NAMES.get(given, given)
@@ -30,15 +30,15 @@ def architecture(name: str) -> str:
 
 def parse_architecture(platform: str) -> str:
     """Return the architecture of a platform such as ``linux/arm64/v8`` or ``arm64``; "" if it names none."""
-    return architecture(platform.lower().removeprefix("linux").removeprefix("/"))
+    return normalize_architecture(platform.lower().removeprefix("linux").removeprefix("/"))
 
 
-def runs(machine: str, emulated: Iterable[str], image: str) -> bool:
+def can_run_architecture(machine: str, emulated: Iterable[str], image: str) -> bool:
     """Return whether a machine can run an image's architecture, natively or as one of the `emulated` ones.
 
     Return True if the machine's or the image's architecture is unknown ("").
     """
-    own, wanted = architecture(machine), architecture(image)
+    own, wanted = normalize_architecture(machine), normalize_architecture(image)
     if not own or not wanted or own == wanted or wanted in _ALSO_RUNS.get(own, ()):
         return True
-    return wanted in map(architecture, emulated)
+    return wanted in map(normalize_architecture, emulated)

@@ -7,7 +7,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from consensus.model.quantity import Duration, duration_problems, duration_s
+from consensus.model.sizes_and_durations import Duration, duration_problems, duration_s
 
 Bound = Annotated[int, Meta(ge=1, le=100_000)]
 
@@ -38,7 +38,7 @@ class Autoscale(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     def down_window_s(self) -> float:
         return duration_s(self.down_window)
 
-    def within(self, replicas: int) -> int:
+    def clamp(self, replicas: int) -> int:
         """Clamp `replicas` to the range from `min` to `max`."""
         return max(self.min, min(self.max, replicas))
 
@@ -49,7 +49,7 @@ class Autoscale(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         yield from duration_problems(self, ("up_window", "down_window"))
 
 
-class Autoscaled(Struct, frozen=True, kw_only=True):
+class LastAutoscaleChange(Struct, frozen=True, kw_only=True):
     """The autoscaler's last change to an app's replica count. `at_s` is in Unix seconds."""
 
     at_s: float

@@ -8,10 +8,10 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct, field
 
+from consensus.model.address_validation import url_problems
+from consensus.model.cron_schedule import schedule_problems
 from consensus.model.namespace import Name, Reference
-from consensus.model.quantity import Duration, duration_problems, duration_s
-from consensus.model.schedule import schedule_problems
-from consensus.model.urls import url_problems
+from consensus.model.sizes_and_durations import Duration, duration_problems, duration_s
 
 _ENDPOINT = re.compile(r"(?i:https?)://[^/?#@]+/?")
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,61}[A-Za-z0-9]")
@@ -31,7 +31,7 @@ class DirectoryTarget(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
             yield "path", f"expected an absolute path without '..', got {self.path!r}"
 
 
-class S3Place(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
+class S3Location(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
     """A location in an S3-compatible object store.
 
     Attributes:
@@ -60,7 +60,7 @@ class S3Place(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unkn
             yield from url_problems("endpoint", self.endpoint)
 
 
-class S3Target(S3Place, frozen=True, kw_only=True, omit_defaults=True, tag_field="type", tag="s3"):
+class S3Target(S3Location, frozen=True, kw_only=True, omit_defaults=True, tag_field="type", tag="s3"):
     """An S3 backup target as the cluster stores it.
 
     The secret key is encrypted, and only cluster members can decrypt it. `guarded` is true if a user without permission
@@ -142,7 +142,7 @@ class DumpApproval(Struct, frozen=True, kw_only=True, omit_defaults=True):
     confined: bool = False
 
 
-class BackupTiming(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class BackupScheduleOptions(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The settings of a backup schedule that are stored as the user gave them.
 
     Attributes:
@@ -169,7 +169,7 @@ class BackupTiming(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return duration_s(self.timeout)
 
 
-class BackupSpec(BackupTiming, frozen=True, kw_only=True, omit_defaults=True):
+class BackupSpec(BackupScheduleOptions, frozen=True, kw_only=True, omit_defaults=True):
     """A backup schedule's settings as the cluster stores them.
 
     `passphrase_sealed` is the passphrase that encrypts the backups. It is encrypted itself, and only members can
@@ -196,7 +196,7 @@ class BackupSpec(BackupTiming, frozen=True, kw_only=True, omit_defaults=True):
                 yield "incremental", "expected false with a dump, since only backups of files can be incremental"
 
 
-class BackupRun(Struct, frozen=True, kw_only=True):
+class RunningBackup(Struct, frozen=True, kw_only=True):
     """A running backup or verification. `node_id` is the node that has the volume."""
 
     number: int
@@ -247,12 +247,12 @@ class BackupSchedule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     updated_at_s: float
     next_number: int = 1
     scheduled_until_s: float = 0.0
-    running: BackupRun | None = None
+    running: RunningBackup | None = None
     last: BackupResult | None = None
     last_good: BackupResult | None = None
     failures: int = 0
     skipped: str = ""
-    verifying: BackupRun | None = None
+    verifying: RunningBackup | None = None
     last_verification: BackupResult | None = None
     verified_until_s: float = 0.0
     run_now: bool = False

@@ -18,12 +18,12 @@ from consensus.model.backup_selection import (
     make_exclusion_filter,
     split_node_and_path,
 )
-from consensus.model.clone import RestoreTests
+from consensus.model.clone import StackRestoreTestState
+from consensus.model.cron_schedule import schedule_problems
 from consensus.model.ownership import Person
 from consensus.model.path_patterns import PatternError
-from consensus.model.quantity import Duration, duration_problems, duration_s
 from consensus.model.recovery_point import Consistency, PointRetention, RepositoryAccess
-from consensus.model.schedule import schedule_problems
+from consensus.model.sizes_and_durations import Duration, duration_problems, duration_s
 
 POLICY_ID = "cluster"
 POLICY_ARCHIVE = "@policy"
@@ -64,7 +64,7 @@ class PolicySettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
             yield from (("verify_schedule", text) for _, text in schedule_problems(self.verify_schedule, "UTC"))
 
 
-class StateUploads(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class ClusterStateUploadStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The status of uploading the cluster state to the backup repository.
 
     An upload is due while the counter `requested` is greater than `handled`. `error` is the error of the last attempt,
@@ -91,7 +91,7 @@ class BackupPolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     repository_id: str
     settings: PolicySettings = PolicySettings()
     created_at_s: float
-    uploads: StateUploads = StateUploads()
+    uploads: ClusterStateUploadStatus = ClusterStateUploadStatus()
     exposed_to: str = ""
 
 
@@ -117,14 +117,14 @@ class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     images: bool | UnsetType = UNSET
 
     @property
-    def included(self) -> frozenset[str]:
+    def included_host_paths(self) -> frozenset[str]:
         return frozenset(split_node_and_path(each)[1] for each in self.include or ())
 
     @property
     def excluded_volume_names(self) -> list[str]:
         return [each.partition(":")[0] for each in self.exclude if not each.startswith("/")]
 
-    def list_size_problems(self, present: StackBackupSettings) -> Iterator[tuple[str, str]]:
+    def list_exclusion_size_problems(self, present: StackBackupSettings) -> Iterator[tuple[str, str]]:
         """Yield an error if the exclusions exceed the total size limit.
 
         Stored exclusions (`present`) that are already over the limit stay valid, but cannot grow.
@@ -142,9 +142,9 @@ class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
             names = ", ".join(sorted(volumes)[:10]) or "it has none"
             yield "exclude", f"expected a host path or a volume of the stack ({names}), got {unknown[0][:80]!r}"
         yield from (("include", text) for text in list_host_path_problems(self.include or ()))
-        if both := sorted(self.included.intersection(self.exclude)):
+        if both := sorted(self.included_host_paths.intersection(self.exclude)):
             yield "include", f"expected a host path that is not also excluded, got {both[0][:80]!r}"
-        for name in sorted({*self.excluded_volume_names, *self.included}):
+        for name in sorted({*self.excluded_volume_names, *self.included_host_paths}):
             try:
                 make_exclusion_filter(list_exclusion_patterns(self.exclude, name))
             except PatternError as error:
@@ -157,7 +157,7 @@ class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
             yield "max_freeze", f"expected at most {_MAX_FREEZE_S:g}s, got {self.max_freeze}"
 
 
-class PointRun(Struct, frozen=True, kw_only=True):
+class RunningStackBackup(Struct, frozen=True, kw_only=True):
     """A running backup. `point` is the id of the recovery point that it will write."""
 
     number: int
@@ -192,7 +192,7 @@ class PointReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     added_bytes: int = 0
 
 
-class PointResult(PointRun, frozen=True, kw_only=True, omit_defaults=True):
+class FinishedStackBackup(RunningStackBackup, frozen=True, kw_only=True, omit_defaults=True):
     """A finished stack backup.
 
     `postdated_s` is for volumes that, because of a wrong clock, appear to have been created after the backup ended. It
@@ -207,7 +207,7 @@ class PointResult(PointRun, frozen=True, kw_only=True, omit_defaults=True):
 class LostBackup(Struct, frozen=True):
     """A successful backup that is missing from the repository. It may reappear, as when a disk is remounted."""
 
-    result: PointResult
+    result: FinishedStackBackup
     reason: str
 
 
@@ -252,18 +252,18 @@ class StackBackup(Struct, frozen=True, kw_only=True, omit_defaults=True):
     settings: StackBackupSettings = StackBackupSettings()
     next_number: int = 1
     is_requested: bool = False
-    running: PointRun | None = None
-    last: PointResult | None = None
-    last_good: PointResult | None = None
+    running: RunningStackBackup | None = None
+    last: FinishedStackBackup | None = None
+    last_good: FinishedStackBackup | None = None
     failures: int = 0
     included_by: Person | None = None
-    tests: RestoreTests = RestoreTests()
+    tests: StackRestoreTestState = StackRestoreTestState()
     lost: LostBackup | None = None
     unstored: tuple[str, ...] = ()
     last_check: BackupCheck | None = None
 
     @property
-    def failed_points(self) -> set[str]:
+    def failed_recovery_point_ids(self) -> set[str]:
         """The recovery point IDs of the recorded failed backups. Below feature level 8, only the last is known."""
         return {*self.unstored, *([self.last.point] if self.last and not self.last.report.is_stored else ())}
 

@@ -60,11 +60,11 @@ def make_exclusion_filter(*lists: Sequence[str]) -> FileFilter | None:
 
     Returns None if all lists are empty. Raises PatternError.
     """
-    compiled = [PathPatterns(map(_translate, patterns)) for patterns in lists if patterns]
+    compiled = [PathPatterns(map(_to_dockerignore_pattern, patterns)) for patterns in lists if patterns]
     return (lambda path: any(each.match(path) for each in compiled)) if compiled else None
 
 
-def _translate(pattern: str) -> str:
+def _to_dockerignore_pattern(pattern: str) -> str:
     """Convert an exclusion pattern to ``.dockerignore`` syntax.
 
     As in restic, and unlike in ``.dockerignore``, only a leading slash anchors an exclusion pattern to the root.

@@ -6,10 +6,10 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from consensus.model.container import make_image_pattern
+from consensus.model.image_and_env_validation import make_image_name_regex
 
 _IMAGE = Meta(
-    pattern=make_image_pattern(r"[A-Za-z0-9._-]|\{version\}"),
+    pattern=make_image_name_regex(r"[A-Za-z0-9._-]|\{version\}"),
     max_length=300,
     extra_json_schema={"expected": "an image such as registry.example.com/node:{version}-slim"},
 )

@@ -37,6 +37,6 @@ class CatalogSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return bool(self.url) and not self.repository_secret
 
     @property
-    def logo_key(self) -> str:
+    def logo_url_token(self) -> str:
         """The unguessable part of the logos' URL paths. It changes whenever the source is read again."""
         return hashlib.sha256(f"{self.commit} {self.read_at_s!r}".encode() + self.files[:4096]).hexdigest()[:32]

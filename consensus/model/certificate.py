@@ -64,7 +64,7 @@ class IssuedCertificate(Struct, frozen=True, kw_only=True):
         return self.not_before_s > now_s + _SKEW_S
 
     @property
-    def renewal_s(self) -> float:
+    def renewal_due_at_s(self) -> float:
         """When to renew it, in Unix seconds: after two thirds of its lifetime."""
         return self.not_before_s + (self.not_after_s - self.not_before_s) * 2 / 3
 

@@ -56,7 +56,7 @@ class RestoreTestResult(Struct, frozen=True, omit_defaults=True):
     cursor: str = ""
 
 
-class RestoreTests(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class StackRestoreTestState(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The status of one stack's restore tests.
 
     Attributes:

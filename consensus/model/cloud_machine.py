@@ -34,7 +34,7 @@ class MachinePhase(enum.StrEnum):
     DELETING = "deleting"
 
 
-class MachineStage(enum.StrEnum):
+class MachineJoinStage(enum.StrEnum):
     """A new machine's self-reported progress towards joining the cluster. The machine retries after a failure."""
 
     INSTALLING = "installing"
@@ -95,7 +95,7 @@ class CloudMachine(Struct, frozen=True, kw_only=True, omit_defaults=True):
         message: why the machine failed or is being deleted, or what it is waiting for.
         force: whether to delete the machine even if its node still has containers.
         failed: whether the row stays for a day after the deletion, shown as a failed machine.
-        stage: None before the machine's first report, and below feature level 5; see `find_stage`.
+        stage: None before the machine's first report, and below feature level 5; see `find_join_stage`.
         failure: why the machine failed; "" below feature level 5. Unlike `message`, it omits what the deletion waits
             for.
     """
@@ -114,13 +114,13 @@ class CloudMachine(Struct, frozen=True, kw_only=True, omit_defaults=True):
     message: str = ""
     force: bool = False
     failed: bool = False
-    stage: MachineStage | None = None
+    stage: MachineJoinStage | None = None
     failure: str = ""
 
-    def find_stage(self) -> MachineStage | None:
+    def find_join_stage(self) -> MachineJoinStage | None:
         """Return the join stage. Falls back to parsing `message`, where older nodes record the stage."""
         stage = self.stage or read_machine_stage(self.message)
-        return MachineStage(stage) if stage else None
+        return MachineJoinStage(stage) if stage else None
 
     def describe_failure(self) -> str:
         """Return the failure reason of a `failed` machine, without a trailing period."""

@@ -8,9 +8,9 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct, field
 
+from consensus.model.address_validation import url_problems
 from consensus.model.namespace import Name
 from consensus.model.observability_settings import URL_PATTERN, SecretName
-from consensus.model.urls import url_problems
 
 ProviderType = Literal["aws", "azure", "gcp", "hetzner", "digitalocean"]
 Word = Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]*\Z", max_length=100)]

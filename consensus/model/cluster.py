@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct, field
 
-from consensus.model.network import Network
+from consensus.model.overlay_network import Network
 
 REHEARSAL = "this cluster is a restore rehearsal"
 """The reason shown for each feature that is suspended because the cluster is only a test restore."""
@@ -64,7 +64,7 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
         previous_token_key_sealed: the previous token key, which still verifies tokens until
             `previous_token_key_until_s`.
         token_key_since_s: when the current token key was introduced; 0 if it is the cluster's first.
-        feature_level: the level that all nodes support (consensus/log/features.py).
+        feature_level: the level that all nodes support (consensus/log/feature_levels.py).
         earlier_ids: the clusters from whose backups this one was restored. Machines may still have their volumes.
         unguarded: the apps and jobs that an older version may have run without network isolation, and that may continue
             that way (consensus/queries/network/isolation_needs.py). Maps each name to its creation time.

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from msgspec import Struct, field
 
-from consensus.model.image import digest_in, repository
+from consensus.model.image import get_digest_from_reference, repository
 
 _HUB = "docker.io/"
 CONTEXT_LABEL = "hivemind.context"
@@ -42,7 +42,7 @@ class ClusterImage(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """An image name and tag in a namespace, with the history of versions that it has pointed to.
 
     Attributes:
-        id: see `image_id`.
+        id: see `make_cluster_image_key`.
         name: the short name with its tag, such as ``web:1``; or ``web:`` for all untagged images of the repository.
         digest: the digest that the tag points to now; "" after the tag was removed.
         versions: newest first. Older versions are kept while an app revision or a job uses them.
@@ -72,7 +72,7 @@ def tagged(image: str) -> str:
     return f"{path}:{tag}"
 
 
-def image_id(namespace: str, image: str) -> str:
+def make_cluster_image_key(namespace: str, image: str) -> str:
     """Return the key of a ClusterImage, such as ``shop/web:1``. Namespaces have no slash, so keys are unique."""
     return f"{namespace}/{tagged(image)}"
 
@@ -82,7 +82,7 @@ def find_image_version(images: Iterator[ClusterImage], image: str) -> ImageVersi
 
     All `images` must be from one namespace.
     """
-    digest, path = digest_in(image), repository(image)
+    digest, path = get_digest_from_reference(image), repository(image)
     for row in images:
         if repository(row.name) == path and (version := row.version(digest)) is not None:
             return version

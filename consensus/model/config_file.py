@@ -5,10 +5,10 @@ from __future__ import annotations
 from msgspec import Struct
 
 from consensus.model.ownership import AuthorRights
-from consensus.model.versions import Versioned
+from consensus.model.secret_and_config_versions import SecretOrConfigMetadata
 
 
-class ConfigFile(Versioned, frozen=True, kw_only=True, omit_defaults=True):
+class ConfigFile(SecretOrConfigMetadata, frozen=True, kw_only=True, omit_defaults=True):
     """A config file without its contents."""
 
 

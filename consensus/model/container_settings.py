@@ -10,11 +10,11 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct, field
 
-from consensus.model.container import env_problems
-from consensus.model.container_values import (
-    device,
+from consensus.model.container_resources import Resources
+from consensus.model.container_value_parsers import (
     list_item_parse_problems,
     normalize_capability,
+    parse_device,
     parse_security_option,
     user,
     validate_group,
@@ -22,9 +22,9 @@ from consensus.model.container_values import (
 )
 from consensus.model.devices import GpuCount, Vendor, is_cdi_name
 from consensus.model.health_check import HealthCheck, LifecycleAction
+from consensus.model.image_and_env_validation import env_problems
 from consensus.model.mounts import AbsolutePath, BindMount, DataDirectory, DataMount, Id, ScratchMount
-from consensus.model.quantity import Memory, catch_parse_problems, memory_bytes
-from consensus.model.resources import Resources
+from consensus.model.sizes_and_durations import Memory, catch_parse_problems, memory_bytes
 
 ReplicaFact = Literal["id", "name", "app", "namespace", "slot", "address", "node", "node_address"]
 
@@ -133,7 +133,7 @@ class ContainerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields
     gpu_vendor: Vendor | None = None
 
     @property
-    def has_data_mounts(self) -> bool:
+    def has_secret_or_config_mounts(self) -> bool:
         """Whether the node must write secrets, configs or their directories for the container."""
         return bool(self.secrets or self.configs or self.data_directories)
 
@@ -176,7 +176,9 @@ class ContainerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields
         if not problems and (limit is None or memory_bytes(size) < memory_bytes(limit)):
             yield "memswap_limit", "expected at least `resources.memory_limit`, which must be set, too"
 
-    def check_problems(self, *, has_tcp_port: bool, port_names: Collection[str] = ()) -> Iterator[tuple[str, str]]:
+    def health_check_problems(
+        self, *, has_tcp_port: bool, port_names: Collection[str] = ()
+    ) -> Iterator[tuple[str, str]]:
         """Yield the errors in the health checks and lifecycle actions, as (field path, message).
 
         If `has_tcp_port` is true, probes may omit their port. `port_names` lists the port names that probes may use.
@@ -203,7 +205,7 @@ def _check_device(text: str) -> None:
         return
     if "=" in text and not text.startswith("/"):
         raise ValueError(f"expected a CDI name such as nvidia.com/gpu=0, got {text!r}")
-    device(text)
+    parse_device(text)
 
 
 def _soft_exceeds_hard(soft: int, hard: int) -> bool:

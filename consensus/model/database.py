@@ -88,7 +88,7 @@ class WalStream(Struct, frozen=True, kw_only=True, omit_defaults=True):
     task_id: str = ""
 
 
-class FirstStart(Struct, frozen=True, kw_only=True):
+class PostUpgradeStartInfo(Struct, frozen=True, kw_only=True):
     """The information needed for the server's first start after a major version upgrade.
 
     Attributes:
@@ -130,7 +130,7 @@ class MajorUpgrade(Struct, frozen=True, kw_only=True, omit_defaults=True):
     warnings: tuple[str, ...] = ()
     is_rehearsed: bool = False
     revision: int = 0
-    start: FirstStart | None = None
+    start: PostUpgradeStartInfo | None = None
     waits: Literal["", "check", "conversion"] = ""
 
     @property

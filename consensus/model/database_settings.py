@@ -6,11 +6,13 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from consensus.model.container import make_image_pattern
+from consensus.model.image_and_env_validation import make_image_name_regex
 
 _Image = Annotated[
     str,
-    Meta(pattern=make_image_pattern(), max_length=512, extra_json_schema={"expected": "an image such as postgres:17"}),
+    Meta(
+        pattern=make_image_name_regex(), max_length=512, extra_json_schema={"expected": "an image such as postgres:17"}
+    ),
 ]
 
 

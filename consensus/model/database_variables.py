@@ -6,7 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
-from consensus.model.database_logins import LOGINS, Engine, format_password_reference, make_url
+from consensus.model.database_connections import LOGINS, Engine, format_password_reference, make_url
 
 DATABASE_PREFIX = "HIVEMIND_DB_"
 FALLBACK_PREFIX = f"{DATABASE_PREFIX}_"

@@ -11,7 +11,7 @@ from consensus.model.app import App
 from consensus.model.app_spec import MAX_REPLICAS, AppSpec
 from consensus.model.image import Architectures, Digest
 from consensus.model.namespace import DEFAULT
-from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy
+from consensus.model.update_strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy
 
 
 class DeploymentStatus(enum.StrEnum):
@@ -53,7 +53,7 @@ class Change(Struct, frozen=True, kw_only=True, omit_defaults=True):
     labels: dict[str, str] | None = None
 
 
-class Move(enum.StrEnum):
+class DeploymentAction(enum.StrEnum):
     """The leader's next action on a deployment. `HOOK` runs the next hook, and `START` begins the first step."""
 
     HOOK = "hook"
@@ -85,7 +85,7 @@ class FailedReplica(Struct, frozen=True, kw_only=True, omit_defaults=True):
     last_lines: list[str] = field(default_factory=list)
 
 
-class Share(Struct, frozen=True):
+class RevisionReplicaCount(Struct, frozen=True):
     """The number of replicas of one app revision."""
 
     revision: int
@@ -152,7 +152,7 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
     reason: str = ""
     data_versions: dict[str, int] = field(default_factory=dict)
     stopped_at_s: float = 0.0
-    serving_at_rollback: tuple[Share, ...] = ()
+    serving_at_rollback: tuple[RevisionReplicaCount, ...] = ()
 
     def find_hook_run_id(self, name: str) -> str | None:
         """Return the run ID of the hook `name`, or None if the hook has not started."""
@@ -173,7 +173,7 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def total_steps(self) -> int:
-        return self.steps or count_steps(self.strategy, self.previous_replicas)
+        return self.steps or count_rollout_steps(self.strategy, self.previous_replicas)
 
     @property
     def new_revision(self) -> int:
@@ -181,30 +181,30 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.new_revisions[0]
 
 
-def count_steps(strategy: Strategy, replicas: int) -> int:
+def count_rollout_steps(strategy: Strategy, replicas: int) -> int:
     """Return the number of steps that `strategy` takes to replace `replicas` replicas."""
     match strategy:
         case RollingUpdate():
             return max(1, -(-replicas // batch_size(strategy, replicas)))
         case Canary():
-            return len(strategy.percentages)
+            return len(strategy.cumulative_step_percentages)
         case Simple() | BlueGreen() | ABTesting():
             return 2
 
 
 def batch_size(strategy: RollingUpdate, replicas: int) -> int:
-    return sum(strategy.at_once(replicas))
+    return sum(strategy.get_surge_and_unavailable(replicas))
 
 
-def compute_replica_shares(app: App, deployment: Deployment | None) -> list[Share]:
+def compute_replicas_per_revision(app: App, deployment: Deployment | None) -> list[RevisionReplicaCount]:
     """Return the desired replica count of each revision, newest first. Excludes a blue-green standby set."""
     replicas = app.spec.replicas
     if deployment is None or deployment.promoted or deployment.status is DeploymentStatus.ROLLING_BACK:
-        return [Share(app.revision, replicas)]
+        return [RevisionReplicaCount(app.revision, replicas)]
     if deployment.step == 0:
-        return [Share(app.revision, replicas)]
+        return [RevisionReplicaCount(app.revision, replicas)]
     wanted = [
-        Share(revision, count)
+        RevisionReplicaCount(revision, count)
         for revision, count in zip(deployment.new_revisions, _count_new_replicas(deployment, replicas), strict=True)
     ]
     rest = replicas - sum(share.replicas for share in wanted)
@@ -213,17 +213,17 @@ def compute_replica_shares(app: App, deployment: Deployment | None) -> list[Shar
     elif isinstance(deployment.strategy, Canary) and replicas and not app.spec.is_global:
         # A canary runs alongside a single replica. If it replaced that replica, it would get all requests.
         rest = max(rest, deployment.step < deployment.total_steps)
-    return [share for share in (*wanted, Share(app.revision, rest)) if share.replicas]
+    return [share for share in (*wanted, RevisionReplicaCount(app.revision, rest)) if share.replicas]
 
 
-class RequestShare(Struct, frozen=True):
+class RevisionTrafficShare(Struct, frozen=True):
     """The percentage of an app's requests that a new revision gets, and the number of its replicas."""
 
     percent: int
     replicas: int
 
 
-def compute_traffic_split(app: App, deployment: Deployment | None) -> dict[int, RequestShare]:
+def compute_traffic_split(app: App, deployment: Deployment | None) -> dict[int, RevisionTrafficShare]:
     """Return the traffic share of each new revision, if the strategy splits traffic.
 
     The current revision gets the rest. During a rollback, these are the shares of the interrupted step, which serve as
@@ -234,12 +234,12 @@ def compute_traffic_split(app: App, deployment: Deployment | None) -> dict[int, 
     strategy, step = deployment.strategy, deployment.step
     percents: list[int] = []
     if isinstance(strategy, Canary) and step >= 1:
-        percents = [strategy.percentages[min(step, len(strategy.percentages)) - 1]]
+        percents = [strategy.cumulative_step_percentages[min(step, len(strategy.cumulative_step_percentages)) - 1]]
     elif isinstance(strategy, ABTesting) and step == 1:
         percents = [variant.percentage for variant in strategy.variants]
     counts = _count_new_replicas(deployment, app.spec.replicas) if percents else []
     return {
-        revision: RequestShare(percent, count)
+        revision: RevisionTrafficShare(percent, count)
         for revision, percent, count in zip(deployment.new_revisions, percents, counts, strict=False)
     }
 
@@ -257,7 +257,7 @@ def _count_new_replicas(deployment: Deployment, replicas: int) -> list[int]:
         case BlueGreen():
             return [0]
         case Canary():
-            percentages = strategy.percentages
+            percentages = strategy.cumulative_step_percentages
             percent = percentages[min(step, len(percentages)) - 1]
             return [replicas if percent == 100 else min(-(-replicas * percent // 100), max(1, replicas - 1))]
         case ABTesting():

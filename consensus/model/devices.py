@@ -32,7 +32,7 @@ def is_cdi_name(text: str) -> bool:
     return _NAME.fullmatch(text) is not None
 
 
-class DeviceNeed(Struct, frozen=True, kw_only=True):
+class DeviceRequest(Struct, frozen=True, kw_only=True):
     """The devices that one container of a replica requests.
 
     Attributes:
@@ -49,7 +49,7 @@ class DeviceNeed(Struct, frozen=True, kw_only=True):
     is_init: bool = False
 
 
-class Holding(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class DeviceAllocation(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The devices allocated to one replica.
 
     Attributes:
@@ -61,7 +61,7 @@ class Holding(Struct, frozen=True, kw_only=True, omit_defaults=True):
     names: dict[str, tuple[str, ...]] = {}
 
 
-def choose_devices(needs: Sequence[DeviceNeed], offer: Offer, held: Set[str]) -> Holding | None:
+def choose_devices(needs: Sequence[DeviceRequest], offer: Offer, held: Set[str]) -> DeviceAllocation | None:
     """Allocate a replica's devices on a node, avoiding the units in `held`. Return None if any is unavailable."""
     named = [name for need in needs for name in need.names]
     own = {unit for name in named if not name.endswith(f"={ALL}") for unit in offer.get(name, ())}
@@ -75,10 +75,10 @@ def choose_devices(needs: Sequence[DeviceNeed], offer: Offer, held: Set[str]) ->
         if need.gpus != ALL:
             own.update(gpus)
         names[need.container] = tuple(dict.fromkeys((*need.names, *gpus)))
-    return Holding(units=tuple(sorted(own)), names=names)
+    return DeviceAllocation(units=tuple(sorted(own)), names=names)
 
 
-def _choose_gpus(need: DeviceNeed, offer: Offer, taken: Set[str], *, preferred: Set[str]) -> list[str] | None:
+def _choose_gpus(need: DeviceRequest, offer: Offer, taken: Set[str], *, preferred: Set[str]) -> list[str] | None:
     """Choose the GPUs for `need`, all from one vendor. Return None if no vendor has enough available."""
     if not need.gpus:
         return []
@@ -99,7 +99,7 @@ def list_individual_devices(offer: Offer) -> list[str]:
     return sorted({unit for units in offer.values() for unit in units}, key=lambda unit: (len(unit), unit))
 
 
-def describe_device_needs(needs: Iterable[DeviceNeed]) -> str:
+def describe_device_needs(needs: Iterable[DeviceRequest]) -> str:
     """Describe the requested devices for a message: ``2 GPUs of nvidia.com and example.com/fpga=0``."""
     words: list[str] = []
     for need in needs:

@@ -8,7 +8,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import force_setattr, replace
 
-from consensus.model.http_route import WILDCARD, ascii_domain, validate_domain
+from consensus.model.http_route import WILDCARD, normalize_domain_to_ascii, validate_domain
 from consensus.model.observability_settings import URL_PATTERN, SecretName
 
 API_DOMAIN = "domains.api"
@@ -132,20 +132,20 @@ class DomainSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
     def __post_init__(self) -> None:
         """Validate the settings and normalize the domain names. Raises ValueError."""
-        _ = self.trusted_networks, self.resolver_addresses
+        _ = self.trusted_proxy_networks, self.resolver_addresses
         if self.dns_provider in _LOCAL_PROVIDERS:
             raise ValueError("expected a provider that runs no program and asks no person")
         if self.api:
-            force_setattr(self, "api", validate_domain(ascii_domain(self.api)))
+            force_setattr(self, "api", validate_domain(normalize_domain_to_ascii(self.api)))
         if self.api.startswith(WILDCARD):
             raise ValueError("expected a domain without a wildcard")
         if self.base:
             # Accept a leading wildcard, because users copy the name from their DNS record.
-            name = validate_domain(ascii_domain(f"stack.{self.base.removeprefix(WILDCARD)}"))
+            name = validate_domain(normalize_domain_to_ascii(f"stack.{self.base.removeprefix(WILDCARD)}"))
             force_setattr(self, "base", name.removeprefix("stack."))
 
     @property
-    def trusted_networks(self) -> tuple[IPv4Network | IPv6Network, ...]:
+    def trusted_proxy_networks(self) -> tuple[IPv4Network | IPv6Network, ...]:
         return tuple(ip_network(each.strip(), strict=False) for each in self.trusted_proxies.split(",") if each.strip())
 
     @property

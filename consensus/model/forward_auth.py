@@ -55,7 +55,9 @@ class AuthServer(Struct, frozen=True, kw_only=True):
             return False
         if "." not in self.host or self.host.endswith(_KUBERNETES):
             return True
-        return self.port not in (None, self._usual_port) or (self.scheme == "http" and self.host.count(".") == 1)
+        return self.port not in (None, self._default_scheme_port) or (
+            self.scheme == "http" and self.host.count(".") == 1
+        )
 
     @property
     def external_server_warning(self) -> str:
@@ -69,10 +71,10 @@ class AuthServer(Struct, frozen=True, kw_only=True):
 
     @property
     def service_port(self) -> int:
-        return self.port or self._usual_port
+        return self.port or self._default_scheme_port
 
     @property
-    def _usual_port(self) -> int:
+    def _default_scheme_port(self) -> int:
         return 443 if self.scheme == "https" else 80
 
 

@@ -8,7 +8,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct, field
 
-from consensus.model.quantity import Duration, duration_problems, duration_s
+from consensus.model.sizes_and_durations import Duration, duration_problems, duration_s
 
 PORT_NAME_PATTERN = r"^[0-9]*[a-z]([a-z0-9-]*[a-z0-9])?$"
 PortName = Annotated[str, Meta(pattern=PORT_NAME_PATTERN, max_length=63)]

@@ -9,9 +9,9 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from consensus.model.container_settings import ContainerSettings
-from consensus.model.container_values import normalize_capability
-from consensus.model.engine_support import PROCESS
+from consensus.model.container_value_parsers import normalize_capability
 from consensus.model.node import Node
+from consensus.model.process_engine_support import PROCESS
 from consensus.model.workload import WorkloadSpec
 
 DELEGATED_LABEL = "hivemind.delegated"
@@ -51,11 +51,11 @@ def _iter_container_host_settings(container: ContainerSettings) -> Iterator[tupl
     yield "privileged", container.privileged
     yield "devices", container.devices
     yield "gpus", container.gpus
-    yield "cap_add", added_capabilities(container.cap_add)
+    yield "cap_add", list_non_default_capabilities(container.cap_add)
     yield "security_opt", list_unsafe_security_options(container.security_opt)
 
 
-def added_capabilities(names: Iterable[str]) -> list[str]:
+def list_non_default_capabilities(names: Iterable[str]) -> list[str]:
     """Return the capabilities among `names` that containers do not have by default."""
     return sorted({normalize_capability(name) for name in names} - _DEFAULT_CAPABILITIES)
 
@@ -65,7 +65,7 @@ def list_unsafe_security_options(options: Iterable[str]) -> list[str]:
     return [option for option in options if not option.startswith(_RESTRICTIONS)]
 
 
-def is_delegated(spec: WorkloadSpec) -> bool:
+def is_delegated_to_ordinary_users(spec: WorkloadSpec) -> bool:
     return spec.labels.get(DELEGATED_LABEL) == "true"
 
 

@@ -11,15 +11,22 @@ from urllib.parse import unquote, urlsplit
 from msgspec import Meta, Struct
 from msgspec.structs import force_setattr, replace
 
+from consensus.model.address_validation import find_cidr_problems
 from consensus.model.forward_auth import ForwardAuth
 from consensus.model.health_check import ProbePort
 from consensus.model.namespace import Reference
-from consensus.model.quantity import Duration, Memory, catch_parse_problems, duration_problems, duration_s, memory_bytes
 from consensus.model.rate_limit import RateLimit
 from consensus.model.route_headers import Cors, RouteHeaders
 from consensus.model.route_login import RouteLogin
 from consensus.model.route_patterns import REDIRECT_STATUSES, PathRewrite, PatternRedirect
-from consensus.model.urls import find_cidr_problems
+from consensus.model.sizes_and_durations import (
+    Duration,
+    Memory,
+    catch_parse_problems,
+    duration_problems,
+    duration_s,
+    memory_bytes,
+)
 
 AUTO = "auto"
 OFF = "off"
@@ -146,7 +153,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
 
         Invalid values are left unchanged for `problems` to report.
         """
-        force_setattr(self, "domain", ascii_domain(self.domain))
+        force_setattr(self, "domain", normalize_domain_to_ascii(self.domain))
         force_setattr(self, "path", (self.path if self.exact else self.path.rstrip("/")) or "/")
         if self.hold_timeout == _DEFAULT_HOLD:
             # msgspec omits a default value only if it is the identical object, and nodes at feature level 5 stop
@@ -280,7 +287,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         return path == self.path if self.exact else f"{path}/".startswith(f"{self.path.rstrip('/')}/")
 
 
-def ascii_domain(text: str) -> str:
+def normalize_domain_to_ascii(text: str) -> str:
     """Normalize a domain to lower-case ASCII without a trailing dot.
 
     International names are encoded as Punycode, such as ``xn--mller-kva.de``.
@@ -317,13 +324,13 @@ def parse_route_shorthand(text: str) -> dict[str, Any]:
     }
 
 
-def matches_route(text: str, domain: str, path: str) -> bool:
+def selector_matches_route(text: str, domain: str, path: str) -> bool:
     """Return whether the selector `text` matches the route at `domain` and `path`.
 
     The selector is ``DOMAIN/PATH``, or just ``DOMAIN`` to match all paths.
     """
     name, slash, rest = text.partition("/")
-    return domain == ascii_domain(name) and (not slash or path.strip("/") == rest.strip("/"))
+    return domain == normalize_domain_to_ascii(name) and (not slash or path.strip("/") == rest.strip("/"))
 
 
 def wildcard_of(domain: str) -> str:

@@ -42,7 +42,7 @@ N = TypeVar("N", bound=HasImage)
 
 def lacks_digest(one: HasImage) -> bool:
     """Return whether the spec has an image whose digest is not yet known."""
-    return one.image is not None and not one.image_digest and not digest_in(one.image)
+    return one.image is not None and not one.image_digest and not get_digest_from_reference(one.image)
 
 
 def with_digest(one: N, resolved: Mapping[str, ImageFound]) -> N:
@@ -63,14 +63,14 @@ def image_fields(one: HasImage) -> dict[str, Any]:
     return {name: getattr(one, name) for name in names}
 
 
-def digest_in(image: str) -> str:
+def get_digest_from_reference(image: str) -> str:
     """Return the ``@DIGEST`` part of an image reference, or "" if there is none."""
     return image.partition("@")[2]
 
 
 def known_digest(image: str, digest: str) -> str | None:
     """Return `digest` if set, otherwise the digest in the image reference, otherwise None."""
-    return digest or digest_in(image) or None
+    return digest or get_digest_from_reference(image) or None
 
 
 def pinned(image: str, digest: str) -> str:
@@ -81,12 +81,12 @@ def pinned(image: str, digest: str) -> str:
     return f"{image}@{digest}" if digest else image
 
 
-def tag_for_digest(image: str) -> str:
+def make_local_tag_for_digest(image: str) -> str:
     """Return the local tag for a digest-pinned image that was copied from another node.
 
     The tag is needed because a container engine knows an image's digest only if it pulled the image from a registry.
     """
-    return f"{repository(image)}:digest-{digest_in(image).partition(':')[2]}"
+    return f"{repository(image)}:digest-{get_digest_from_reference(image).partition(':')[2]}"
 
 
 def repository(image: str) -> str:
@@ -106,5 +106,9 @@ def digest_problems(one: HasImage) -> Iterator[tuple[str, str]]:
     for name in ("image_digest", "image_architectures"):
         if getattr(one, name) and one.image is None:
             yield name, "expected image, too"
-    if one.image_digest and one.image is not None and digest_in(one.image) not in ("", one.image_digest):
+    if (
+        one.image_digest
+        and one.image is not None
+        and get_digest_from_reference(one.image) not in ("", one.image_digest)
+    ):
         yield "image_digest", f"expected none, or the digest in the name of the image, got {one.image_digest}"

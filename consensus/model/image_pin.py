@@ -8,11 +8,11 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.hook import Hook, Hooks
+from consensus.model.deployment_hook import Hook, Hooks
 from consensus.model.image import ImageFound, lacks_digest, pinned, with_digest
 from consensus.model.job import JobSpec
 from consensus.model.side_container import SideContainer
-from consensus.model.strategy import ABTesting, Strategy, Variant
+from consensus.model.update_strategy import ABTesting, Strategy, Variant
 from consensus.model.workload import WorkloadSpec
 
 C = TypeVar("C", bound=AppSpec | SideContainer)
@@ -42,7 +42,7 @@ def replace_digests(spec: AppSpec, found: Mapping[str, ImageFound]) -> AppSpec:
     return renew(spec).map_side_containers(renew)
 
 
-def images_without_digest(strategy: Strategy | None) -> list[str]:
+def list_unpinned_strategy_images(strategy: Strategy | None) -> list[str]:
     """Return the names of the strategy's images whose digests are not yet known."""
     return [one.image for one in _list_variants_and_hooks(strategy) if one.image is not None and lacks_digest(one)]
 
@@ -52,7 +52,7 @@ def list_strategy_images(strategy: Strategy | None) -> list[str]:
     return [pinned(one.image, one.image_digest) for one in _list_variants_and_hooks(strategy) if one.image is not None]
 
 
-def images_of(spec: AppSpec | JobSpec) -> Iterator[str]:
+def iter_pinned_images(spec: AppSpec | JobSpec) -> Iterator[str]:
     """Yield the image of every container that `spec` may start, pinned to a digest where known."""
     yield spec.pinned_image
     for side in spec.side_containers:
@@ -68,7 +68,7 @@ def _list_variants_and_hooks(strategy: Strategy | None) -> list[Variant | Hook]:
     return named
 
 
-def with_digests(strategy: Strategy, resolved: Mapping[str, ImageFound]) -> Strategy:
+def pin_strategy_images(strategy: Strategy, resolved: Mapping[str, ImageFound]) -> Strategy:
     """Return `strategy` with its images' digests and architectures filled in from `resolved`."""
     hooks = strategy.hooks
     if hooks is not None:
@@ -80,4 +80,4 @@ def with_digests(strategy: Strategy, resolved: Mapping[str, ImageFound]) -> Stra
 
 
 def _map_hooks_by_name(hooks: Hooks) -> dict[str, Hook]:
-    return {name: hook for name in Hooks.__struct_fields__ if (hook := hooks.named(name)) is not None}
+    return {name: hook for name in Hooks.__struct_fields__ if (hook := hooks.get_by_name(name)) is not None}

@@ -29,7 +29,7 @@ class Severity(enum.IntEnum):
     CRITICAL = 4
 
     @property
-    def word(self) -> str:
+    def display_name(self) -> str:
         """The name shown to API clients, such as ``High``."""
         return self.name.capitalize()
 
@@ -42,7 +42,7 @@ class Severity(enum.IntEnum):
 SeverityWord = Annotated[str, Meta(pattern=r"(?i)^(unknown|low|medium|high|critical)$")]
 
 
-class Finding(Struct, frozen=True, array_like=True, order=True):
+class ImageVulnerability(Struct, frozen=True, array_like=True, order=True):
     """A vulnerability found in an image. `fixable` is true if an affected package has a fixed version."""
 
     id: str
@@ -50,7 +50,7 @@ class Finding(Struct, frozen=True, array_like=True, order=True):
     fixable: bool
 
 
-class Vulnerability(Struct, frozen=True, kw_only=True):
+class PackageVulnerability(Struct, frozen=True, kw_only=True):
     """A vulnerability in one package of an image. `fixed_version` is "" if no fix exists yet."""
 
     id: str
@@ -111,7 +111,7 @@ class ImageScan(Struct, frozen=True, kw_only=True, omit_defaults=True):
     unidentified: UnidentifiedArchives | None = None
 
     @property
-    def findings(self) -> tuple[Finding, ...]:
+    def findings(self) -> tuple[ImageVulnerability, ...]:
         return unpack(self.packed)
 
     @property
@@ -120,7 +120,7 @@ class ImageScan(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.unidentified is not None and not self.unidentified.looked_up
 
 
-def summarize_unidentified(names: Sequence[str], *, looked_up: bool) -> UnidentifiedArchives | None:
+def summarize_unidentified_archives(names: Sequence[str], *, looked_up: bool) -> UnidentifiedArchives | None:
     """Summarize unidentified Java archives as a count and a few examples. Return None if there are none."""
     examples = [name[:100] for name in names[:_MAX_EXAMPLES]]
     return UnidentifiedArchives(count=len(names), examples=examples, looked_up=looked_up) if names else None
@@ -149,16 +149,18 @@ def registry_of(image: str, digest: str = "") -> str:
     return _REGISTRY_ALIASES.get(host, host)
 
 
-def merge_into_findings(vulnerabilities: Iterable[Vulnerability]) -> list[Finding]:
+def merge_package_vulnerabilities(vulnerabilities: Iterable[PackageVulnerability]) -> list[ImageVulnerability]:
     """Return one finding per vulnerability, even if the vulnerability affects several packages."""
-    found: dict[str, Finding] = {}
+    found: dict[str, ImageVulnerability] = {}
     for one in vulnerabilities:
-        known = found.get(one.id, Finding(one.id, one.severity, False))
-        found[one.id] = Finding(one.id, max(known.severity, one.severity), known.fixable or bool(one.fixed_version))
+        known = found.get(one.id, ImageVulnerability(one.id, one.severity, False))
+        found[one.id] = ImageVulnerability(
+            one.id, max(known.severity, one.severity), known.fixable or bool(one.fixed_version)
+        )
     return sorted(found.values())
 
 
-def compress_findings(findings: Iterable[Finding]) -> bytes:
+def compress_findings(findings: Iterable[ImageVulnerability]) -> bytes:
     """Serialize and compress findings for storage.
 
     Images with compilers have thousands of findings, mostly in kernel headers. Compression shrinks them from 60 KB to
@@ -168,11 +170,11 @@ def compress_findings(findings: Iterable[Finding]) -> bytes:
 
 
 @lru_cache(maxsize=256)
-def unpack(packed: bytes) -> tuple[Finding, ...]:
-    return msgspec.msgpack.decode(zlib.decompress(packed), type=tuple[Finding, ...]) if packed else ()
+def unpack(packed: bytes) -> tuple[ImageVulnerability, ...]:
+    return msgspec.msgpack.decode(zlib.decompress(packed), type=tuple[ImageVulnerability, ...]) if packed else ()
 
 
-def severity_counts(findings: Iterable[Finding]) -> dict[Severity, int]:
+def severity_counts(findings: Iterable[ImageVulnerability]) -> dict[Severity, int]:
     """Return the number of findings per severity, highest severity first."""
     found = [finding.severity for finding in findings]
     return {severity: found.count(severity) for severity in reversed(Severity)}

@@ -8,7 +8,7 @@ from typing import Literal
 from msgspec import Struct
 
 from consensus.model.image import ImageFound
-from consensus.model.quantity import Duration, duration_problems, duration_s
+from consensus.model.sizes_and_durations import Duration, duration_problems, duration_s
 
 MIN_INTERVAL_S = 10.0
 
@@ -32,7 +32,7 @@ class ImageUpdates(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             yield "interval", f"expected at least {MIN_INTERVAL_S:g}s, got {self.interval}"
 
 
-def expand_image_updates(value: object) -> object:
+def expand_image_updates_shorthand(value: object) -> object:
     """Expand the shorthand ``MODE[@INTERVAL]`` into the fields of `ImageUpdates`.
 
     Returns None for ``off``, and any value that is not a string unchanged.

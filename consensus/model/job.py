@@ -9,10 +9,10 @@ from msgspec import Meta, Struct, field
 from msgspec.structs import fields, replace
 
 from consensus.model.app_spec import AppSpec
+from consensus.model.cron_schedule import schedule_problems
 from consensus.model.dependency import Dependency, dependency_problems
-from consensus.model.quantity import Duration, catch_parse_problems, duration_s
-from consensus.model.run import RunPolicy
-from consensus.model.schedule import schedule_problems
+from consensus.model.job_run import RunPolicy
+from consensus.model.sizes_and_durations import Duration, catch_parse_problems, duration_s
 from consensus.model.workload import WorkloadSpec
 
 MAX_COMPLETIONS = 1000
@@ -89,7 +89,7 @@ class JobSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     def problems(self) -> Iterator[tuple[str, str]]:
         yield from super().problems()
-        yield from self.check_problems(has_tcp_port=False)
+        yield from self.health_check_problems(has_tcp_port=False)
         for name in ("startup_check", "readiness_check"):
             if getattr(self, name) is not None:
                 yield name, "expected none: a job gets no requests and is not checked"

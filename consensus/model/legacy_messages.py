@@ -10,8 +10,8 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
-from consensus.model.findings import FindingKind, Findings, TaskFinding
-from consensus.model.wait import AwaitsApps, AwaitsRoom, AwaitsWriter, Wait
+from consensus.model.container_findings import FindingKind, Findings, TaskFinding
+from consensus.model.task_wait_reasons import AwaitsApps, AwaitsRoom, AwaitsWriter, Wait
 
 _FENCED = "fenced: its traffic is paused until the leader renews the lease on its volumes"
 _CHECKS = ("post_start", "startup_check", "health_check", "readiness_check")
@@ -23,7 +23,7 @@ _STAGES = {
 
 
 @lru_cache(maxsize=256)
-def read_findings(message: str) -> Findings:
+def parse_task_findings(message: str) -> Findings:
     """Parse the findings (diagnosed problems) from a task status message written before feature level 5."""
     if message.startswith("nothing listens on "):
         return (_read_closed_ports(message),)
@@ -63,7 +63,7 @@ def parse_wait_reason(message: str) -> Wait | None:
 
 
 def read_machine_stage(message: str) -> str:
-    """Parse the `MachineStage` from a cloud machine's message written before feature level 5, or return ""."""
+    """Parse the `MachineJoinStage` from a cloud machine's message written before feature level 5, or return ""."""
     return next((stage for beginning, stage in _STAGES.items() if message.startswith(beginning)), "")
 
 
@@ -84,7 +84,7 @@ def read_domain_problems(message: str) -> dict[str, str]:
     return problems
 
 
-def read_awaited_decision(message: str) -> str | None:
+def parse_deployment_awaits_field(message: str) -> str | None:
     """Parse the `awaits` field from a deployment status sent by a node older than version 0.5.0."""
     decisions = {"Waiting for promotion": "promotion", "Waiting for the name of the winner": "winner"}
     return next((decision for beginning, decision in decisions.items() if message.startswith(beginning)), None)

@@ -8,10 +8,10 @@ from typing import Annotated
 
 from msgspec import Meta, Struct, field
 
+from consensus.model.address_validation import url_problems
 from consensus.model.namespace import Name
-from consensus.model.quantity import Duration, catch_parse_problems, duration_s
+from consensus.model.sizes_and_durations import Duration, catch_parse_problems, duration_s
 from consensus.model.tenant import TenantRole
-from consensus.model.urls import url_problems
 
 EVERYBODY = "*"
 MAX_NAME_LENGTH = 30
@@ -24,7 +24,7 @@ Text = Annotated[str, Meta(min_length=1, max_length=1000)]
 DEFAULT_SCOPES = ("profile", "email", "groups")
 
 
-def find_endpoint_problems(name: str, url: str) -> Iterator[tuple[str, str]]:
+def find_provider_url_problems(name: str, url: str) -> Iterator[tuple[str, str]]:
     """Yield (field, message) for each error in a provider URL. HTTPS is required except on loopback."""
     return url_problems(name, url, ["http" if _LOOPBACK.match(url) else "https"])
 
@@ -83,7 +83,7 @@ class LoginProvider(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """
         return f"{self.dashboard_url.rstrip('/')}/sso/{self.name}"
 
-    def match(self, provider_groups: Collection[str]) -> list[GroupMapping]:
+    def match_group_mappings(self, provider_groups: Collection[str]) -> list[GroupMapping]:
         """Return the mappings that apply to a member of `provider_groups`."""
         return [each for each in self.mappings if each.provider_group in (EVERYBODY, *provider_groups)]
 
@@ -91,7 +91,7 @@ class LoginProvider(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """Yield (field, message) for each validation error that the type annotations cannot catch."""
         if len(self.name) > MAX_NAME_LENGTH:
             yield "name", f"expected at most {MAX_NAME_LENGTH} characters"
-        yield from find_endpoint_problems("issuer", self.issuer)
+        yield from find_provider_url_problems("issuer", self.issuer)
         yield from url_problems("dashboard_url", self.dashboard_url)
         for name in ("issuer", "dashboard_url"):
             if re.search("[?#]", getattr(self, name)):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from consensus.model.container import HIDDEN
+from consensus.model.image_and_env_validation import HIDDEN
 
 # In a CIFS password, two commas stand for one. CIFS also accepts ``username=USER%PASSWORD``.
 _PASSWORD = re.compile(r"((?:^|[,\s])(?:(?:pass|password2?|secret)=|user(?:name)?=[^,%]*%))(?:[^,]|,,)+", re.IGNORECASE)

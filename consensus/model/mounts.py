@@ -8,8 +8,8 @@ from typing import Annotated, Literal, Protocol
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from consensus.model.namespace import Name, Reference, short
-from consensus.model.quantity import Memory, catch_parse_problems, memory_bytes
+from consensus.model.namespace import Name, Reference, strip_namespace
+from consensus.model.sizes_and_durations import Memory, catch_parse_problems, memory_bytes
 from consensus.model.volume_group import PolicyRequest
 
 AbsolutePath = Annotated[str, Meta(pattern=r"^/", max_length=4096)]
@@ -77,7 +77,7 @@ class BindMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     shared: bool | None = None
 
     @property
-    def holds_data(self) -> bool:
+    def may_hold_corruptible_data(self) -> bool:
         """Whether the host path may hold data that concurrent writers could corrupt.
 
         False for the system directories with sockets, devices and kernel parameters, which are meant to be shared.
@@ -162,7 +162,7 @@ class DataMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
 
     def path(self, kind: DataKind) -> str:
         """Return the absolute path of the file in the container."""
-        target = self.target or short(self.name)
+        target = self.target or strip_namespace(self.name)
         folder = SECRETS_FOLDER if kind == "secret" else "/"
         return target if target.startswith("/") else folder + target
 
@@ -245,7 +245,7 @@ def _volume_problems(where: str, mount: VolumeMount) -> Iterator[tuple[str, str]
             yield f"{where}.policy", "expected per_replica: true, too: `volume update` changes other volumes"
         for field, message in mount.policy.problems():
             yield f"{where}.policy.{field}", message
-    if mount.per_replica and len(short(mount.name)) > _MAX_PER_REPLICA_NAME_LENGTH:
+    if mount.per_replica and len(strip_namespace(mount.name)) > _MAX_PER_REPLICA_NAME_LENGTH:
         yield (
             f"{where}.name",
             f"expected {_MAX_PER_REPLICA_NAME_LENGTH} characters at most with per_replica, got {mount.name!r}",

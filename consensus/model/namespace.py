@@ -3,8 +3,8 @@
 Each app, job, volume, service and backup schedule is in one namespace, and so are the containers, runs and deployments
 that belong to them. A namespace exists while it contains an object. Names are unique within it.
 
-``shop/web`` refers to `web` in namespace `shop`; `consensus.store.names` resolves a bare name, which has no namespace
-prefix.
+``shop/web`` refers to `web` in namespace `shop`; `consensus.store.name_resolution` resolves a bare name, which has no
+namespace prefix.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class Reach(Struct, frozen=True):
     namespaces: tuple[str, ...]
 
 
-def qualified(namespace: str, name: str) -> str:
+def qualify_name(namespace: str, name: str) -> str:
     """Return the qualified reference to a name, such as ``shop/web`` for `web` in namespace `shop`."""
     return f"{namespace}/{name}"
 
@@ -41,7 +41,7 @@ def split(reference: str) -> tuple[str | None, str]:
     return (namespace, name) if slash else (None, reference)
 
 
-def short(reference: str) -> str:
+def strip_namespace(reference: str) -> str:
     """Return the name without its namespace prefix."""
     return reference.rpartition("/")[2]
 
@@ -73,7 +73,7 @@ def format_for_command(reference: str, namespace: str) -> str:
     The namespace is included even if it is `default`, because the user may have selected another one with
     HIVEMIND_NAMESPACE.
     """
-    return f"{short(reference)} -n {namespace}"
+    return f"{strip_namespace(reference)} -n {namespace}"
 
 
 def domain(reference: str) -> str:

@@ -15,8 +15,8 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
+from consensus.model.address_validation import find_cidr_problems
 from consensus.model.namespace import NAME_PATTERN, Name
-from consensus.model.urls import find_cidr_problems
 from consensus.model.workload import PortNumber
 
 Direction = Literal["ingress", "egress"]
@@ -86,7 +86,7 @@ class Selector(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=Tr
     namespace: Annotated[str, Meta(pattern=rf"^\*$|{NAME_PATTERN}")] | None = None
     expressions: list[LabelExpression] = field(default_factory=list)
 
-    def within(self, namespace: str | None) -> Selector:
+    def with_default_namespace(self, namespace: str | None) -> Selector:
         """Return the selector with its namespace defaulted to `namespace`, the namespace of its policy."""
         return self if self.namespace is not None or namespace is None else replace(self, namespace=namespace)
 
@@ -167,28 +167,30 @@ class NetworkPolicy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     traffic_logging: bool = False
 
     @property
-    def everywhere(self) -> NetworkPolicy:
+    def as_cluster_wide(self) -> NetworkPolicy:
         """The equivalent cluster-wide policy, with this policy's namespace moved into its selectors."""
         if self.namespace is None:
             return self
 
         def explicit(peers: list[Peer]) -> list[Peer]:
             return [
-                peer if peer.selector is None else replace(peer, selector=peer.selector.within(self.namespace))
+                peer
+                if peer.selector is None
+                else replace(peer, selector=peer.selector.with_default_namespace(self.namespace))
                 for peer in peers
             ]
 
         return replace(
             self,
             namespace=None,
-            selector=self.selector.within(self.namespace),
+            selector=self.selector.with_default_namespace(self.namespace),
             ingress_rules=[replace(rule, peers=explicit(rule.peers)) for rule in self.ingress_rules],
             egress_rules=[
                 replace(rule, to=explicit(rule.to), from_=explicit(rule.from_)) for rule in self.egress_rules
             ],
         )
 
-    def closes(self, direction: Direction) -> bool:
+    def denies_by_default(self, direction: Direction) -> bool:
         """Return whether the policy denies traffic in this direction unless a rule allows it."""
         if self.policy_types is not None:
             return direction in self.policy_types
@@ -196,7 +198,7 @@ class NetworkPolicy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     def rules(self, direction: Direction) -> Sequence[Rule]:
         """Return the rules for this direction, or an empty list if the policy does not restrict it."""
-        if not self.closes(direction):
+        if not self.denies_by_default(direction):
             return []
         return self.ingress_rules if direction == "ingress" else self.egress_rules
 

@@ -8,9 +8,9 @@ from collections.abc import Iterable
 
 from msgspec import Struct, field
 
-from consensus.model.architecture import runs
-from consensus.model.devices import Holding
-from consensus.model.network import OverlayMode, OverlayReport
+from consensus.model.architecture import can_run_architecture
+from consensus.model.devices import DeviceAllocation
+from consensus.model.overlay_network import OverlayMode, OverlayReport
 
 MAX_HOST_PATHS = 200
 TENANT_LABEL = "hivemind.tenant"
@@ -98,14 +98,14 @@ class NodeFacts(Struct, frozen=True, kw_only=True, omit_defaults=True):
     disk_bytes: int = 0
     labels: dict[str, str] = field(default_factory=dict)
     feature_level: int = 1
-    """The highest feature level that the daemon supports (consensus/log/features.py)."""
+    """The highest feature level that the daemon supports (consensus/log/feature_levels.py)."""
     overlay: OverlayMode = OverlayMode.OFF
     overlay_reason: str = ""
     overlay_key: str = ""
 
     def runs(self, image_architecture: str) -> bool:
         """Return whether the node can run images of this architecture."""
-        return runs(self.architecture, self.emulates, image_architecture)
+        return can_run_architecture(self.architecture, self.emulates, image_architecture)
 
 
 class RemovedNode(Struct, frozen=True):
@@ -122,7 +122,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
         boot_id: identifies the current run of the daemon, so that the leader can distinguish a restart from a pause.
         drained_tasks: the number of tasks when the drain began.
         interrupted: the apps that were being changed when maintenance began, each with its deployment id or "".
-            Replicas of these apps may still start on this node; see `consensus.queries.nodes.resumption`.
+            Replicas of these apps may still start on this node; see `consensus.queries.nodes.restart_during_drain`.
         subnet: the node's IPv4 subnet of the overlay network. `subnet6` is the IPv6 subnet.
         overlay: the status of the overlay network on this node; None until the current run of the daemon has reported
             it.
@@ -159,7 +159,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
     evacuated: bool = False
     host_paths: dict[str, bool] = field(default_factory=dict)
     devices: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    holdings: dict[str, Holding] = field(default_factory=dict)
+    holdings: dict[str, DeviceAllocation] = field(default_factory=dict)
 
     def has_host_path(self, path: str, *, unless_known: bool) -> bool:
         """Return whether a host path exists on the node.
@@ -179,7 +179,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """The tenant to which this node is dedicated, or None if the node is shared."""
         return self.labels.get(TENANT_LABEL) or self.facts.labels.get(TENANT_LABEL)
 
-    def belongs_to(self, tenant: str | None) -> bool:
+    def is_dedicated_to_tenant(self, tenant: str | None) -> bool:
         """Return whether the node is dedicated to `tenant`; see `State.find_required_tenant_label`.
 
         A `tenant` of None matches every node, and "" matches the nodes that are not dedicated to a tenant.
@@ -192,7 +192,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.subnet is not None and self.facts.overlay is not OverlayMode.OFF
 
     @property
-    def has_live_tasks(self) -> bool:
+    def tasks_count_as_alive(self) -> bool:
         """Whether the node's tasks are considered alive. Containers keep running while their daemon restarts."""
         return self.status in (NodeStatus.READY, NodeStatus.RESTARTING)
 

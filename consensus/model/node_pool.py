@@ -11,7 +11,7 @@ from consensus.model.cloud_machine import MachineSpec
 from consensus.model.cloud_provider import Place, Word
 from consensus.model.namespace import Name
 from consensus.model.node import NodeFacts
-from consensus.model.quantity import Duration, duration_problems, duration_s
+from consensus.model.sizes_and_durations import Duration, duration_problems, duration_s
 
 PoolName = Annotated[str, Meta(pattern=r"^[a-z]([a-z0-9-]{0,50}[a-z0-9])?\Z", max_length=52)]
 """The pool's name is the prefix of its machines' names: ``workers-3f9a1c42``."""

@@ -1,7 +1,7 @@
 """Types for detecting conflicts between long-running operations, such as backups, deploys and restores.
 
-`Activity` and `Step` index the conflict table in `consensus.queries.stacks.operations`. `Operation` records a running
-operation that has no stored record of its own.
+`OperationStage` and `OperationStep` index the conflict table in `consensus.queries.stacks.operation_conflicts`.
+`Operation` records a running operation that has no stored record of its own.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import enum
 from msgspec import Struct
 
 
-class Activity(enum.StrEnum):
+class OperationStage(enum.StrEnum):
     """A stage of a running operation that may block other operations."""
 
     BACKUP = "backup"
@@ -35,7 +35,7 @@ class Activity(enum.StrEnum):
     CLUSTER_UPGRADE = "cluster-upgrade"
 
 
-class Step(enum.StrEnum):
+class OperationStep(enum.StrEnum):
     """An action that is checked for conflicts: starting an operation, or entering a more disruptive stage."""
 
     STACK_BACKUP = "stack-backup"
@@ -73,8 +73,8 @@ class Operation(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """
 
     id: str
-    step: Step
-    activity: Activity
+    step: OperationStep
+    activity: OperationStage
     title: str
     stack: str = ""
     volume: str = ""

@@ -62,8 +62,8 @@ class Ownership(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         key: the key of the object's row; for an export, its section of the settings.
         owner: None if that user was deleted.
-        chosen_by: maps a destination field (see `map_destinations`) to the id of the user who set it, or to "" if that
-            user was deleted. Fields that the owner set are omitted.
+        chosen_by: maps a destination field (see `map_destination_settings`) to the id of the user who set it, or to ""
+            if that user was deleted. Fields that the owner set are omitted.
     """
 
     kind: DelegateKind

@@ -25,7 +25,7 @@ class PatternError(ValueError):
     """A pattern is invalid. The message quotes the pattern."""
 
 
-class Pattern(Struct, frozen=True, dict=True):
+class PathPattern(Struct, frozen=True, dict=True):
     """One parsed pattern line.
 
     `text` is the normalized pattern without a leading ``!``, whose presence is recorded in `excludes`. `parts` holds
@@ -50,10 +50,10 @@ class Pattern(Struct, frozen=True, dict=True):
         # The regular expression backtracks over every way to split the path among the wildcards.
         if len(places) * (len(places[0]) + 1) ** min(self.stars, 20) <= _MAX_BACKTRACKING:
             return any(map(self._compiled_regex.fullmatch, places))
-        return not _match_prefix_lengths(self.parts, places[0]).isdisjoint(map(len, places))
+        return not _find_matching_prefix_lengths(self.parts, places[0]).isdisjoint(map(len, places))
 
 
-def _match_prefix_lengths(parts: Iterable[str], path: str) -> set[int]:
+def _find_matching_prefix_lengths(parts: Iterable[str], path: str) -> set[int]:
     """Return the lengths of all prefixes of `path` that match, in O(path length * pattern length) time."""
     ends = {0}
     for part in parts:
@@ -92,7 +92,7 @@ class PathPatterns:
         return matched
 
 
-def parse_pattern(line: str) -> Pattern | None:
+def parse_pattern(line: str) -> PathPattern | None:
     """Parse one line, returning None for a comment or an empty line. Raises PatternError."""
     text = line.strip()
     if not text or line.startswith("#"):
@@ -104,16 +104,16 @@ def parse_pattern(line: str) -> Pattern | None:
     text = posixpath.normpath(text)
     text = text.lstrip("/") or text
     try:
-        parts = _translate(text)
+        parts = _translate_to_regexes(text)
         # Only character classes can be invalid. Compiling a wide range would take milliseconds.
         for part in {part for part in parts if part[0] == "["}:
             _parser.parse(part)
-        return Pattern(text, parts, sum(part in _STARS for part in parts), excludes)
+        return PathPattern(text, parts, sum(part in _STARS for part in parts), excludes)
     except re.error as error:
         raise PatternError(f"pattern {line.strip()!r}: {error}") from None
 
 
-def _translate(pattern: str) -> tuple[str, ...]:
+def _translate_to_regexes(pattern: str) -> tuple[str, ...]:
     """Translate a pattern into a sequence of regular expressions.
 
     ``**`` matches any number of directories, while ``*`` and ``?`` match within one path component. A pattern such as

@@ -12,14 +12,15 @@ from typing import Annotated
 from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
+from consensus.model.address_validation import url_problems
 from consensus.model.app_spec import MAX_REPLICAS
 from consensus.model.commit_status import CommitStatus
-from consensus.model.container import image_problems
-from consensus.model.namespace import DEFAULT, Name, short
+from consensus.model.image_and_env_validation import image_problems
+from consensus.model.namespace import DEFAULT, Name, strip_namespace
 from consensus.model.ownership import AuthorRights, Person
 from consensus.model.pipeline_cache import PipelineCache
 from consensus.model.pipeline_run import Commit
-from consensus.model.pipeline_stack import DeployedCommit, IgnoredFile, PipelineStack, escape_path
+from consensus.model.pipeline_stack import DeployedCommit, IgnoredFile, PipelineStack, escape_path_as_pattern
 from consensus.model.pipeline_step import (
     Command,
     PipelineStep,
@@ -29,10 +30,15 @@ from consensus.model.pipeline_step import (
 )
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.preview import PreviewLink
-from consensus.model.quantity import Duration, duration_problems, duration_s
-from consensus.model.ssh import PinnedHostKey, is_ssh, parse_host_keys, parse_ssh_address, ssh_address_problems
-from consensus.model.strategy import ABTesting, Strategy
-from consensus.model.urls import url_problems
+from consensus.model.sizes_and_durations import Duration, duration_problems, duration_s
+from consensus.model.ssh import (
+    PinnedHostKey,
+    looks_like_ssh_address,
+    parse_host_keys,
+    parse_ssh_address,
+    ssh_address_problems,
+)
+from consensus.model.update_strategy import ABTesting, Strategy
 
 MIN_POLL_S = 10.0
 Path = Annotated[str, Meta(min_length=1, max_length=1024)]
@@ -160,7 +166,7 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             yield from _url_problems("webhook_url", self.webhook_url, ("https", "http"))
         elif self.webhook_secret is not None:
             yield "webhook_url", "required with webhook_secret"
-        yield from self._status_problems()
+        yield from self._commit_status_problems()
         if self.stack_config is not None:
             yield from ((f"stack_config.{name}", text) for name, text in self.stack_config.problems())
             if self.deployment_config is not None:
@@ -175,7 +181,7 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             yield from ((f"deployment_config.strategy.{name}", text) for name, text in config.strategy.problems())
 
     def _repository_problems(self) -> Iterator[tuple[str, str]]:
-        if is_ssh(self.repository_url):
+        if looks_like_ssh_address(self.repository_url):
             yield from ssh_address_problems("repository_url", self.repository_url)
             if self.repository_secret is None:
                 yield "repository_secret", "required with an SSH address: `hivemind secret keygen` makes a deploy key"
@@ -208,7 +214,7 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             if command:
                 yield name, "expected none with steps: it is the short form of a step"
 
-    def _status_problems(self) -> Iterator[tuple[str, str]]:
+    def _commit_status_problems(self) -> Iterator[tuple[str, str]]:
         status = self.status_config
         if status is None:
             return
@@ -217,19 +223,19 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             yield from _url_problems("status_config.api_url", status.api_url, ("https",))
         if status.secret is None and self.repository_secret is None:
             yield "status_config.secret", "required without repository_secret: it has the access token"
-        elif status.secret is None and is_ssh(self.repository_url):
+        elif status.secret is None and looks_like_ssh_address(self.repository_url):
             yield "status_config.secret", "required with an SSH address: statuses need an access token"
 
     @property
-    def triggers(self) -> PipelineTriggers:
+    def effective_triggers(self) -> PipelineTriggers:
         """The effective triggers: `trigger_config`, with `paths` defaulting to the stack's folder."""
         given = self.trigger_config
         if self.stack_config is None or given.paths or given.tags:
             return given
-        return replace(given, paths=self.stack_config.patterns)
+        return replace(given, paths=self.stack_config.trigger_patterns)
 
     @property
-    def commands(self) -> list[PipelineStep]:
+    def command_steps(self) -> list[PipelineStep]:
         """The command steps: `steps` if set, otherwise steps built from `build_command` and `test_command`."""
         if self.steps:
             return self.steps
@@ -243,7 +249,7 @@ class PipelineSpec(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     @property
     def images(self) -> list[str]:
         """The images in which the pipeline's commands run."""
-        return [step.image or self.build_config.docker_image for step in self.commands]
+        return [step.image or self.build_config.docker_image for step in self.command_steps]
 
     @property
     def secrets(self) -> dict[str, str]:
@@ -331,17 +337,18 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.installed or self.deployed
 
     @property
-    def triggers(self) -> PipelineTriggers:
+    def effective_triggers(self) -> PipelineTriggers:
         """The spec's triggers, extended by `read_paths` unless the user configured the paths explicitly."""
-        triggers = self.spec.triggers
+        triggers = self.spec.effective_triggers
         if not (self.read_paths and triggers.paths) or self.spec.trigger_config.paths:
             return triggers
         return replace(
-            triggers, paths=[] if "." in self.read_paths else [*triggers.paths, *map(escape_path, self.read_paths)]
+            triggers,
+            paths=[] if "." in self.read_paths else [*triggers.paths, *map(escape_path_as_pattern, self.read_paths)],
         )
 
     @property
-    def poll_s(self) -> float | None:
+    def poll_interval_s(self) -> float | None:
         """The poll interval in seconds, or None if the repository is not polled.
 
         Stacks poll even if they have a webhook, because webhook calls can get lost.
@@ -356,10 +363,10 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def is_waiting_for_webhook(self) -> bool:
         return not self.hook and self.spec.stack_config is not None and self.spec.stack_config.poll_until_webhook
 
-    def name_image(self, commit: Commit) -> str:
+    def make_image_name(self, commit: Commit) -> str:
         """Return the name under which the image of `commit` is stored."""
         tag = re.sub(r"[^A-Za-z0-9_.-]+", "-", commit.tag or self.spec.branch).lstrip(".-")[:128] or "latest"
-        return f"{short(self.app)}:{tag}"
+        return f"{strip_namespace(self.app)}:{tag}"
 
     @property
     def secret_namespace(self) -> str:
@@ -381,4 +388,4 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def app(self) -> str:
         """The name of the app that the pipeline deploys, without a namespace."""
         config = self.spec.deployment_config
-        return (config.app if config is not None else None) or short(self.name)
+        return (config.app if config is not None else None) or strip_namespace(self.name)

@@ -8,7 +8,7 @@ from typing import Annotated
 from msgspec import Meta, Struct, field
 
 from consensus.model.mounts import AbsolutePath, normalize_path
-from consensus.model.quantity import Memory, catch_parse_problems, memory_bytes
+from consensus.model.sizes_and_durations import Memory, catch_parse_problems, memory_bytes
 
 _RESERVED_PATHS = ("/workspace", "/dev", "/proc", "/sys", "/run/secrets")
 

@@ -58,14 +58,14 @@ class CaseCounts(Struct, frozen=True, kw_only=True, omit_defaults=True):
     failures: list[str] = field(default_factory=list)
 
 
-class ReachedStep(Struct, frozen=True):
+class StartedStep(Struct, frozen=True):
     """A step that a run has started, with its start time."""
 
     name: str
     begun_at_s: float
 
 
-class Deployed(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class DeployedImage(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The image that a run deployed. `deployment_id` is "" if the run created the app."""
 
     image: str
@@ -97,10 +97,10 @@ class PipelineRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
     status: PipelineRunStatus = PipelineRunStatus.PENDING
     node_id: str = ""
     attempt: int = 0
-    steps: list[ReachedStep] = field(default_factory=list)
+    steps: list[StartedStep] = field(default_factory=list)
     commit: Commit | None = None
     tests: CaseCounts | None = None
-    deployed: Deployed | None = None
+    deployed: DeployedImage | None = None
     message: str = ""
     ended_at_s: float | None = None
     position: tuple[int, int] | None = None
@@ -117,7 +117,7 @@ class PipelineRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.steps[-1].name if self.steps else CLONE
 
     @property
-    def is_handed_over(self) -> bool:
+    def has_begun_deployment(self) -> bool:
         """Whether the image's deployment has started, so that the run no longer needs its node.
 
         A run that deploys a stack needs its node until the end.

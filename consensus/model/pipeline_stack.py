@@ -12,7 +12,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct, field
 
-from consensus.model.container import env_problems
+from consensus.model.image_and_env_validation import env_problems
 from consensus.model.namespace import Name
 from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_step import find_repo_path_problems, variable_problems
@@ -57,7 +57,7 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         if not self.path.isprintable():
             yield "path", f"expected a path without control characters, got {self.path!r}"
         for i, name in enumerate(self.files):
-            if not name.isprintable() or name.startswith("/") or self.locate(name).split("/")[0] == "..":
+            if not name.isprintable() or name.startswith("/") or self.to_repository_path(name).split("/")[0] == "..":
                 yield f"files[{i}]", f"expected a path in the repository, got {name!r}"
         for i, profile in enumerate(self.profiles):
             if not profile.isprintable():
@@ -78,18 +78,18 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         own = PipelineStack(path=self.path, files=previews.files, profiles=previews.profiles, format=self.format)
         yield from ((name, text) for name, text in own.problems() if name != "path")
 
-    def locate(self, name: str) -> str:
+    def to_repository_path(self, name: str) -> str:
         """Convert a path relative to the stack's folder into a path relative to the repository root."""
         return posixpath.normpath(posixpath.join(self.path, name))
 
     @property
-    def patterns(self) -> list[str]:
+    def trigger_patterns(self) -> list[str]:
         """The trigger path patterns for the stack's folder and `files`. Empty if the folder is the repository root."""
-        folder = self.locate(".")
+        folder = self.to_repository_path(".")
         if folder == ".":
             return []
-        outside = [path for path in map(self.locate, self.files) if not f"{path}/".startswith(f"{folder}/")]
-        return [escape_path(path) for path in (folder, *outside)]
+        outside = [path for path in map(self.to_repository_path, self.files) if not f"{path}/".startswith(f"{folder}/")]
+        return [escape_path_as_pattern(path) for path in (folder, *outside)]
 
     @property
     def secrets(self) -> dict[str, str]:
@@ -117,7 +117,7 @@ class IgnoredFile(Struct, frozen=True, kw_only=True):
         )
 
 
-def escape_path(path: str) -> str:
+def escape_path_as_pattern(path: str) -> str:
     """Escape `path` as a pattern that matches the path and everything below it.
 
     Spaces are escaped too, because patterns are stripped of leading and trailing spaces.

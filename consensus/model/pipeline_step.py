@@ -8,11 +8,11 @@ from typing import Annotated
 
 from msgspec import Meta, Struct, field
 
-from consensus.model.container import image_problems
+from consensus.model.image_and_env_validation import image_problems
 from consensus.model.mounts import SECRETS_FOLDER
 from consensus.model.namespace import Name
 from consensus.model.pipeline_run import CLONE, DEPLOY, IMAGE
-from consensus.model.quantity import Duration, duration_problems
+from consensus.model.sizes_and_durations import Duration, duration_problems
 
 STEP_TIMEOUT = "1h"
 Command = Annotated[str, Meta(max_length=65_536)]

@@ -7,8 +7,8 @@ from typing import Annotated
 
 from msgspec import Meta, Struct, field
 
+from consensus.model.cron_schedule import schedule_problems
 from consensus.model.path_patterns import PathPatterns, PatternError
-from consensus.model.schedule import schedule_problems
 
 Patterns = Annotated[list[Annotated[str, Meta(min_length=1, max_length=1024)]], Meta(max_length=100)]
 

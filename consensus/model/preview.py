@@ -15,7 +15,7 @@ from msgspec import Meta, Struct, field
 from consensus.model.http_route import WILDCARD, validate_domain
 from consensus.model.namespace import Name
 from consensus.model.pipeline_step import variable_problems
-from consensus.model.quantity import Duration, catch_parse_problems, duration_problems
+from consensus.model.sizes_and_durations import Duration, catch_parse_problems, duration_problems
 from consensus.model.tenant import Quotas
 
 PREVIEW_LABEL = "hivemind.preview-of"

@@ -9,7 +9,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from consensus.model.urls import parse_address
+from consensus.model.address_validation import parse_ip_address
 
 PublishMode = Literal["ingress", "host"]
 """Whether a node forwards connections to replicas on any node, or only to its own. The names are Docker's."""
@@ -48,7 +48,7 @@ def check_host_address(text: str) -> None:
     Aliases such as ``::1%0`` and ``::ffff:127.0.0.1`` would pass the port conflict check, and then compete with the
     port's owner for the socket at ``::1`` or ``127.0.0.1``.
     """
-    if text and isinstance(address := parse_address(text), ipaddress.IPv6Address) and address.ipv4_mapped:
+    if text and isinstance(address := parse_ip_address(text), ipaddress.IPv6Address) and address.ipv4_mapped:
         raise ValueError(f"expected {address.ipv4_mapped}, got {text!r}")
 
 

@@ -74,7 +74,7 @@ class PointRetention(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     monthly: _Periods = 6
 
 
-class BlockSource(Struct, frozen=True, kw_only=True):
+class BlockObjectUsage(Struct, frozen=True, kw_only=True):
     """A repository object that holds `size_bytes` of file blocks, of which a backup references `used_bytes`."""
 
     name: _ObjectName
@@ -83,7 +83,7 @@ class BlockSource(Struct, frozen=True, kw_only=True):
     used_bytes: _Count
 
 
-class StoredData(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class BackupDataReference(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A reference to data in a backup repository.
 
     The data is a restic snapshot, a single object, or a file index together with the objects that hold its blocks.
@@ -102,7 +102,7 @@ class StoredData(Struct, frozen=True, kw_only=True, omit_defaults=True):
     size_bytes: _Count = 0
     files: _Count = 0
     added_bytes: _Count = 0
-    sources: Annotated[tuple[BlockSource, ...], Meta(max_length=64)] = ()
+    sources: Annotated[tuple[BlockObjectUsage, ...], Meta(max_length=64)] = ()
     warning: str = ""
     tree: Annotated[str, Meta(pattern="^([0-9a-f]{64})?$")] = ""
     settled_s: float = 0.0
@@ -131,13 +131,13 @@ class VolumeEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     name: Reference
     consistency: Consistency
-    data: StoredData
+    data: BackupDataReference
     dump: str = ""
     app: str = ""
     node: str = ""
     line: str = ""
     architecture: str = ""
-    sync_base: StoredData | None = None
+    sync_base: BackupDataReference | None = None
     warning: str = ""
     host_path: str = ""
     is_file: bool = False
@@ -209,8 +209,8 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
     cluster: str = ""
     tenant: str = ""
     sequence: int = 0
-    contents: StoredData | None = None
-    project: StoredData | None = None
+    contents: BackupDataReference | None = None
+    project: BackupDataReference | None = None
 
     @property
     def size_bytes(self) -> int:
@@ -231,12 +231,12 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return {digest for each in self.images for digest in ((each,) if isinstance(each, str) else each.blobs)}
 
     @property
-    def engine_images(self) -> list[SavedImage]:
+    def images_outside_cluster_registry(self) -> list[SavedImage]:
         """The stored images that are not from the cluster's own registry."""
         return [each for each in self.images if isinstance(each, SavedImage) and each.sizes]
 
     @property
-    def snapshots(self) -> dict[str, StoredData]:
+    def snapshots(self) -> dict[str, BackupDataReference]:
         """The restic snapshots of this point's volumes, dumps and compose project, by snapshot id."""
         parts = [*(each.data for each in self.volumes), self.project]
         return {each.name.removeprefix(SNAPSHOT_PREFIX): each for each in parts if each is not None and each.tree}
@@ -255,7 +255,7 @@ def make_point_id(at_s: float, seed: str) -> str:
     return f"{stamp}-{hashlib.sha256(seed.encode()).hexdigest()[:6]}"
 
 
-def parse_id_time(point_id: str) -> float:
+def parse_time_from_point_id(point_id: str) -> float:
     """Return the Unix time encoded in a recovery point's id, or infinity if the id has none."""
     try:
         return datetime.fromisoformat(point_id.partition("-")[0]).timestamp()
@@ -263,7 +263,7 @@ def parse_id_time(point_id: str) -> float:
         return math.inf
 
 
-def sort_points(points: Iterable[RecoveryPoint]) -> list[RecoveryPoint]:
+def sort_points_newest_first(points: Iterable[RecoveryPoint]) -> list[RecoveryPoint]:
     """Sort recovery points newest first.
 
     A point never ranks as newer than a point that the same cluster wrote later, even if the clock was wrong.
@@ -277,7 +277,7 @@ def sort_points(points: Iterable[RecoveryPoint]) -> list[RecoveryPoint]:
     return [point for _, point in sorted(ranked, key=lambda each: -each[0])]
 
 
-def parse_point_time(wanted: str) -> datetime | None:
+def parse_selector_as_time(wanted: str) -> datetime | None:
     """Parse a recovery point selector as a time, or return None if the selector is an id.
 
     A date without a time means the end of that day. Raises NoSuchPoint if the time is invalid.
@@ -298,11 +298,11 @@ def parse_selector_cutoff(wanted: str | None) -> float | None:
     """
     if wanted is None or wanted == "latest":
         return math.inf
-    time = parse_point_time(wanted)
+    time = parse_selector_as_time(wanted)
     return None if time is None else time.replace(tzinfo=time.tzinfo or UTC).timestamp()
 
 
-def matches_id(point_id: str, wanted: str) -> bool:
+def selector_matches_point_id(point_id: str, wanted: str) -> bool:
     return bool(wanted) and (point_id.startswith(wanted) or point_id.endswith(f"-{wanted}"))
 
 
@@ -312,7 +312,7 @@ def select_point(newest_first: Sequence[RecoveryPoint], wanted: str | None) -> R
     The selector is an id, or a time that selects the newest complete point at or before it.
     """
     if (limit_s := parse_selector_cutoff(wanted)) is None:
-        found = [each for each in newest_first if matches_id(each.id, wanted or "")]
+        found = [each for each in newest_first if selector_matches_point_id(each.id, wanted or "")]
         if len(found) > 1:
             raise NoSuchPoint(f"{wanted!r} matches {len(found)} recovery points: {_format_point_ids(found)}")
         if not found:
@@ -349,7 +349,7 @@ def select_retained_indexes(times_s: Sequence[float], keep: PointRetention) -> s
     return kept
 
 
-def list_expired(newest_first: Sequence[RecoveryPoint], keep: PointRetention) -> list[RecoveryPoint]:
+def list_expired_points(newest_first: Sequence[RecoveryPoint], keep: PointRetention) -> list[RecoveryPoint]:
     """Return the points of one stack that may be deleted. An incomplete point never displaces a complete one."""
     kept = {
         points[position].id

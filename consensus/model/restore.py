@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.recovery_point import RepositoryAccess
-from consensus.model.stack_contents import SealedContents
+from consensus.model.stack_backup_contents import SealedContents
 from consensus.model.stack_deploy import DeployAuthor, DeployFailure, HistoryPosition
 
 KEPT_RESTORES = 5
@@ -196,7 +196,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return all(each.is_fetched for each in self.volumes) and all(each.is_fetched for each in self.paths)
 
     @property
-    def awaits_paths(self) -> bool:
+    def awaits_host_paths(self) -> bool:
         return not all(each.is_applied for each in self.paths)
 
     @property

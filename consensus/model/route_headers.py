@@ -9,7 +9,7 @@ from typing import Annotated
 from msgspec import Meta, Struct, field
 
 from consensus.model.forward_auth import FRAMING_HEADERS
-from consensus.model.quantity import Duration, catch_parse_problems, duration_s
+from consensus.model.sizes_and_durations import Duration, catch_parse_problems, duration_s
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,127}")
 _CONTROL = re.compile(r"[\0-\x1f\x7f]")

@@ -69,7 +69,7 @@ class PatternRedirect(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
             yield "status", f"expected 301, 302, 303, 307 or 308, got {self.status}"
 
 
-def count_groups(pattern: str) -> int:
+def validate_and_count_regex_groups(pattern: str) -> int:
     """Return the number of capturing groups. Raises ValueError if `pattern` is not allowed in a route."""
     if len(pattern) > 512 or not _CHARACTERS.fullmatch(pattern):
         raise ValueError(f"expected up to 512 ASCII characters, without spaces, quotes and %, got {pattern[:100]!r}")
@@ -91,7 +91,7 @@ def count_groups(pattern: str) -> int:
 
 def _find_replacement_problems(pattern: str, to: str, text: re.Pattern[str], example: str) -> Iterator[tuple[str, str]]:
     try:
-        groups = count_groups(pattern)
+        groups = validate_and_count_regex_groups(pattern)
     except ValueError as error:
         yield "pattern", str(error)
         return

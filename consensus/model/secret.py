@@ -13,7 +13,7 @@ from typing import Literal
 from msgspec import Struct
 
 from consensus.model.ownership import AuthorRights
-from consensus.model.versions import Versioned
+from consensus.model.secret_and_config_versions import SecretOrConfigMetadata
 
 RELEASE_PREFIX = "helm-release."
 """The name prefix of the secrets that store Helm releases."""
@@ -23,7 +23,7 @@ class SecretUnavailable(Exception):
     """A secret's value cannot be read on this node. The message names the secret and reason, never the value."""
 
 
-class Secret(Versioned, frozen=True, kw_only=True, omit_defaults=True):
+class Secret(SecretOrConfigMetadata, frozen=True, kw_only=True, omit_defaults=True):
     """A secret's metadata, without its values.
 
     Attributes:
@@ -61,7 +61,7 @@ class SecretVersion(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One version of a secret.
 
     Attributes:
-        id: see `version_id`.
+        id: see `make_version_row_key`.
         data_key: the id of the key that decrypts `sealed`.
         author_rights: the permission level of the request that wrote or approved the version; None before feature level
             6.

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
-from consensus.model.expansion import get_allowance
+from consensus.model.expansion_limits import get_expansion_budget
 
 PREFIX = "HIVEMIND_SECRET_"
 REFERENCE = re.compile(rf"\$\(({PREFIX}\w+)\)")
@@ -27,7 +27,7 @@ EXPANDED_FIELDS = frozenset({
 """The fields in which nodes expand references, including their parent fields."""
 
 
-def list_references(variables: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str, str]]:
+def assign_reference_names(variables: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str, str]]:
     """Assign a reference name to each secret variable, and yield (reference name, variable name, value). Variables with
     very short values are skipped, because such a value could occur in other text by chance.
 
@@ -42,7 +42,7 @@ def list_references(variables: Iterable[tuple[str, str]]) -> Iterator[tuple[str,
             yield reference, name, value
 
 
-def expand(text: str, variables: Mapping[str, str]) -> str:
+def expand_references(text: str, variables: Mapping[str, str]) -> str:
     """Replace the references in `text` with their values. Raises TooLarge.
 
     Unknown references are left unchanged: the API now refuses them, but apps that version 0.5.0 accepted must still
@@ -50,7 +50,7 @@ def expand(text: str, variables: Mapping[str, str]) -> str:
     """
     if PREFIX not in text:
         return text
-    allowance = get_allowance(EXPANSION_LIMIT_NAME)
+    allowance = get_expansion_budget(EXPANSION_LIMIT_NAME)
     return REFERENCE.sub(lambda found: allowance.spend_text(variables.get(found[1], found[0])), text)
 
 
@@ -63,7 +63,7 @@ def fill_in_secret_values(text: str, values: Mapping[str, str]) -> str:
     """Replace the secret references in `text` with their values. `values` is keyed by variable name, without the
     reference prefix. Raises TooLarge.
     """
-    return expand(text, {PREFIX + name: values[name] for name in list_variables(text) if name in values})
+    return expand_references(text, {PREFIX + name: values[name] for name in list_variables(text) if name in values})
 
 
 def mask_secret_values(message: str, values: Mapping[str, str]) -> str:
@@ -82,7 +82,7 @@ def mask_secret_values(message: str, values: Mapping[str, str]) -> str:
     )
 
 
-def describe_exposure(variable: str) -> str:
+def format_secret_exposure_warning(variable: str) -> str:
     """Return the warning for a field that exposes the value of a secret variable."""
     return f"shows the secret variable {variable} to all who may see the stack"
 

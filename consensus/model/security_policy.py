@@ -69,7 +69,7 @@ class SecurityPolicy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     enforce: bool = True
 
     @property
-    def worst_allowed(self) -> Severity:
+    def max_allowed_severity(self) -> Severity:
         return Severity.of(self.max_severity)
 
     @property
@@ -79,10 +79,10 @@ class SecurityPolicy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield (field path, message) for each validation error that the type annotations cannot catch."""
         blocked = self.min_blocked_severity
-        if blocked is not None and blocked <= self.worst_allowed:
+        if blocked is not None and blocked <= self.max_allowed_severity:
             yield (
                 "block_on_severity",
-                f"expected none or a severity above max_severity ({self.worst_allowed.word}), got {blocked.word}",
+                f"expected none or a severity above max_severity ({self.max_allowed_severity.display_name}), got {blocked.display_name}",
             )
         for i, host in enumerate(self.allowed_registries):
             if not _HOST.fullmatch(host):

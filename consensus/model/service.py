@@ -16,9 +16,9 @@ from msgspec import Meta, Struct, field
 
 from consensus.model.health_check import PortName, ProbePort
 from consensus.model.namespace import DEFAULT
-from consensus.model.network import DEFAULT_SERVICE_RANGE
+from consensus.model.overlay_network import DEFAULT_SERVICE_RANGE
 from consensus.model.published_port import PublishMode
-from consensus.model.quantity import Duration, duration_s
+from consensus.model.sizes_and_durations import Duration, duration_s
 from consensus.model.workload import PortNumber
 
 UNHEALTHY_THRESHOLD = 3
@@ -119,7 +119,7 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     ports: list[ServicePort] | None = None
     endpoints: list[GivenEndpoint] | None = None
 
-    def given(self) -> dict[str, Any]:
+    def get_changed_settings(self) -> dict[str, Any]:
         """Return the settings that are not None, by name."""
         values = {name: getattr(self, name) for name in ServiceChange.__struct_fields__}
         return {name: value for name, value in values.items() if value is not None}

@@ -14,16 +14,16 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec import Struct, inspect
 
+from consensus.model.address_validation import url_problems
 from consensus.model.build_settings import BuildSettings
 from consensus.model.database_settings import DatabaseSettings
 from consensus.model.domain_settings import API_DOMAIN, DomainSettings
-from consensus.model.image_settings import ImageSettings
-from consensus.model.network import OverlaySettings
+from consensus.model.image_pruning_settings import ImageSettings
 from consensus.model.observability_settings import URL_PATTERN, LoggingSettings, MetricsSettings, TracingSettings
-from consensus.model.scheduling import SchedulerSettings
+from consensus.model.overlay_network import OverlaySettings
+from consensus.model.scheduler_settings import SchedulerSettings
 from consensus.model.second_factor import AuthSettings
-from consensus.model.tls_settings import TlsSettings
-from consensus.model.urls import url_problems
+from consensus.model.trusted_ca_settings import TlsSettings
 from consensus.model.volume_settings import VolumeSettings
 
 Value = bool | int | float | str
@@ -94,7 +94,7 @@ class SettingDefinition(Struct, frozen=True):
     level: int = 1
     is_url: bool = False
 
-    def parsed(self, value: Value) -> Value:
+    def parse_value(self, value: Value) -> Value:
         """Return `value` converted to the setting's type.
 
         Raises:
@@ -111,14 +111,14 @@ class SettingDefinition(Struct, frozen=True):
 
         Unlike `parsed`, this also rejects unusable URLs that earlier versions accepted and may have stored.
         """
-        parsed = self.parsed(value)
+        parsed = self.parse_value(value)
         if self.is_url and isinstance(parsed, str) and "://" in parsed:
             for key, message in url_problems(self.key, parsed, [parsed.partition("://")[0]]):
                 raise ValueError(f"{key}: {message}")
         return parsed
 
 
-def kinds() -> Mapping[str, SettingDefinition]:
+def get_setting_definitions() -> Mapping[str, SettingDefinition]:
     """Return the definitions of all settings by key, in the order of the sections and their fields."""
     return _DEFINITIONS
 
@@ -132,7 +132,7 @@ def read_settings_section(settings: Mapping[str, Setting], section: type[T]) -> 
     for kind in _DEFINITIONS.values():
         if kind.section is section and (setting := settings.get(kind.key)) is not None:
             try:
-                given[kind.key.partition(".")[2]] = kind.parsed(setting.value)
+                given[kind.key.partition(".")[2]] = kind.parse_value(setting.value)
             except ValueError:
                 continue
     return section(**given)

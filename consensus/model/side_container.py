@@ -7,13 +7,13 @@ from typing import Annotated
 
 from msgspec import Meta, field
 
-from consensus.model.container import env_problems, image_problems
+from consensus.model.container_resources import Resources
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.health_check import NO_PORT, HealthCheck
 from consensus.model.image import Architectures, Digest, digest_problems
+from consensus.model.image_and_env_validation import env_problems, image_problems
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import Name
-from consensus.model.resources import Resources
 
 
 class SideContainer(ContainerSettings, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -50,10 +50,10 @@ class SideContainer(ContainerSettings, frozen=True, kw_only=True, forbid_unknown
         yield from digest_problems(self)
         yield from env_problems("env", self.env)
         yield from ((f"resources.{name}", text) for name, text in self.resources.problems())
-        for path, text in self.check_problems(has_tcp_port=False, port_names=port_names):
+        for path, text in self.health_check_problems(has_tcp_port=False, port_names=port_names):
             yield path, "required beside the main container" if text == NO_PORT else text
 
-    def problems_as_init(self) -> Iterator[tuple[str, str]]:
+    def init_container_problems(self) -> Iterator[tuple[str, str]]:
         """Yield (field, message) for each field that is set but not allowed in an init container."""
         for name in ("health_check", "startup_check", "readiness_check", "post_start", "pre_stop"):
             if getattr(self, name) is not None:

@@ -16,10 +16,10 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from consensus.model.app_spec import Port
+from consensus.model.container_resources import Resources
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.http_route import HttpRoute
 from consensus.model.mounts import DataMount
-from consensus.model.resources import Resources
 
 T = TypeVar("T")
 C = TypeVar("C", bound=ContainerSettings)
@@ -67,7 +67,7 @@ def is_keyed_list(field: str) -> bool:
     return field in _LIST_KEYS
 
 
-def split_value(path: Path, value: Any) -> dict[str, Any] | None:
+def split_into_mergeable_parts(path: Path, value: Any) -> dict[str, Any] | None:
     """Split a value into its parts by key. Return None if the value is merged as a whole."""
     if isinstance(value, ContainerSettings | Resources):
         value = asdict(value)
@@ -89,11 +89,11 @@ def split_value(path: Path, value: Any) -> dict[str, Any] | None:
 def _split_comparable_values(path: Path, *values: Any) -> list[dict[str, Any]] | None:
     if len(set(map(type, values))) > 1:
         return None
-    parts = [each for value in values if (each := split_value(path, value)) is not None]
+    parts = [each for value in values if (each := split_into_mergeable_parts(path, value)) is not None]
     return parts or None
 
 
-def list_differences(old: object, new: object, path: Path = ()) -> Iterator[Path]:
+def list_differing_paths(old: object, new: object, path: Path = ()) -> Iterator[Path]:
     """Yield the paths at which two specs differ, ignoring the order of keyed list items."""
     if old == new:
         return
@@ -102,10 +102,10 @@ def list_differences(old: object, new: object, path: Path = ()) -> Iterator[Path
         return
     before, after = parts
     for key in before | after:
-        yield from list_differences(before.get(key, _ABSENT), after.get(key, _ABSENT), (*path, key))
+        yield from list_differing_paths(before.get(key, _ABSENT), after.get(key, _ABSENT), (*path, key))
 
 
-def apply_changes(target: T, old: T, new: T, accepts: Callable[[Path, bool], bool], path: Path = ()) -> T:
+def merge_three_way(target: T, old: T, new: T, accepts: Callable[[Path, bool], bool], path: Path = ()) -> T:
     """Apply the changes between `old` and `new` to `target`, and return the result.
 
     `accepts` is called for each change with the path and a conflict flag, which is true if `target` differs from both
@@ -117,7 +117,7 @@ def apply_changes(target: T, old: T, new: T, accepts: Callable[[Path, bool], boo
         return new if accepts(path, target != old) else target
     own, before, after = parts
     merged = {
-        key: apply_changes(
+        key: merge_three_way(
             own.get(key, _ABSENT), before.get(key, _ABSENT), after.get(key, _ABSENT), accepts, (*path, key)
         )
         for key in own | after | before

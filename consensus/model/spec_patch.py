@@ -18,9 +18,9 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.image import pinned
 from consensus.model.job import JobSpec
-from consensus.model.pattern_errors import reword_regex_error
+from consensus.model.regex_error_messages import reword_regex_error
 from consensus.model.side_container import SideContainer
-from consensus.model.spec_merge import MOUNT_FIELDS, SIDE_FIELDS, Path, is_keyed_list, split_value
+from consensus.model.spec_merge import MOUNT_FIELDS, SIDE_FIELDS, Path, is_keyed_list, split_into_mergeable_parts
 
 C = TypeVar("C", bound=ContainerSettings)
 IDENTITY_FIELDS = ("name", "namespace", "kind")
@@ -28,7 +28,7 @@ IDENTITY_FIELDS = ("name", "namespace", "kind")
 _SPECS = (AppSpec, JobSpec)
 
 
-class FieldValue(Struct, frozen=True):
+class PatchEntry(Struct, frozen=True):
     """One entry of a patch, with `value` in JSON form. None removes a map entry or list item, or resets a field."""
 
     path: Path
@@ -54,11 +54,11 @@ def matches_dotted_name(path: Path, name: str) -> bool:
 
 
 @cache
-def _map_fields(*kinds: type[Struct]) -> Mapping[str, FieldInfo]:
+def _map_struct_fields_by_name(*kinds: type[Struct]) -> Mapping[str, FieldInfo]:
     return {each.name: each for kind in kinds for each in fields(kind)}
 
 
-def _make_default(field: FieldInfo) -> Any:
+def _make_field_default(field: FieldInfo) -> Any:
     return field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
 
 
@@ -72,16 +72,16 @@ def _convert(path: Path, value: Any, kind: Any) -> Any:
         raise InvalidPatch((*path, inner) if inner else path, message[:1].lower() + message[1:]) from None
 
 
-def parse_patch(patch: Mapping[str, Any]) -> list[FieldValue]:
+def parse_patch(patch: Mapping[str, Any]) -> list[PatchEntry]:
     """Parse a patch from its API form into a list of entries. Raises InvalidPatch.
 
     A keyed list is given either as a list of the items to set, or as a map from keys to items, in which null removes an
     item.
     """
-    return list(_parse_patch_fields(patch, (), _map_fields(*_SPECS)))
+    return list(_parse_patch_fields(patch, (), _map_struct_fields_by_name(*_SPECS)))
 
 
-def _parse_patch_fields(patch: Mapping[str, Any], prefix: Path, known: Mapping[str, FieldInfo]) -> Iterator[FieldValue]:
+def _parse_patch_fields(patch: Mapping[str, Any], prefix: Path, known: Mapping[str, FieldInfo]) -> Iterator[PatchEntry]:
     for name, value in patch.items():
         path = (*prefix, name)
         if name not in known or name in IDENTITY_FIELDS:
@@ -89,36 +89,36 @@ def _parse_patch_fields(patch: Mapping[str, Any], prefix: Path, known: Mapping[s
             raise InvalidPatch((*prefix, name[:80]), f"expected one of the fields {choices}")
         field = known[name]
         if value is None and not field.required:
-            yield FieldValue(path)
+            yield PatchEntry(path)
         elif is_keyed_list(name):
             yield from _parse_keyed_list_items(path, value, field.type)
-        elif isinstance(value, dict) and split_value(path, _make_default(field)) is not None:
+        elif isinstance(value, dict) and split_into_mergeable_parts(path, _make_field_default(field)) is not None:
             for key, entry in value.items():
                 _convert(path, {} if entry is None else {key: entry}, field.type)
-                yield FieldValue((*path, key), entry)
+                yield PatchEntry((*path, key), entry)
         else:
-            yield FieldValue(path, msgspec.to_builtins(_convert(path, value, field.type)))
+            yield PatchEntry(path, msgspec.to_builtins(_convert(path, value, field.type)))
 
 
-def _parse_keyed_list_items(path: Path, given: Any, kind: Any) -> Iterator[FieldValue]:
+def _parse_keyed_list_items(path: Path, given: Any, kind: Any) -> Iterator[PatchEntry]:
     if not isinstance(given, dict):
-        items = split_value(path, _convert(path, given, kind)) or {}
-        yield from (FieldValue((*path, key), msgspec.to_builtins(item)) for key, item in items.items())
-        yield from [FieldValue(path)] * (not items)
+        items = split_into_mergeable_parts(path, _convert(path, given, kind)) or {}
+        yield from (PatchEntry((*path, key), msgspec.to_builtins(item)) for key, item in items.items())
+        yield from [PatchEntry(path)] * (not items)
         return
     for key, value in given.items():
         if value is None:
-            yield FieldValue((*path, key))
+            yield PatchEntry((*path, key))
         elif path[-1] in SIDE_FIELDS and isinstance(value, dict) and "name" not in value:
-            yield from _parse_patch_fields(value, (*path, key), _map_fields(SideContainer))
+            yield from _parse_patch_fields(value, (*path, key), _map_struct_fields_by_name(SideContainer))
         else:
-            [(own, item)] = (split_value(path, _convert((*path, key), [value], kind)) or {}).items()
+            [(own, item)] = (split_into_mergeable_parts(path, _convert((*path, key), [value], kind)) or {}).items()
             if own not in (key, key.rpartition("#")[0]):
                 raise InvalidPatch((*path, key), f"expected the key {own[:300]!r} for this item")
-            yield FieldValue((*path, key), msgspec.to_builtins(item))
+            yield PatchEntry((*path, key), msgspec.to_builtins(item))
 
 
-def format_patch(entries: Iterable[FieldValue]) -> dict[str, Any]:
+def format_patch(entries: Iterable[PatchEntry]) -> dict[str, Any]:
     """Convert patch entries to the nested API form. No entry's path may be a prefix of another's."""
     patch: dict[str, Any] = {}
     for each in entries:
@@ -129,7 +129,7 @@ def format_patch(entries: Iterable[FieldValue]) -> dict[str, Any]:
     return patch
 
 
-def combine_patches(old: Iterable[FieldValue], new: Iterable[FieldValue]) -> tuple[FieldValue, ...]:
+def combine_patches(old: Iterable[PatchEntry], new: Iterable[PatchEntry]) -> tuple[PatchEntry, ...]:
     """Return a patch equivalent to `old` followed by `new`. Parent paths come before their children."""
     added = {each.path: each for each in new}
     kept = (each for each in old if not any(each.path[: i + 1] in added for i in range(len(each.path))))
@@ -141,28 +141,28 @@ def get_value_at_path(container: ContainerSettings, path: Path) -> Any:
     """Return the value at `path` in JSON form, or None if there is none."""
     value: Any = container
     for length, key in enumerate(path):
-        value = (split_value(path[:length], value) or {}).get(key)
+        value = (split_into_mergeable_parts(path[:length], value) or {}).get(key)
     return msgspec.to_builtins(value)
 
 
-def list_overridden_paths(container: ContainerSettings, entries: Iterable[FieldValue]) -> Iterator[Path]:
+def list_overridden_paths(container: ContainerSettings, entries: Iterable[PatchEntry]) -> Iterator[Path]:
     """Yield the paths at which the patch overrides an existing value that is not the default."""
-    known = _map_fields(type(container))
+    known = _map_struct_fields_by_name(type(container))
     for each in (each for each in entries if each.value is not None and each.path[0] in known):
-        is_default = getattr(container, each.path[0]) == _make_default(known[each.path[0]])
+        is_default = getattr(container, each.path[0]) == _make_field_default(known[each.path[0]])
         if not is_default and get_value_at_path(container, each.path) not in (None, each.value):
             yield each.path
 
 
-def apply_patch(container: C, entries: Iterable[FieldValue]) -> tuple[C, list[Path]]:
+def apply_patch(container: C, entries: Iterable[PatchEntry]) -> tuple[C, list[Path]]:
     """Apply a patch, and return the patched container and the paths that could not be applied.
 
     A path cannot be applied if the container lacks it, such as an app-only field in a job.
     """
-    by_field: dict[str, list[FieldValue]] = {}
+    by_field: dict[str, list[PatchEntry]] = {}
     for each in entries:
         by_field.setdefault(each.path[0], []).append(each)
-    known, changes, unused = _map_fields(type(container)), dict[str, Any](), list[Path]()
+    known, changes, unused = _map_struct_fields_by_name(type(container)), dict[str, Any](), list[Path]()
     for name, own in by_field.items():
         if name in known:
             changes[name] = _patch_field(getattr(container, name), known[name], own, unused)
@@ -178,16 +178,16 @@ def apply_patch(container: C, entries: Iterable[FieldValue]) -> tuple[C, list[Pa
     return _drop_conflicting_mounts(replace(container, **changes), by_field), unused
 
 
-def _patch_field(value: Any, field: FieldInfo, entries: list[FieldValue], unused: list[Path]) -> Any:
+def _patch_field(value: Any, field: FieldInfo, entries: list[PatchEntry], unused: list[Path]) -> Any:
     if len(entries[0].path) == 1:
         whole, *entries = entries
-        value = _make_default(field) if whole.value is None else msgspec.convert(whole.value, field.type)
+        value = _make_field_default(field) if whole.value is None else msgspec.convert(whole.value, field.type)
     if not entries:
         return value
     if not is_keyed_list(field.name):
         merged = msgspec.to_builtins(value) | {each.path[1]: each.value for each in entries}
         return msgspec.convert({key: each for key, each in merged.items() if each is not None}, field.type)
-    items = split_value((field.name,), value) or {}
+    items = split_into_mergeable_parts((field.name,), value) or {}
     for each in entries:
         key, inner = each.path[1], each.path[2:]
         if not inner and each.value is None:
@@ -195,13 +195,13 @@ def _patch_field(value: Any, field: FieldInfo, entries: list[FieldValue], unused
         elif not inner:
             [items[key]] = msgspec.convert([each.value], field.type)
         elif key in items:
-            items[key], _ = apply_patch(items[key], [FieldValue(inner, each.value)])
+            items[key], _ = apply_patch(items[key], [PatchEntry(inner, each.value)])
         else:
             unused.append(each.path)
     return list(items.values())
 
 
-def _drop_conflicting_mounts(container: C, entries: Mapping[str, list[FieldValue]]) -> C:
+def _drop_conflicting_mounts(container: C, entries: Mapping[str, list[PatchEntry]]) -> C:
     """Remove mounts of other kinds from the container paths at which the patch adds a mount."""
     owners = {each.path[1]: name for name in MOUNT_FIELDS for each in entries.get(name, ()) if each.value is not None}
     if not owners:

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
-from consensus.model.urls import find_host_port_problems
+from consensus.model.address_validation import find_host_port_problems
 
 _LOGIN = r"(?P<user>\w[\w.+-]*)@(?P<host>\[[0-9a-fA-F:.]+\]|\w[\w.-]*)"
 _PATH = r"(?P<path>[\w~/][\w~/.+@=%-]*)"
@@ -43,7 +43,7 @@ class PinnedHostKey(Struct, frozen=True):
     key: str
 
 
-def is_ssh(url: str) -> bool:
+def looks_like_ssh_address(url: str) -> bool:
     """Return whether `url` looks like an SSH address, without validating it."""
     return url.startswith("ssh://") or re.match("[^/:]+@[^/]*:", url) is not None
 

@@ -7,7 +7,7 @@ from typing import Literal
 
 from msgspec import Struct, field
 
-from consensus.model.adoption import Adoption
+from consensus.model.compose_adoption import Adoption
 from consensus.model.deployment import FailedReplica
 from consensus.model.ownership import AuthorRights, Person
 from consensus.model.stack_checkpoint import ReplacedObjects
@@ -247,7 +247,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return SavedDeploy(number=self.number, created_at_s=self.created_at_s, source=self.source)
 
     @property
-    def first_attempt(self) -> int:
+    def first_attempt_number(self) -> int:
         return self.continues or self.number
 
     @property

@@ -14,14 +14,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.database_logins import Engine as Engine
+from consensus.model.database_connections import Engine as Engine
 from consensus.model.database_variables import FALLBACK_PREFIX, expand_variable_references, map_database_variables
 from consensus.model.http_route import HttpRoute
 from consensus.model.mounts import DataMount
-from consensus.model.secret_references import PREFIX, list_references
+from consensus.model.secret_references import PREFIX, assign_reference_names
 from consensus.model.spec_merge import make_route_key
-from consensus.model.spec_patch import FieldValue
-from consensus.model.stack_build import StackBuild
+from consensus.model.spec_patch import PatchEntry
+from consensus.model.stack_build_settings import StackBuild
 
 T = TypeVar("T")
 SETTINGS_SECRET = "hivemind.settings"
@@ -47,7 +47,7 @@ class Variable(Struct, frozen=True, omit_defaults=True):
     overrides_database: bool = False
 
 
-class GitVariables(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class PipelineVariableFields(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The stack variables, in the form of the three corresponding fields of `PipelineStack`."""
 
     variables: dict[str, str] = {}
@@ -55,13 +55,13 @@ class GitVariables(Struct, frozen=True, kw_only=True, omit_defaults=True):
     variables_secret: str | None = None
 
 
-class GitImport(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class ImportedPipelineVariables(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The variables that a git stack's pipeline held when its settings were still in the 0.7.0 format.
 
     `version` is the newest settings version in that format.
     """
 
-    fields: GitVariables
+    fields: PipelineVariableFields
     version: int
 
 
@@ -93,28 +93,28 @@ class ServiceSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     spec: AppSpec | None = None
     database: AddedDatabase | None = None
     extends: str = ""
-    patch: tuple[FieldValue, ...] = ()
+    patch: tuple[PatchEntry, ...] = ()
 
     @property
-    def is_added(self) -> bool:
+    def is_added_through_settings(self) -> bool:
         return self.spec is not None or bool(self.extends)
 
     @property
     def has_schedule(self) -> bool:
         return any(each.path == ("schedule",) and each.value for each in self.patch)
 
-    def list_fields(self) -> list[FieldValue]:
+    def list_field_overrides(self) -> list[PatchEntry]:
         """Return all field overrides as patch entries. Variables remain `Variable` objects, as some are secret."""
         return [
-            *(FieldValue(("env", name), each) for name, each in self.variables.items()),
-            *(FieldValue(("routes", make_route_key(route)), route) for route in self.routes),
-            *(FieldValue(("resources", name), amount) for name, amount in self.resources.items()),
-            *[FieldValue(("replicas",), self.replicas)] * (self.replicas is not None),
+            *(PatchEntry(("env", name), each) for name, each in self.variables.items()),
+            *(PatchEntry(("routes", make_route_key(route)), route) for route in self.routes),
+            *(PatchEntry(("resources", name), amount) for name, amount in self.resources.items()),
+            *[PatchEntry(("replicas",), self.replicas)] * (self.replicas is not None),
             *self.patch,
         ]
 
 
-class Connection(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class DatabaseConnectionRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Records how a service was connected to an added database, and the previous value of `variable`.
 
     Attributes:
@@ -128,7 +128,7 @@ class Connection(Struct, frozen=True, kw_only=True, omit_defaults=True):
     configs: tuple[DataMount, ...] = ()
 
 
-class FileValues(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class OverriddenFileValues(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The original values from a service's files that its settings override.
 
     Attributes:
@@ -145,7 +145,7 @@ class FileValues(Struct, frozen=True, kw_only=True, omit_defaults=True):
     added_ports: tuple[int, ...] = ()
     resources: dict[str, Amount | None] = {}
     replicas: int | None = None
-    connections: dict[str, Connection] = {}
+    connections: dict[str, DatabaseConnectionRecord] = {}
 
 
 class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -171,9 +171,9 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     shared_variables: dict[str, str] = {}
     unreadable: dict[str, str] = {}
     has_all_variables: bool = False
-    git_import: GitImport | None = None
+    git_import: ImportedPipelineVariables | None = None
     services: dict[str, ServiceSettings] = {}
-    hidden: dict[str, FileValues] = {}
+    hidden: dict[str, OverriddenFileValues] = {}
     first_git_variables: dict[str, str] = {}
     retained_images: dict[str, str] = {}
     build: StackBuild = _NO_BUILD
@@ -185,7 +185,7 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def added_services(self) -> frozenset[str]:
         """The names of the services that settings add, including databases."""
-        return frozenset(name for name, each in self.services.items() if each.is_added)
+        return frozenset(name for name, each in self.services.items() if each.is_added_through_settings)
 
     @property
     def plain_variables(self) -> dict[str, str]:
@@ -209,20 +209,20 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return map_database_variables({name: (each.engine, each.variable) for name, each in self.databases.items()})
 
     @property
-    def file_variables(self) -> dict[str, str]:
+    def interpolation_variables(self) -> dict[str, str]:
         """The variables to substitute in the files.
 
         Secret variables are given as references, unless they are too short to hide.
         """
-        known = self.unexpanded_variables
+        known = self.referenceable_variables
         return known | {
             name: expand_variable_references(each.value, known) for name, each in self.variables.items() if each.expands
         }
 
     @property
-    def unexpanded_variables(self) -> dict[str, str]:
-        """The subset of `file_variables` that other stack variables can refer to with ``${NAME}``."""
-        references = {(name, value): key for key, name, value in list_references(self.secret_variables)}
+    def referenceable_variables(self) -> dict[str, str]:
+        """The subset of `interpolation_variables` that other stack variables can refer to with ``${NAME}``."""
+        references = {(name, value): key for key, name, value in assign_reference_names(self.secret_variables)}
 
         def write(name: str, each: Variable) -> str:
             if f"secret_variables.{name}" in self.unreadable:
@@ -239,7 +239,7 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def build_secrets(self) -> dict[str, str]:
         """The values of the build secrets that are set, as services receive them. Secret parts are references."""
-        known = self.file_variables
+        known = self.interpolation_variables
 
         def find(name: str) -> str | None:
             is_own = name in self.variables and self.variables[name].overrides_database
@@ -248,7 +248,7 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return {name: text for name in self.build.secrets if (text := find(name)) is not None}
 
     @property
-    def git_secret_values(self) -> dict[str, str]:
+    def referenced_secret_values(self) -> dict[str, str]:
         """The values of the variables that come from referenced secrets. Git deploys read the files with them."""
         return {
             name: each.value
@@ -257,8 +257,8 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
         }
 
     @property
-    def git_variables(self) -> GitVariables:
-        return GitVariables(
+    def git_variables(self) -> PipelineVariableFields:
+        return PipelineVariableFields(
             variables=self.plain_variables,
             secret_variables={name: each.secret for name, each in self.variables.items() if each.secret},
             variables_secret=self.variables_secret,
@@ -283,7 +283,7 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
             resources=inherit("resources", parent.resources) | own.resources,
         )
 
-    def get_database_connections(self, service: str) -> dict[str, Connection]:
+    def get_database_connections(self, service: str) -> dict[str, DatabaseConnectionRecord]:
         return self.hidden[service].connections if service in self.hidden else {}
 
     def without_routes(self) -> StackSettings:
@@ -294,12 +294,12 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
                 for name, each in self.services.items()
             },
             hidden={name: replace(each, routes=(), added_ports=()) for name, each in self.hidden.items()},
-        ).compact()
+        ).without_empty_entries()
 
-    def compact(self) -> StackSettings:
+    def without_empty_entries(self) -> StackSettings:
         """Return the settings without empty entries."""
         services = {name: each for name, each in self.services.items() if each != _NO_SETTINGS}
-        hidden = {name: each for name, each in self.hidden.items() if each != FileValues()}
+        hidden = {name: each for name, each in self.hidden.items() if each != OverriddenFileValues()}
         # Encoding omits a default only if it is the same object.
         build = _NO_BUILD if self.build == _NO_BUILD else self.build
         return replace(self, services=services, hidden=hidden, build=build)
@@ -311,7 +311,7 @@ _NO_SETTINGS = ServiceSettings()
 def encode_settings(settings: StackSettings) -> bytes:
     """Encode the settings for storage. Referenced secrets are stored by name, without their values."""
     variables = {name: replace(each, value="") if each.secret else each for name, each in settings.variables.items()}
-    stored = replace(settings.compact(), variables=variables, shared_variables={}, unreadable={})
+    stored = replace(settings.without_empty_entries(), variables=variables, shared_variables={}, unreadable={})
     return msgspec.json.encode(stored, order="deterministic")
 
 

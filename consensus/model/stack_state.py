@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec import Struct, field
 
-from consensus.model.adoption import AdoptedProject
+from consensus.model.compose_adoption import AdoptedProject
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeploySource, SavedDeploy
 from consensus.model.stack_rendering import RenderedUpdate, Rendering

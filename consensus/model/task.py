@@ -12,10 +12,10 @@ from collections.abc import Mapping
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from consensus.model.findings import ABOUT_PORTS, FindingKind, Findings, TaskFinding
-from consensus.model.legacy_messages import parse_wait_reason, read_findings
-from consensus.model.namespace import short
-from consensus.model.wait import Wait
+from consensus.model.container_findings import ABOUT_PORTS, FindingKind, Findings, TaskFinding
+from consensus.model.legacy_messages import parse_task_findings, parse_wait_reason
+from consensus.model.namespace import strip_namespace
+from consensus.model.task_wait_reasons import Wait
 
 NETWORK_HOLDER = "_network"
 """The name of the container that holds a replica's network namespace. User-chosen names cannot start with an
@@ -38,7 +38,7 @@ class TaskState(enum.IntEnum):
     LOST = 90
 
     @property
-    def word(self) -> str:
+    def api_name(self) -> str:
         """The lowercase name, as used in the API's `status` field."""
         return self.name.lower()
 
@@ -95,7 +95,7 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
         excused_restarts: the value of `restart_count` just after the last clean exit. A clean exit is exit code 0 after
             a steady run. Restarts up to this count are not failures. 0 below feature level 6.
         listens: whether the replica has listened on a port that other containers can reach. None if this was not
-            checked (consensus/queries/apps/singletons.py).
+            checked (consensus/queries/apps/singleton_services.py).
         ports: the first few TCP ports on which other containers can reach the replica. None if they were not checked
             (consensus/queries/apps/expected_ports.py).
     """
@@ -136,7 +136,7 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def list_findings(self) -> Findings:
         """Return the diagnosed problems, parsing them from the message if an older node reported the status."""
-        return read_findings(self.message) if self.findings is None else self.findings
+        return parse_task_findings(self.message) if self.findings is None else self.findings
 
     def find(self, *kinds: FindingKind) -> TaskFinding | None:
         """Return the first finding of one of these kinds, or None."""
@@ -158,7 +158,7 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return own if service is Health.HEALTHY and own is not Health.NONE else service
 
     @property
-    def has_wrong_port(self) -> bool:
+    def listens_on_wrong_port(self) -> bool:
         """Whether the running program listens on a different port than its routes or published ports target."""
         return self.state is TaskState.RUNNING and self.find(FindingKind.WRONG_PORT) is not None
 
@@ -185,7 +185,7 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return (self.state is TaskState.RUNNING and self.serves) or (self.final and self.state is TaskState.COMPLETED)
 
     @property
-    def has_faulted(self) -> bool:
+    def has_side_container_failed(self) -> bool:
         """Whether this sidecar or init container exited with an error, was restarted or is unhealthy.
 
         Earlier failures of an init container do not count once it has completed.
@@ -260,7 +260,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def awaits_address(self) -> bool:
         """Whether a container of the task is running or may start at any moment, but its address is not yet known."""
         may_run = (
-            self.wanted and not self.is_ended_attempt and not self.status.final
+            self.wanted and not self.is_finished_job_attempt and not self.status.final
         ) or not self.status.state.terminal
         return self.node_id is not None and may_run and self.addresses[0] is None
 
@@ -277,7 +277,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         )
 
     @property
-    def is_ended_attempt(self) -> bool:
+    def is_finished_job_attempt(self) -> bool:
         """Whether this is a finished attempt of a run, which uses no resources except disk space."""
         return bool(self.run) and self.status.state.terminal
 
@@ -287,7 +287,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.status.final and self.status.state is TaskState.COMPLETED
 
     @property
-    def is_restored(self) -> bool:
+    def is_completion_placeholder(self) -> bool:
         """Whether the task is a placeholder for an earlier success of a one-shot app, and never had a container."""
         return self.has_completed and self.node_id is None and self.status.started_at_s is None
 
@@ -298,9 +298,9 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         A failed sidecar or init container makes the task unhealthy, and an unready one makes it unready.
         """
         own = self.status.worst_health
-        if not self.containers or not own.serves or self.blocking_container is None:
+        if not self.containers or not own.serves or self.first_unhealthy_side_container is None:
             return own
-        other = self.containers[self.blocking_container]
+        other = self.containers[self.first_unhealthy_side_container]
         if other.state is TaskState.FAILED or other.worst_health in (Health.UNHEALTHY, Health.FAILED):
             return Health.UNHEALTHY
         return Health.UNREADY if other.worst_health is Health.UNREADY else Health.STARTING
@@ -308,20 +308,22 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def message(self) -> str:
         """The node's explanation of the task's state or health, or "" if there is none."""
-        other = None if self.status.message or not self.containers else self.blocking_container
+        other = None if self.status.message or not self.containers else self.first_unhealthy_side_container
         if other is None or self.status.state is not TaskState.RUNNING:
             return self.status.message
-        return f"{other.lstrip('_')}: {self.containers[other].message or self.containers[other].state.word}"
+        return f"{other.lstrip('_')}: {self.containers[other].message or self.containers[other].state.api_name}"
 
     @property
-    def blocking_container(self) -> str | None:
+    def first_unhealthy_side_container(self) -> str | None:
         """The first init container or sidecar that keeps the task from being healthy."""
         return next((name for name, status in self.containers.items() if not status.lets_replica_serve), None)
 
     @property
     def serving(self) -> bool:
         """Whether the task receives requests."""
-        return self.wanted and self.status.serves and (not self.containers or self.blocking_container is None)
+        return (
+            self.wanted and self.status.serves and (not self.containers or self.first_unhealthy_side_container is None)
+        )
 
     @property
     def is_restarting_cleanly(self) -> bool:
@@ -340,10 +342,10 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         ended = status.state in (TaskState.FAILED, TaskState.COMPLETED) and not status.is_restarting_cleanly
         if ended or status.unexpected_restarts > 0 or self.health is Health.UNHEALTHY:
             return True
-        if status.health is Health.UNREADY and status.has_wrong_port:
+        if status.health is Health.UNREADY and status.listens_on_wrong_port:
             return True
-        return bool(self.containers) and any(other.has_faulted for other in self.containers.values())
+        return bool(self.containers) and any(other.has_side_container_failed for other in self.containers.values())
 
     @property
     def name(self) -> str:
-        return f"{short(self.app)}-{self.slot}"
+        return f"{strip_namespace(self.app)}-{self.slot}"

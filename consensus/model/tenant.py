@@ -16,9 +16,9 @@ from typing import Annotated, Any, Literal
 from msgspec import Meta, Struct, field, structs
 
 from consensus.model.app_spec import AppSpec
+from consensus.model.container_resources import Resources
 from consensus.model.namespace import Name
-from consensus.model.quantity import Memory, catch_parse_problems, format_size, memory_bytes
-from consensus.model.resources import Resources
+from consensus.model.sizes_and_durations import Memory, catch_parse_problems, format_size, memory_bytes
 from consensus.model.workload import WorkloadSpec
 
 Isolation = Literal["soft", "network_only", "hard"]
@@ -75,7 +75,7 @@ class Defaults(Struct, frozen=True, forbid_unknown_fields=True):
     def resources(self) -> Resources:
         return Resources(cpu=self.cpu, memory=self.memory, cpu_limit=self.cpu_limit, memory_limit=self.memory_limit)
 
-    def applied(self, spec: AppSpec) -> AppSpec:
+    def apply_to_spec(self, spec: AppSpec) -> AppSpec:
         """Return `spec` with the defaults applied to each container that has neither a request nor a limit."""
         if all(specifies_cpu(each.resources) and specifies_memory(each.resources) for _, each in spec.containers):
             return spec
@@ -158,16 +158,16 @@ class Use(Struct, frozen=True):
     def __sub__(self, other: Use) -> Use:
         return self._combine_fields(other, operator.sub)
 
-    def times(self, count: int) -> Use:
+    def multiply(self, count: int) -> Use:
         return Use(**{name: count * number for name, number in structs.asdict(self).items()})
 
-    def at_least(self, other: Use) -> Use:
+    def max_with(self, other: Use) -> Use:
         """Return the field-wise maximum of the two usages."""
         return self._combine_fields(other, max)
 
     def exceeds(self, other: Use) -> bool:
         """Return whether any field is greater than in `other`."""
-        return self.at_least(other) != other
+        return self.max_with(other) != other
 
     def _combine_fields(self, other: Use, combine: Callable[[int, int], int]) -> Use:
         return Use(*map(combine, structs.astuple(self), structs.astuple(other)))
@@ -190,7 +190,7 @@ def replica_usage(spec: WorkloadSpec) -> Use:
     """Return a replica's usage: the sum of its concurrent containers, or an init container's if that is more."""
     together = sum((_container_usage(each.resources) for each in spec.sidecars), _container_usage(spec.resources))
     for each in spec.init_containers:
-        together = together.at_least(_container_usage(each.resources))
+        together = together.max_with(_container_usage(each.resources))
     return structs.replace(together, containers=1)
 
 

@@ -16,10 +16,10 @@ from typing import Literal
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from consensus.model.container import HIDDEN
+from consensus.model.image_and_env_validation import HIDDEN
 from consensus.model.mount_passwords import hide_passwords
-from consensus.model.namespace import DEFAULT, short
-from consensus.model.quantity import Memory, memory_bytes
+from consensus.model.namespace import DEFAULT, strip_namespace
+from consensus.model.sizes_and_durations import Memory, memory_bytes
 
 TYPES = ("local", "hostpath", "nfs", "network", "ephemeral", "folder")
 FOLDER_IMAGES = "hivemind-folders/"
@@ -92,7 +92,7 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.access is not None and self.access.guarded
 
     @property
-    def has_password_to_seal(self) -> bool:
+    def has_password_to_encrypt(self) -> bool:
         """Whether `mount_options` contains a plaintext password that can be encrypted.
 
         A password that contains a comma cannot be. Docker treats the text after the comma as another option, so option
@@ -122,7 +122,7 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.type in ("nfs", "network")
 
     @property
-    def is_disguised_bind(self) -> bool:
+    def is_disguised_bind_mount(self) -> bool:
         """Whether the volume names a server, but its options make the kernel mount a local directory instead."""
         options = (self.mount_options or "").split(",")
         return self.is_remote and ("bind" in options or "rbind" in options or self.filesystem == "overlay")
@@ -139,7 +139,7 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def image(self) -> str:
         """The name of the image that holds the files of a `folder` volume."""
-        return f"{FOLDER_IMAGES}{short(self.name)}:latest"
+        return f"{FOLDER_IMAGES}{strip_namespace(self.name)}:latest"
 
     @property
     def is_automatic_snapshot(self) -> bool:

@@ -2,7 +2,7 @@
 
 policy    the replication settings that users request for a volume
 group     volumes that are mounted together. They have one writer node, are snapshotted atomically, and move together.
-mirror    a read-only copy of a group on another node; copy_record.py defines the other kinds of copy
+mirror    a read-only copy of a group on another node; volume_copies.py defines the other kinds of copy
 round     one atomic set of a group's snapshots, sent by the writer to its mirrors. Rounds are not in the Raft state.
 epoch     the log index at which a group's writer, volumes or fence last changed. Mirrors refuse other epochs' rounds.
 fence     a lease, enforced by the writer's kernel, that cuts off the group's containers when it expires
@@ -17,7 +17,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
-from consensus.model.quantity import Duration, catch_parse_problems, duration_s
+from consensus.model.sizes_and_durations import Duration, catch_parse_problems, duration_s
 
 MAX_COPIES = 9
 MAX_LOSS_LIMIT_S = 365 * 86400.0
@@ -70,7 +70,7 @@ class VolumePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.auto_copies and self.pooled and self.copies == 1
 
     @property
-    def needs_pool(self) -> bool:
+    def needs_storage_pool(self) -> bool:
         return self.pooled or self.copies > 1
 
     def problems(self) -> Iterator[tuple[str, str]]:
@@ -118,9 +118,9 @@ class PolicyRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """Yield (field, message) for each validation error that the type annotations cannot catch."""
         # If `max_loss` is omitted, the interval is limited by the volume's current value, which is unknown here.
         base = VolumePolicy(volume="", max_loss_s=MAX_LOSS_LIMIT_S)
-        yield from list(self.list_unreadable()) or self.apply_to(base).problems()
+        yield from list(self.list_invalid_durations()) or self.apply_to(base).problems()
 
-    def list_unreadable(self) -> Iterator[tuple[str, str]]:
+    def list_invalid_durations(self) -> Iterator[tuple[str, str]]:
         for field, value in (("max_loss", self.max_loss), ("sync_interval", self.sync_interval)):
             if value is not None:
                 yield from catch_parse_problems(field, duration_s, value)
@@ -176,7 +176,7 @@ class Mirror(Struct, frozen=True, omit_defaults=True):
     current: bool = False
 
 
-class InSync(Struct, frozen=True):
+class InSyncMirrors(Struct, frozen=True):
     """The mirrors that have every write acknowledged by a route with `durable_responses`. Valid only in `epoch`."""
 
     epoch: int
@@ -199,7 +199,7 @@ class Handover(Struct, frozen=True, kw_only=True, omit_defaults=True):
     stage: Literal["copying", "stopping"] = "copying"
 
 
-class Setback(Struct, frozen=True, kw_only=True):
+class HandoverFailure(Struct, frozen=True, kw_only=True):
     """Why the last handover was abandoned or, if `to` is "", why none can start. `at_s` is Unix time."""
 
     to: str
@@ -281,14 +281,14 @@ class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
     long_lease_s: float = 0.0
     extended_at: int = 0
     handover: Handover | None = None
-    setback: Setback | None = None
+    setback: HandoverFailure | None = None
     failover: Failover | None = None
     promotion: Promotion | None = None
     lag_bounds: dict[str, float] = {}
     no_room: str = ""
     former_addresses: tuple[str, ...] = ()
     lossless_databases: tuple[str, ...] = ()
-    in_sync: InSync | None = None
+    in_sync: InSyncMirrors | None = None
     kept_responses: bool = False
 
     @property
@@ -300,7 +300,7 @@ class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return [mirror.node_id for mirror in self.mirrors]
 
     @property
-    def in_sync_ids(self) -> list[str]:
+    def in_sync_mirror_ids(self) -> list[str]:
         recorded = self.in_sync.node_ids if self.in_sync is not None and self.in_sync.epoch == self.epoch else ()
         return [node_id for node_id in self.mirror_ids if node_id in recorded]
 

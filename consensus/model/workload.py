@@ -11,27 +11,27 @@ from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
 from consensus.model.affinity import parse_affinity
-from consensus.model.container import env_problems, image_problems
+from consensus.model.container_resources import Resources, sum_resources
 from consensus.model.container_settings import ContainerSettings
-from consensus.model.container_values import (
+from consensus.model.container_value_parsers import (
+    get_sysctl_namespace,
     host_address,
     host_name,
     list_item_parse_problems,
     resolver,
     resolver_option,
     search_domain,
-    sysctl_scope,
 )
-from consensus.model.data_mounts import data_mount_problems
-from consensus.model.devices import DeviceNeed, is_cdi_name
+from consensus.model.devices import DeviceRequest, is_cdi_name
 from consensus.model.image import Architectures, Digest, digest_problems, pinned
-from consensus.model.isolation import Isolation, NetworkName, isolation
+from consensus.model.image_and_env_validation import env_problems, image_problems
 from consensus.model.mounts import BindMount, Id, VolumeMount, find_shared_scratch_problems, mount_paths, mount_problems
-from consensus.model.namespace import DEFAULT, Name, Reference, short
+from consensus.model.namespace import DEFAULT, Name, Reference, strip_namespace
+from consensus.model.network_isolation import Isolation, NetworkName, make_container_isolation
 from consensus.model.node import Taint
-from consensus.model.quantity import MAX_BYTES, Duration, catch_parse_problems, duration_s, memory_bytes
-from consensus.model.resources import Resources, sum_resources
+from consensus.model.secret_and_config_mounts import data_mount_problems
 from consensus.model.side_container import SideContainer
+from consensus.model.sizes_and_durations import MAX_BYTES, Duration, catch_parse_problems, duration_s, memory_bytes
 
 _NO_PATHS: frozenset[str] = frozenset()
 PortNumber = Annotated[int, Meta(ge=1, le=65535)]
@@ -160,7 +160,7 @@ class WorkloadSpec(
         """The replicas' network isolation policy; None if they use the host network or no network."""
         if self.network_mode is not None:
             return None
-        return isolation(self.namespace, self.networks, internal=self.internal)
+        return make_container_isolation(self.namespace, self.networks, internal=self.internal)
 
     @property
     def containers(self) -> list[tuple[str, WorkloadSpec | SideContainer]]:
@@ -179,12 +179,12 @@ class WorkloadSpec(
         return frozenset(bind.host_path for _, container in self.containers for bind in container.binds)
 
     @property
-    def device_needs(self) -> tuple[DeviceNeed, ...]:
+    def device_requests(self) -> tuple[DeviceRequest, ...]:
         """The GPUs and CDI devices that a replica's containers request."""
         if not (self.gpus or self.devices or self.init_containers or self.sidecars):
             return ()
         needs = (
-            DeviceNeed(
+            DeviceRequest(
                 container=container.name if prefix else "",
                 names=tuple(filter(is_cdi_name, container.devices)),
                 gpus=container.gpus or 0,
@@ -196,7 +196,7 @@ class WorkloadSpec(
         return tuple(need for need in needs if need.names or need.gpus)
 
     @property
-    def all_volumes(self) -> list[VolumeMount]:
+    def all_volume_mounts(self) -> list[VolumeMount]:
         """The volume mounts of all of a replica's containers."""
         if not (self.init_containers or self.sidecars):
             return self.volumes
@@ -207,7 +207,7 @@ class WorkloadSpec(
         """Whether the spec has a per-replica volume."""
         if not (self.volumes or self.init_containers or self.sidecars):
             return False
-        return any(mount.per_replica for mount in self.all_volumes)
+        return any(mount.per_replica for mount in self.all_volume_mounts)
 
     def resolve_for_replica(self, slot: int) -> Self:
         """Return the spec for replica number `slot`, with per-replica volumes resolved to their actual names."""
@@ -240,16 +240,16 @@ class WorkloadSpec(
         return {}
 
     @property
-    def all_resources(self) -> Resources:
+    def total_replica_resources(self) -> Resources:
         """A replica's resources: the sum over its concurrent containers, or an init container's if that is more."""
         if not (self.init_containers or self.sidecars):
             return self.resources
-        return sum_resources([self.resources, *(each.resources for each in self.sidecars)]).at_least(
+        return sum_resources([self.resources, *(each.resources for each in self.sidecars)]).max_with(
             each.resources for each in self.init_containers
         )
 
     @property
-    def written_volumes(self) -> dict[str, bool | None]:
+    def sharing_by_writable_volume(self) -> dict[str, bool | None]:
         """Maps each writable volume and host path to its `shared` setting, which says whether several containers may
         write to it at once. If its mounts disagree, the most restrictive setting applies.
         """
@@ -260,18 +260,18 @@ class WorkloadSpec(
         return volumes
 
     @cached_property
-    def written_mounts(self) -> dict[str, list[VolumeMount | BindMount]]:
+    def writable_mounts_by_source(self) -> dict[str, list[VolumeMount | BindMount]]:
         """The writable mounts, by host path or by volume name without its namespace. Do not mutate the result."""
         mounts: dict[str, list[VolumeMount | BindMount]] = {}
         for name, mount in self._list_writable_mounts():
-            mounts.setdefault(name if isinstance(mount, BindMount) else short(name), []).append(mount)
+            mounts.setdefault(name if isinstance(mount, BindMount) else strip_namespace(name), []).append(mount)
         return mounts
 
     def _list_writable_mounts(self) -> list[tuple[str, VolumeMount | BindMount]]:
-        mounts: list[tuple[str, VolumeMount | BindMount]] = [(mount.name, mount) for mount in self.all_volumes]
+        mounts: list[tuple[str, VolumeMount | BindMount]] = [(mount.name, mount) for mount in self.all_volume_mounts]
         if self.binds or self.init_containers or self.sidecars:
             binds = (bind for _, container in self.containers for bind in container.binds)
-            mounts += [(bind.host_path, bind) for bind in binds if bind.holds_data]
+            mounts += [(bind.host_path, bind) for bind in binds if bind.may_hold_corruptible_data]
         return [(name, mount) for name, mount in mounts if not mount.read_only]
 
     @property
@@ -307,7 +307,7 @@ class WorkloadSpec(
         """Yield (field path, message) for each validation error that the type annotations cannot catch."""
         yield from super().problems()
         yield from self._network_problems()
-        taken = {short(self.name)}
+        taken = {strip_namespace(self.name)}
         for kind in ("init_containers", "sidecars"):
             for i, container in enumerate(getattr(self, kind)):
                 if container.name in taken:
@@ -316,7 +316,7 @@ class WorkloadSpec(
                 problems = container.problems(port_names=self.tcp_port_names)
                 yield from ((f"{kind}[{i}].{name}", text) for name, text in problems)
                 if kind == "init_containers":
-                    yield from ((f"{kind}[{i}].{name}", text) for name, text in container.problems_as_init())
+                    yield from ((f"{kind}[{i}].{name}", text) for name, text in container.init_container_problems())
         yield from ((f"resources.{name}", text) for name, text in self.resources.problems())
         yield from self._find_total_memory_problems()
         yield from catch_parse_problems("stop_grace_period", duration_s, self.stop_grace_period)
@@ -340,7 +340,7 @@ class WorkloadSpec(
             yield from catch_parse_problems(f"extra_hosts.{host}", host_address, address)
         for name in self.sysctls:
             try:
-                scope = sysctl_scope(name)
+                scope = get_sysctl_namespace(name)
             except ValueError as error:
                 yield "sysctls", str(error)
                 continue

@@ -7,9 +7,9 @@ nodes/              queries about nodes: drains, reboots, removal and cloud mach
 security/           queries about users, object owners, tenant confinement and encrypted values
 stacks/             queries about stacks: deploys, history, git sources, and conflicts between long operations
 volumes/            queries about volumes: writers, mirrors, moves and managed databases
-alerts.py           computes the commands that raise and resolve alerts, to match the observed problems
-future_times.py     finds and corrects stored timestamps that lie in the future because a clock was wrong
-namespaces.py       finds the namespaces that a command touches, and checks the permissions for them
+alert_reconciliation.py  computes the commands that raise and resolve alerts, to match the observed problems
+future_timestamps.py  finds and corrects stored timestamps that lie in the future because a clock was wrong
+namespace_authorization.py  finds the namespaces that a command touches, and checks the permissions for them
 root_causes.py      finds the root cause of a failed deploy or build, and the services and alerts it affects
-runnable_images.py  finds images that no node's engine can run, so that a deploy does not wait for them
+unrunnable_images.py  finds images that no node's engine can run, so that a deploy does not wait for them
 """

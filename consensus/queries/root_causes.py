@@ -15,10 +15,10 @@ from msgspec import Struct
 
 from consensus.model.alert import AlertKind
 from consensus.model.deployment import DeploymentStatus, FailedReplica
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.pipeline_run import CLONE, DEPLOY, IMAGE, PipelineRun, PipelineRunStatus
 from consensus.model.stack_deploy import DeployFailure, ObjectChange, StackDeploy, StackDeployStatus
-from consensus.queries.stacks.git_stacks import find_last_finished_run, find_stack_pipeline, list_newest_runs
+from consensus.queries.stacks.git_stacks import find_last_finished_run, find_stack_pipeline, list_runs_newest_first
 from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from consensus.store.state import State
@@ -79,7 +79,7 @@ def find_unresolved_failure(state: State, stack: str) -> HistoryEntry | None:
     Return None if the latest one did not fail, or while another deploy or build is in progress.
     """
     entries = list_history_entries(state, stack)
-    if not entries or (entries[-1].position is None and not _is_rolling_back(entries)):
+    if not entries or (entries[-1].position is None and not _is_any_deploy_rolling_back(entries)):
         return None
     newest = next(each for each in reversed(entries) if each.position is not None)
     if isinstance(newest.row, StackDeploy) and newest.row.status in UNSUCCESSFUL:
@@ -87,7 +87,7 @@ def find_unresolved_failure(state: State, stack: str) -> HistoryEntry | None:
     if not isinstance(newest.row, PipelineRun) and not newest.row.status.is_final:
         return None
     pipeline = find_stack_pipeline(state, stack)
-    run = None if pipeline is None else next(iter(list_newest_runs(state, pipeline)), None)
+    run = None if pipeline is None else next(iter(list_runs_newest_first(state, pipeline)), None)
     if pipeline is None or run is None or run.status is not PipelineRunStatus.FAILED or run.deployed_by:
         return None
     if newest.row is not run and pipeline.running_commit is not None and pipeline.running_commit.is_rollback:
@@ -95,7 +95,7 @@ def find_unresolved_failure(state: State, stack: str) -> HistoryEntry | None:
     return next((each for each in reversed(entries) if each.run is run), None)
 
 
-def _is_rolling_back(entries: Sequence[HistoryEntry]) -> bool:
+def _is_any_deploy_rolling_back(entries: Sequence[HistoryEntry]) -> bool:
     return any(each.row.status is StackDeployStatus.ROLLING_BACK for each in entries)
 
 
@@ -138,7 +138,13 @@ def _find_deploy_root_cause(state: State, row: StackDeploy) -> RootCause:
             last_lines=() if replica is None else drop_repeated_crash_output(replica.last_lines),
         )
     names = {each.name for each in own}
-    first = min(own, key=lambda each: (_is_dependency_failure(each), bool(names & _list_dependencies(row, each.name))))
+    first = min(
+        own,
+        key=lambda each: (
+            _is_dependency_failure(each),
+            bool(names & _list_transitive_service_dependencies(row, each.name)),
+        ),
+    )
     service, reason = first.name, _SUBJECT.sub("", first.message)
     # Only the first few failures are stored, so the dependency may have none of its own.
     if found := _DEPENDENCY.search(reason):
@@ -147,7 +153,8 @@ def _find_deploy_root_cause(state: State, row: StackDeploy) -> RootCause:
     waiting = {each.name for each in own if _is_dependency_failure(each)} | {
         each.name
         for each in row.changes
-        if service in _list_dependencies(row, each.name) and not _has_passed_dependencies(state, row, each)
+        if service in _list_transitive_service_dependencies(row, each.name)
+        and not _has_passed_dependencies(state, row, each)
     }
     # A dependent service without a container has only run into its deadline.
     blocked = waiting - {service, *(each.name for each in own if each.name in failed and each.replicas)}
@@ -188,12 +195,12 @@ def _is_dependency_failure(failure: DeployFailure) -> bool:
     return _DEPENDENCY.search(failure.message) is not None
 
 
-def _list_dependencies(row: StackDeploy, name: str) -> set[str]:
+def _list_transitive_service_dependencies(row: StackDeploy, name: str) -> set[str]:
     """Return the services on which one of the deploy's services depends, directly or through others."""
     found, unvisited = set[str](), [name]
     while unvisited:
         spec = row.objects.apps.get(unvisited.pop())
-        new = {short(each.app) for each in spec.depends_on} - found if spec is not None else set()
+        new = {strip_namespace(each.app) for each in spec.depends_on} - found if spec is not None else set()
         found |= new
         unvisited += new
     return found
@@ -212,7 +219,7 @@ def _has_passed_dependencies(state: State, row: StackDeploy, change: ObjectChang
     return not tasks or any(task.node_id is not None for task in tasks)
 
 
-def list_consequent_alerts(state: State, entry: HistoryEntry, cause: RootCause) -> list[str]:
+def list_alerts_caused_by_failure(state: State, entry: HistoryEntry, cause: RootCause) -> list[str]:
     """Return the ids of the raised alerts that are only consequences of this history entry's failure."""
     found = list(_list_service_alerts(state, entry.row, cause)) if isinstance(entry.row, StackDeploy) else []
     pipeline = None if entry.run is None else state.pipelines.get(entry.run.pipeline)

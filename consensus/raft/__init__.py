@@ -8,28 +8,30 @@ Create a `RaftNode` with `RaftLinks`, which carry its messages, and a `StateMach
 **The node, on trio**
 
 - `node`: `RaftNode`, which runs the core and offers proposals, read barriers and membership changes.
-- `view`, `state_transfer`: base classes of `RaftNode`, for read-only status and for state export and import.
+- `node_status`, `state_transfer`: base classes of `RaftNode`, for read-only status and for state export and import.
 - `tick_loop`: runs a tick (one pass of the core's event processing) when a timer is due or input has arrived.
-- `proposal`, `waiting`: the outcome of a proposal, and waiting for the results of ticks without polling.
-- `links`: the Protocols that a caller implements. `config`, `errors`, `metrics`: settings, exceptions and counters.
+- `proposal`, `wait_primitives`: the outcome of a proposal, and waiting for the results of ticks without polling.
+- `interfaces`: the Protocols that a caller implements. `config`, `errors`, `metrics`: settings, exceptions and
+  counters.
 
 **The core, which does no I/O itself**
 
 - `core`: `Core` dispatches each message to its handler and orders the work of a tick.
 - `corrections`: mixins that implement the Raft protocol, replacing or extending PySyncObj's version.
-- `library`, `library_types`, `codec`: PySyncObj's private interface, its types, and msgpack instead of pickle.
+- `pysyncobj_adapter`, `pysyncobj_types`, `pickle_replacement`: PySyncObj's private interface, its types, and msgpack
+  instead of pickle.
 - `messages`: message formats and their validation. `transport`: PySyncObj's transport interface on `RaftLinks`.
-- `relays`: routing through other voters during a partial partition.
+- `relay_routes`: routing through other voters during a partial partition.
 - `follower_progress`: the leader's replication state for one follower. `voter_set`: the voters at each log index.
 
 **Storage**
 
-- `storage`: opens the data directory and cross-checks its files. `offline`: tools for a stopped node's files.
-- `journal`: the in-memory log and its pending writes. `durability`, `flush_thread`: group commit and its thread.
-- `journal_segments`, `segment`, `record`: the on-disk log: its directory, one segment file, and one entry.
-- `journal_mark`: records how much of the log is durable. `commit_mark`: records how much is committed.
-- `votes`: the persistent term and vote.
-- `one_file_journal`: migrates the single-file log of earlier versions.
+- `storage`: opens the data directory and cross-checks its files. `offline_tools`: tools for a stopped node's files.
+- `journal`: the in-memory log and its pending writes. `group_commit`, `flush_thread`: group commit and its thread.
+- `journal_segments`, `segment`, `log_record`: the on-disk log: its directory, one segment file, and one entry.
+- `durable_length_file`: records how much of the log is durable. `commit_index_file`: records how much is committed.
+- `vote_file`: the persistent term and vote.
+- `legacy_journal_migration`: migrates the single-file log of earlier versions.
 - `snapshot`, `snapshot_store`: the snapshot file, and its transfer to followers.
 - `durable_file`: atomic file replacement with corruption detection.
 
@@ -47,6 +49,9 @@ Create a `RaftNode` with `RaftLinks`, which carry its messages, and a `StateMach
 - There is no periodic tick: the tick loop sleeps until `Core.next_tick_s`.
 - The voter set is derived from the log alone. A separate copy could disagree with the log after a crash.
 """
+
+from consensus.raft.interfaces import LinkReceiver, RaftLinks, StateMachine
+from consensus.raft.node_status import LeadershipStatus
 
 from .config import RaftConfig
 from .errors import (
@@ -68,20 +73,18 @@ from .errors import (
     StorageMisused,
     TransferFailed,
 )
-from .links import LinkReceiver, RaftLinks, StateMachine
-from .metrics import LATENCY_BUCKETS_S, Latencies, RaftMetrics
-from .node import Applied, RaftNode
-from .view import Leadership
+from .metrics import LATENCY_BUCKETS_S, HistogramSnapshot, RaftMetrics
+from .node import AppliedProposal, RaftNode
 
 __all__ = [
     "LATENCY_BUCKETS_S",
-    "Applied",
+    "AppliedProposal",
     "ApplyFailed",
     "BarrierFailed",
     "ChangeRefused",
     "EntryTooLarge",
-    "Latencies",
-    "Leadership",
+    "HistogramSnapshot",
+    "LeadershipStatus",
     "LinkReceiver",
     "NotLeader",
     "NotRunning",

@@ -11,16 +11,17 @@ from typing import Any
 
 import structlog
 
+from consensus.raft.corrections.leadership_transfer import LeadershipTransfer
+from consensus.raft.corrections.learner_replication import LearnerReplication
+from consensus.raft.pysyncobj_types import FAIL_REASON, LEADER, Callback, Message, Node
+
 from .corrections.applying import ApplyMixin
-from .corrections.commitment import Commitment
+from .corrections.commitment import CommitAndQuorumMixin
 from .corrections.compaction import Compaction
 from .corrections.elections import Elections
-from .corrections.fan_out import LearnerReplication
-from .corrections.log_matching import LogMatching
-from .corrections.membership import Membership
+from .corrections.log_matching import AppendEntriesReceiver
+from .corrections.membership import VoterChangeMixin
 from .corrections.relaying import Relaying
-from .corrections.transfer import LeadershipTransfer
-from .library_types import FAIL_REASON, LEADER, Callback, Message, Node
 from .messages import is_well_formed
 from .voter_set import VoterSet
 
@@ -30,12 +31,12 @@ _INBOX_MAX = 10_000
 
 class Core(
     Elections,
-    LogMatching,
+    AppendEntriesReceiver,
     LearnerReplication,
-    Commitment,
+    CommitAndQuorumMixin,
     LeadershipTransfer,
     ApplyMixin,
-    Membership,
+    VoterChangeMixin,
     Compaction,
     Relaying,
 ):
@@ -64,7 +65,7 @@ class Core(
     def on_link_refused(self, node_id: str) -> None:
         """Handle a refused reconnection to a node. If it is the leader, suspect that its process has exited."""
         if Node(node_id) == self._getLeader():
-            self.suspect_leader()
+            self.schedule_early_election()
 
     def _onTick(self, timeToWait: float = 0.0) -> None:
         """Run one tick, replacing PySyncObj's: handle messages, commit, replicate, and apply entries.
@@ -75,7 +76,7 @@ class Core(
         self.wants_pump = False
         if self._inbox:
             self._handle_queued_messages()
-        self.elect()
+        self.start_election_if_due()
         self.advance_commit()
         if self._has_commands:
             self._checkCommandsToApply()
@@ -87,7 +88,7 @@ class Core(
             if self._SyncObj__raftState != LEADER and self.is_voter():
                 # Start the sync before applying: the leader needs it to commit new entries, but does not wait for this
                 # node to apply older ones.
-                self.durability.begin()
+                self.durability.start_flush()
             self._SyncObj__applyLogEntries()
             self.compact_if_due()
         if self._SyncObj__raftState == LEADER and self._SyncObj__readonlyNodes:
@@ -133,13 +134,13 @@ class Core(
         kind = message["type"]
         if kind not in ("learner", "relay_request"):
             # Learner and relay requests open a return link only if this node leads, or can relay for the sender.
-            self.transport.hear(node)
+            self.transport.record_contact(node)
         match kind:
             # From the leader to a follower.
             case "append_entries":
                 if self.accept_leader(node, message):
                     self.record_leader_durable_index(node, message)
-                    self.on_append(node, message)
+                    self.on_append_entries(node, message)
             case "snapshot_chunk":
                 if self.accept_leader(node, message):
                     self.on_snapshot_chunk(node, message)
@@ -172,9 +173,9 @@ class Core(
             case "relay_offer":
                 self.on_relay_offer(node, message)
             case "relay":
-                self.on_relay(node, message)
+                self.forward_relay_message(node, message)
             case "relayed":
-                self.on_relayed(message)
+                self.on_relayed_message(message)
             case _:
                 raise AssertionError(f"no case handles messages of type {kind}")
 
@@ -191,7 +192,7 @@ class Core(
             if leads:
                 self._append_command(*queued)
             else:
-                self.answer(queued[1], None, FAIL_REASON.NOT_LEADER)
+                self.call_proposal_callback(queued[1], None, FAIL_REASON.NOT_LEADER)
             if self.clock() >= end_s:
                 self.wants_pump = True
                 break
@@ -202,7 +203,7 @@ class Core(
     def _append_command(self, command: bytes, callback: Callback) -> None:
         change = self._SyncObj__parseChangeClusterRequest(command)
         if change is not None and not self._SyncObj__changeCluster(change):
-            self.answer(callback, None, FAIL_REASON.REQUEST_DENIED)
+            self.call_proposal_callback(callback, None, FAIL_REASON.REQUEST_DENIED)
             return
         index, term = self.journal.last.index + 1, self._SyncObj__raftCurrentTerm
         self.journal.add(command, index, term)
@@ -255,11 +256,11 @@ class Core(
         if self._isLeader() or now_s - self._greeted_s < period_s:
             return
         is_voter = self.is_voter()
-        is_fresh = self.contact_age_s < (self.settings.leader_fallback_s if is_voter else 2 * period_s)
+        is_fresh = self.leader_contact_age_s < (self.settings.leader_fallback_s if is_voter else 2 * period_s)
         if is_fresh and (is_voter or self._getLeader() is not None):
             return
         self._greeted_s = now_s
-        for node_id in self.transport.reachable():
+        for node_id in self.transport.list_reachable_voters():
             self.transport.send(Node(node_id), {"type": "learner", "last_log_index": self.journal.last.index})
 
     def _on_learner_announcement(self, node: Node, message: Message) -> None:

@@ -14,7 +14,8 @@ import zlib
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from ..durable import sync_directory
+from consensus.atomic_files import sync_directory
+
 from .errors import StorageDamaged
 
 _SEAL = struct.Struct("<8sQI")
@@ -46,7 +47,7 @@ def write_checksummed(path: Path, magic: bytes, parts: Sequence[bytes]) -> None:
     replace_durably(path, [_SEAL.pack(magic, sum(map(len, parts)), checksum), *parts])
 
 
-def write_sealed_chunks(path: Path, magic: bytes, pieces: Iterable[bytes]) -> int:
+def write_checksummed_chunks(path: Path, magic: bytes, pieces: Iterable[bytes]) -> int:
     """Atomically replace `path` with a checksummed file, streaming a payload that is too large for memory. Return the
     payload's length.
 

@@ -14,9 +14,9 @@ from queue import Empty, SimpleQueue
 
 import trio
 
-from .journal import Flush
+from .journal import FlushBatch
 
-FlushResult = tuple[Flush, BaseException | None]
+FlushResult = tuple[FlushBatch, BaseException | None]
 
 
 class FlushThread:
@@ -25,9 +25,9 @@ class FlushThread:
     After each flush, `ended(flush, error)` is called in the event loop. That callback must not raise.
     """
 
-    def __init__(self, ended: Callable[[Flush, BaseException | None], None]) -> None:
+    def __init__(self, ended: Callable[[FlushBatch, BaseException | None], None]) -> None:
         self._ended = ended
-        self._flushes: SimpleQueue[Flush | None] = SimpleQueue()
+        self._flushes: SimpleQueue[FlushBatch | None] = SimpleQueue()
         self._loop_waits = False
         self._results: SimpleQueue[FlushResult] = SimpleQueue()
         self._turn = threading.Lock()
@@ -36,10 +36,10 @@ class FlushThread:
         self._thread = threading.Thread(target=self._run, name="raft-flush", daemon=True)
         self._thread.start()
 
-    def submit(self, flush: Flush) -> None:
+    def submit(self, flush: FlushBatch) -> None:
         self._flushes.put(flush)
 
-    def run_blocking(self, flush: Flush, patience_s: float) -> FlushResult | None:
+    def run_blocking(self, flush: FlushBatch, patience_s: float) -> FlushResult | None:
         """Submit a flush, and block the event loop for up to `patience_s` seconds waiting for it.
 
         Return the result, in which case `ended` is not called, or None if the flush is still running. A short flush
@@ -68,7 +68,7 @@ class FlushThread:
                 error = raised
             self._deliver_result(flush, error)
 
-    def _deliver_result(self, flush: Flush, error: BaseException | None) -> None:
+    def _deliver_result(self, flush: FlushBatch, error: BaseException | None) -> None:
         with self._turn:
             if self._loop_waits:
                 self._loop_waits = False

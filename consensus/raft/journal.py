@@ -12,20 +12,21 @@ from typing import overload
 
 import msgspec
 
+from consensus.raft.log_record import Entry
+from consensus.raft.vote_file import TermAndVote
+
 from .journal_segments import JournalSegments
-from .record import Entry
-from .votes import Votes
 
 
-class _Append(msgspec.Struct):
+class _AppendEntries(msgspec.Struct):
     entries: list[Entry]
 
 
-class _Truncate(msgspec.Struct, frozen=True):
+class _TruncateLogTail(msgspec.Struct, frozen=True):
     last_index: int
 
 
-class _DropPrefix(msgspec.Struct, frozen=True):
+class _DropLogPrefix(msgspec.Struct, frozen=True):
     first_index: int
 
 
@@ -33,19 +34,19 @@ class _ResetLog(msgspec.Struct, frozen=True):
     base: Entry
 
 
-_Change = _Append | _Truncate | _DropPrefix | _ResetLog
+_Change = _AppendEntries | _TruncateLogTail | _DropLogPrefix | _ResetLog
 _SMALL_ENTRIES = 4
 
 
-class Flush:
+class FlushBatch:
     """A batch of log changes that are written and synced together. `run` blocks, and can be retried."""
 
     def __init__(
         self,
         segments: JournalSegments,
         changes: list[_Change],
-        keep_votes: Callable[[Votes], None],
-        votes: Votes | None,
+        keep_votes: Callable[[TermAndVote], None],
+        votes: TermAndVote | None,
         revision: int,
     ) -> None:
         self._segments = segments
@@ -60,7 +61,7 @@ class Flush:
         if self._votes is not None or len(self._changes) != 1:
             return False
         change = self._changes[0]
-        return isinstance(change, _Append) and len(change.entries) <= _SMALL_ENTRIES
+        return isinstance(change, _AppendEntries) and len(change.entries) <= _SMALL_ENTRIES
 
     def run(self) -> None:
         """Write and sync the changes. On `OSError`, unwritten changes are kept for a retry."""
@@ -69,11 +70,11 @@ class Flush:
             self._votes = None
         while self._changes:
             match self._changes[0]:
-                case _Append(entries):
+                case _AppendEntries(entries):
                     self._segments.append(entries)
-                case _Truncate(last_index):
+                case _TruncateLogTail(last_index):
                     self._segments.truncate(last_index)
-                case _DropPrefix(first_index):
+                case _DropLogPrefix(first_index):
                     self._segments.drop(first_index)
                 case _ResetLog(base):
                     self._segments.restart(base)
@@ -92,7 +93,11 @@ class Journal:
     """
 
     def __init__(
-        self, segments: JournalSegments, entries: Sequence[Entry], votes: Votes, keep_votes: Callable[[Votes], None]
+        self,
+        segments: JournalSegments,
+        entries: Sequence[Entry],
+        votes: TermAndVote,
+        keep_votes: Callable[[TermAndVote], None],
     ) -> None:
         self._segments = segments
         self._entries = list(entries)
@@ -114,11 +119,11 @@ class Journal:
         entry = Entry(command, idx, term)
         self._entries.append(entry)
         self._bytes += len(command)
-        if self._changes and isinstance(last := self._changes[-1], _Append):
+        if self._changes and isinstance(last := self._changes[-1], _AppendEntries):
             last.entries.append(entry)
             self.revision += 1
         else:
-            self._queue_change(_Append([entry]))
+            self._queue_change(_AppendEntries([entry]))
         self.added(entry)
 
     def deleteEntriesFrom(self, entryFrom: int) -> None:
@@ -130,7 +135,7 @@ class Journal:
         last_index = self._entries[-1].index
         self.durable_index = min(self.durable_index, last_index)
         self._flushing_index = min(self._flushing_index, last_index)
-        self._queue_change(_Truncate(last_index))
+        self._queue_change(_TruncateLogTail(last_index))
         self.cut(last_index)
 
     def deleteEntriesTo(self, entryTo: int) -> None:
@@ -139,7 +144,7 @@ class Journal:
             return
         self._bytes -= sum(len(entry.command) for entry in self._entries[:entryTo])
         del self._entries[:entryTo]
-        self._queue_change(_DropPrefix(self._entries[0].index))
+        self._queue_change(_DropLogPrefix(self._entries[0].index))
 
     @overload
     def __getitem__(self, item: int) -> Entry: ...
@@ -158,7 +163,7 @@ class Journal:
         return self._votes.voted_for
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
-        self._votes = Votes(term, votedForNodeId)
+        self._votes = TermAndVote(term, votedForNodeId)
         self._votes_dirty = True
         self.revision += 1
 
@@ -207,15 +212,15 @@ class Journal:
         return self._bytes
 
     @property
-    def segments(self) -> int:
+    def segment_count(self) -> int:
         """The number of segments on disk."""
         return self._segments.count
 
-    def at(self, index: int) -> Entry:
-        """Return the entry at this log index. `holds(index)` must be true."""
+    def entry_at(self, index: int) -> Entry:
+        """Return the entry at this log index. `has_index(index)` must be true."""
         return self._entries[index - self._entries[0].index]
 
-    def read(self, index: int, count: int, enough_bytes: int) -> list[Entry]:
+    def read_entries(self, index: int, count: int, enough_bytes: int) -> list[Entry]:
         """Return up to `count` entries starting at `index`, stopping once their size reaches `enough_bytes`.
 
         `index` must not be before the first entry.
@@ -228,22 +233,22 @@ class Journal:
                 return entries[:number]
         return entries
 
-    def holds(self, index: int) -> bool:
+    def has_index(self, index: int) -> bool:
         return self._entries[0].index <= index <= self._entries[-1].index
 
     @property
-    def dirty(self) -> bool:
+    def has_unflushed_changes(self) -> bool:
         return self.revision != self.durable_revision
 
-    def begin_flush(self) -> Flush:
-        """Move all queued changes into a `Flush`. Run it and pass it to `flushed` before starting another."""
+    def begin_flush(self) -> FlushBatch:
+        """Move all queued changes into a `FlushBatch`. Run it and pass it to `mark_flushed` before starting another."""
         votes = self._votes if self._votes_dirty else None
-        flush = Flush(self._segments, self._changes, self._keep_votes, votes, self.revision)
+        flush = FlushBatch(self._segments, self._changes, self._keep_votes, votes, self.revision)
         self._changes, self._votes_dirty = [], False
         self._flushing_index = self._entries[-1].index
         return flush
 
-    def flushed(self, flush: Flush) -> None:
+    def mark_flushed(self, flush: FlushBatch) -> None:
         """Record that the changes in `flush` are durable."""
         self.durable_revision = flush.revision
         self.durable_index = max(self.durable_index, self._flushing_index)

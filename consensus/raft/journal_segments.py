@@ -4,7 +4,7 @@ A record never spans two segments. A segment is synced before the next one is cr
 torn tail, which is truncated. Corruption anywhere else is an error. Segments are removed in an order that leaves no gap
 in the log after a crash.
 
-Use `create_segments` and `open_segments`. All methods block, and only one thread may call them at a time.
+Use `create_segmented_log` and `open_segmented_log`. All methods block, and only one thread may call them at a time.
 """
 
 from __future__ import annotations
@@ -16,10 +16,11 @@ from pathlib import Path
 
 import structlog
 
-from ..durable import sync_directory
+from consensus.atomic_files import sync_directory
+from consensus.raft.durable_length_file import DurableLengthWriter, read_durable_length
+from consensus.raft.log_record import Entry, encode_record
+
 from .errors import StorageDamaged
-from .journal_mark import JournalMark, read_high_water_mark
-from .record import Entry, encode_record
 from .segment import (
     HEADER_BYTES,
     Segment,
@@ -51,7 +52,7 @@ class JournalSegments:
         self._segment_bytes = segment_bytes
         self._synced = segments[-1].length
         self._descriptor = os.open(segment_path(folder, segments[-1].number), os.O_RDWR)
-        self._mark = JournalMark(folder)
+        self._mark = DurableLengthWriter(folder)
         self._newest = newest
         self.keep_newest: Callable[[int], None] = lambda number: None
         self.syncs = 0
@@ -78,7 +79,7 @@ class JournalSegments:
             if not (records := self._encode_fitting_records(rest)):
                 self._start_next_segment()
                 continue
-            self._write(records)
+            self._write_records(records)
             del rest[: len(records)]
 
     def _encode_fitting_records(self, entries: Sequence[Entry]) -> list[bytes]:
@@ -92,7 +93,7 @@ class JournalSegments:
             records.append(record)
         return records
 
-    def _write(self, records: list[bytes]) -> None:
+    def _write_records(self, records: list[bytes]) -> None:
         tail, data, written = self._segments[-1], memoryview(b"".join(records)), 0
         while written < len(data):
             written += os.pwrite(self._descriptor, data[written:], tail.length + written)
@@ -110,11 +111,11 @@ class JournalSegments:
         descriptor = os.open(segment_path(self._folder, segments[-1].number), os.O_RDWR)
         os.close(self._descriptor)
         self._descriptor, self._segments, self._synced = descriptor, segments, synced
-        self._sync_high_water_mark()
+        self._sync_durable_length()
 
     def sync(self) -> None:
         """Make all appended entries durable."""
-        self._persist_newest_number(self._segments[-1].number)
+        self._persist_last_segment_number(self._segments[-1].number)
         if self._synced != self._segments[-1].length:
             os.fdatasync(self._descriptor)
             self._synced = self._segments[-1].length
@@ -132,7 +133,7 @@ class JournalSegments:
         tail = kept[-1]
         length = tail.length_up_to(last_index)
         # First lower the recorded lengths. Otherwise the shorter log would look damaged after a crash.
-        self._persist_newest_number(tail.number)
+        self._persist_last_segment_number(tail.number)
         self._mark.write(tail.number, min(length, self._synced) if len(kept) == self.count else length)
         self._mark.sync()
         self._remove([segment.number for segment in reversed(self._segments[len(kept) :])])
@@ -167,17 +168,17 @@ class JournalSegments:
             # Sync after each removal: otherwise a power cut could leave a gap in the log.
             sync_directory(self._folder)
 
-    def _persist_newest_number(self, number: int) -> None:
+    def _persist_last_segment_number(self, number: int) -> None:
         if number != self._newest:
             self.keep_newest(number)
             self._newest = number
 
-    def _sync_high_water_mark(self) -> None:
+    def _sync_durable_length(self) -> None:
         self._mark.write(self._segments[-1].number, self._synced)
         self._mark.sync()
 
 
-def create_segments(folder: Path, entries: Sequence[Entry], segment_bytes: int = SEGMENT_BYTES) -> None:
+def create_segmented_log(folder: Path, entries: Sequence[Entry], segment_bytes: int = SEGMENT_BYTES) -> None:
     """Create a new log in a temporary directory, then durably replace `folder` with it."""
     fresh = folder.with_name(folder.name + ".new")
     shutil.rmtree(fresh, ignore_errors=True)
@@ -187,7 +188,7 @@ def create_segments(folder: Path, entries: Sequence[Entry], segment_bytes: int =
     try:
         log.append(entries)
         log.sync()
-        log._sync_high_water_mark()
+        log._sync_durable_length()
     finally:
         log.close()
     sync_directory(fresh)
@@ -196,7 +197,7 @@ def create_segments(folder: Path, entries: Sequence[Entry], segment_bytes: int =
     sync_directory(folder.parent)
 
 
-def open_segments(
+def open_segmented_log(
     folder: Path, segment_bytes: int = SEGMENT_BYTES, newest: int = 0
 ) -> tuple[JournalSegments, list[Entry]]:
     """Open a log and read its entries. A torn tail is truncated with a warning.
@@ -207,8 +208,8 @@ def open_segments(
     Raises:
         StorageDamaged: a segment is missing, or damaged in a part that was durable.
     """
-    marked_number, marked_length = read_high_water_mark(folder)
-    numbers, replaced = _list_segment_numbers(folder, max(marked_number, newest))
+    marked_number, marked_length = read_durable_length(folder)
+    numbers, replaced = _list_current_and_stale_segments(folder, max(marked_number, newest))
     segments, entries = list[Segment](), list[Entry]()
     for number in numbers[:-1]:
         segment, in_segment = read_complete_segment(folder, number)
@@ -236,7 +237,7 @@ def open_segments(
     return log, entries
 
 
-def _list_segment_numbers(folder: Path, marked: int) -> tuple[list[int], list[int]]:
+def _list_current_and_stale_segments(folder: Path, marked: int) -> tuple[list[int], list[int]]:
     """Return the numbers of the current segments, and of leftover segments that `restart` superseded.
 
     Raises:

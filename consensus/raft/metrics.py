@@ -20,11 +20,11 @@ class Histogram:
         self._counts[bisect_left(LATENCY_BUCKETS_S, latency_s)] += 1
         self._sum_s += latency_s
 
-    def freeze(self) -> Latencies:
-        return Latencies(tuple(self._counts), self._sum_s)
+    def freeze(self) -> HistogramSnapshot:
+        return HistogramSnapshot(tuple(self._counts), self._sum_s)
 
 
-class Latencies(Struct, frozen=True):
+class HistogramSnapshot(Struct, frozen=True):
     """A snapshot of a `Histogram`. The counts are not cumulative."""
 
     counts: tuple[int, ...]
@@ -38,9 +38,9 @@ class RaftMetrics(Struct, frozen=True, kw_only=True):
     """Number of elections that this node has started."""
     proposals: int
     proposals_failed: int
-    commit_latency: Latencies
+    commit_latency: HistogramSnapshot
     """Time from proposing an entry to applying it, measured at the leader."""
-    sync_latency: Latencies
+    sync_latency: HistogramSnapshot
     """The duration of a flush: writes and fdatasync."""
     journal_bytes: int
     journal_entries: int

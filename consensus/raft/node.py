@@ -12,12 +12,17 @@ import msgspec
 import structlog
 import trio
 
+from consensus.raft.commit_index_file import CommitMarkWriter
+from consensus.raft.group_commit import GroupCommitter
+from consensus.raft.interfaces import RaftLinks, StateMachine
+from consensus.raft.log_record import REGULAR
+from consensus.raft.node_status import NO_LEADERSHIP, LeadershipStatus
+from consensus.raft.pysyncobj_types import Node
 from consensus.raft.tick_loop import TickLoop
+from consensus.raft.wait_primitives import ConditionWaiters, WaitableCounter
 
-from .commit_mark import CommitMark
 from .config import RaftConfig
 from .core import Core
-from .durability import Durability
 from .errors import (
     ApplyFailed,
     BarrierFailed,
@@ -27,20 +32,15 @@ from .errors import (
     StorageFull,
     TransferFailed,
 )
-from .library_types import Node
-from .links import RaftLinks, StateMachine
 from .proposal import Proposal
-from .record import REGULAR
 from .state_transfer import StateTransfer
 from .storage import Storage, create_storage, has_identity, open_storage
 from .transport import make_transport_factory
-from .view import NO_LEADERSHIP, Leadership
-from .waiting import ConditionWaiters, WaitableCounter
 
 _log = structlog.get_logger()
 
 
-class Applied(msgspec.Struct, frozen=True):
+class AppliedProposal(msgspec.Struct, frozen=True):
     """The result of a successful proposal: its log index and the state machine's return value."""
 
     index: int
@@ -79,7 +79,7 @@ class RaftNode(StateTransfer):
         self.may_relay: Callable[[], bool] = lambda: True
         """Returns whether every node's version supports message relaying (`corrections.relaying`)."""
         self._storage: Storage | None = None
-        self._mark: CommitMark | None = None
+        self._mark: CommitMarkWriter | None = None
         self._pump: TickLoop
         """The tick loop. Initialised whenever `_core` is set."""
         self._applied = WaitableCounter()
@@ -89,7 +89,7 @@ class RaftNode(StateTransfer):
     # First start.
 
     @property
-    def has_state(self) -> bool:
+    def is_data_dir_initialised(self) -> bool:
         """Whether the data directory is already initialised. If so, call neither `found` nor `join_as_learner`."""
         return has_identity(self._data_dir)
 
@@ -109,7 +109,7 @@ class RaftNode(StateTransfer):
         """
         self._hints |= set(voters) - {self.node_id}
         if self._core is not None:
-            self._core.transport.hint(self._hints)
+            self._core.transport.add_leader_hints(self._hints)
             self._core.pump_soon()
 
     # Running.
@@ -124,15 +124,15 @@ class RaftNode(StateTransfer):
             StorageError: the files cannot be used.
             OSError: the disk fails.
         """
-        storage = await trio.to_thread.run_sync(self._open)
+        storage = await trio.to_thread.run_sync(self._open_storage)
         try:
             marked = await trio.to_thread.run_sync(storage.read_commit_index)
             if storage.snapshot is not None:
                 (await trio.to_thread.run_sync(self._fsm.load, storage.snapshot.state))()
                 storage.snapshot = None
-            durability = Durability(storage.journal)
+            durability = GroupCommitter(storage.journal)
             core = self._make_core(storage, durability, marked)
-            self._mark = CommitMark(self._data_dir, storage.journal, marked, self._config.commit_mark_s)
+            self._mark = CommitMarkWriter(self._data_dir, storage.journal, marked, self._config.commit_mark_s)
             self._pump = pump = TickLoop(core, self._publish_tick_results)
             durability.flushed, core.pump_soon = self._on_flush, pump.request_tick
             async with trio.open_nursery() as nursery:
@@ -140,7 +140,7 @@ class RaftNode(StateTransfer):
                 self._core, self._storage = core, storage
                 self._links.listen(self)
                 core.transport.start()
-                core.transport.hint(self._hints)
+                core.transport.add_leader_hints(self._hints)
                 nursery.start_soon(durability.run)
                 nursery.start_soon(self._persist_voters)
                 self._publish_tick_results()
@@ -159,20 +159,20 @@ class RaftNode(StateTransfer):
             storage.close()
 
     def _on_flush(self) -> None:
-        self._pump.flushed()
+        self._pump.on_flush_finished()
         self._advance_commit_mark()
 
     def _advance_commit_mark(self) -> None:
         if self._mark is not None:
             self._mark.advance(self.commit_index)
 
-    def _open(self) -> Storage:
+    def _open_storage(self) -> Storage:
         if self._first_voters is not None:
             create_storage(self._data_dir, self.node_id, self._first_voters)
             self._first_voters = None
         return open_storage(self._data_dir, self.node_id, self._config.segment_bytes)
 
-    def _make_core(self, storage: Storage, durability: Durability, commit_index: int) -> Core:
+    def _make_core(self, storage: Storage, durability: GroupCommitter, commit_index: int) -> Core:
         core = Core(
             node_id=self.node_id,
             config=self._config,
@@ -198,17 +198,17 @@ class RaftNode(StateTransfer):
         core = self._core
         self._applied.advance(0 if core is None else core.raftLastApplied)
         self._advance_commit_mark()
-        self._confirmed.check()
+        self._confirmed.wake_satisfied_waiters()
         leadership = NO_LEADERSHIP if core is None else self._read_leadership(core)
         if leadership != self._leadership:
             self._leadership = leadership
             self._leadership_changed.set()
             self._leadership_changed = trio.Event()
 
-    def _read_leadership(self, core: Core) -> Leadership:
+    def _read_leadership(self, core: Core) -> LeadershipStatus:
         leader = core._getLeader()
         voters = core.committed_voters
-        return Leadership(
+        return LeadershipStatus(
             leader_id=None if leader is None else leader.id,
             is_leader=core._isLeader(),
             term=core.raftCurrentTerm,
@@ -234,11 +234,11 @@ class RaftNode(StateTransfer):
 
     # LinkReceiver: events of the links.
 
-    def message(self, node_id: str, body: Any) -> None:
+    def on_message(self, node_id: str, body: Any) -> None:
         if self._core is not None:
             self._core.receive(node_id, body)
             if self._core.is_other_voter(node_id):
-                self._pump.step()
+                self._pump.tick_inline()
             else:
                 # There may be hundreds of learners, so their messages are handled together.
                 self._core.pump_soon()
@@ -270,7 +270,7 @@ class RaftNode(StateTransfer):
         """Return once this node has applied the entry `index`."""
         await self._applied.wait(index)
 
-    async def wait_leadership_change(self, seen: Leadership) -> Leadership:
+    async def wait_leadership_change(self, seen: LeadershipStatus) -> LeadershipStatus:
         """Wait until the leadership status differs from `seen`, and return the new status."""
         while self._leadership == seen:
             await self._leadership_changed.wait()
@@ -278,7 +278,7 @@ class RaftNode(StateTransfer):
 
     # Operations of the leader.
 
-    async def propose(self, entry: bytes, *, timeout_s: float) -> Applied:
+    async def propose(self, entry: bytes, *, timeout_s: float) -> AppliedProposal:
         """Append `entry` to the log, and return once this node has applied it.
 
         Raises:
@@ -286,27 +286,27 @@ class RaftNode(StateTransfer):
             OutcomeUnknown: the entry may have been applied, or may be later.
             ApplyFailed: the state machine raised an error.
         """
-        core, began_s = self._accept(entry), time.monotonic()
+        core, began_s = self._check_can_propose(entry), time.monotonic()
         answer = self._queue_proposal(core, entry, timeout_s)
         if core.is_quiet():
             # The node is idle, so send the entry now instead of waiting for the next event loop iteration.
-            self._pump.step()
+            self._pump.tick_inline()
         else:
             # The next tick sends it in a batch with the other proposals of this event loop iteration.
             core.pump_soon()
         await answer.over.wait()
         return self._finish_proposal(answer, began_s, timeout_s)
 
-    async def propose_batch(self, entries: Sequence[bytes], *, timeout_s: float) -> list[Applied | RaftError]:
+    async def propose_batch(self, entries: Sequence[bytes], *, timeout_s: float) -> list[AppliedProposal | RaftError]:
         """Propose a batch of independent entries, and return each entry's result or exception.
 
         Raises:
             ProposalRefused: none of the entries was proposed. The subclass says why.
         """
-        core, began_s = self._accept(max(entries, key=len, default=b"")), time.monotonic()
+        core, began_s = self._check_can_propose(max(entries, key=len, default=b"")), time.monotonic()
         answers = [self._queue_proposal(core, entry, timeout_s) for entry in entries]
         core.pump_soon()
-        outcomes: list[Applied | RaftError] = []
+        outcomes: list[AppliedProposal | RaftError] = []
         for answer in answers:
             if not answer.over.is_set():
                 await answer.over.wait()
@@ -317,7 +317,7 @@ class RaftNode(StateTransfer):
                 outcomes.append(error.with_traceback(None))
         return outcomes
 
-    def _accept(self, entry: bytes) -> Core:
+    def _check_can_propose(self, entry: bytes) -> Core:
         """Check that `entry` may be proposed now, and return the core. Raises `ProposalRefused`."""
         if len(entry) > self._config.entry_bytes_max:
             raise EntryTooLarge(len(entry), self._config.entry_bytes_max)
@@ -330,13 +330,13 @@ class RaftNode(StateTransfer):
         core._applyCommand(REGULAR + entry, answer)
         return answer
 
-    def _finish_proposal(self, answer: Proposal, began_s: float, timeout_s: float) -> Applied:
+    def _finish_proposal(self, answer: Proposal, began_s: float, timeout_s: float) -> AppliedProposal:
         index, result = answer.get_outcome(timeout_s)
         self._proposals_failed -= 1
         self._commit_latency.add(time.monotonic() - began_s)
         if isinstance(result, ApplyFailed):
             raise result
-        return Applied(index, result)
+        return AppliedProposal(index, result)
 
     async def add_voter(self, node_id: str, *, timeout_s: float) -> None:
         """Promote a learner to voter, and wait until the change is committed.
@@ -355,17 +355,17 @@ class RaftNode(StateTransfer):
     async def _change_voter_set(self, kind: Literal["add", "rem"], node_id: str, timeout_s: float) -> None:
         core = self._require_leader()
         with trio.move_on_after(timeout_s):
-            await self._confirmed.wait(lambda: core.is_settled() or not core._isLeader())
+            await self._confirmed.wait(lambda: core.has_applied_own_term() or not core._isLeader())
         core = self._require_leader()
         answer = self._make_proposal(core, timeout_s)
-        core.propose_change(kind, node_id, answer)
+        core.propose_voter_change(kind, node_id, answer)
         core.pump_soon()
         await answer.over.wait()
         answer.get_outcome(timeout_s)
 
     def _make_proposal(self, core: Core, timeout_s: float) -> Proposal:
         answer = Proposal(core)
-        self._pump.set_timeout(timeout_s, answer.over)
+        self._pump.set_event_after(timeout_s, answer.over)
         return answer
 
     def send_commit(self, node_id: str) -> None:
@@ -430,7 +430,7 @@ class RaftNode(StateTransfer):
         core.begin_transfer(successor)
         core.pump_soon()
         try:
-            with trio.move_on_after(timeout_s + 2 * self.flush_s):
+            with trio.move_on_after(timeout_s + 2 * self.flush_duration_s):
                 await self._confirmed.wait(lambda: not core._isLeader())
                 return
             raise TransferFailed(f"no voter took over within {timeout_s} s")

@@ -9,6 +9,8 @@ from typing import Any
 
 import trio
 
+from consensus.raft.pysyncobj_types import FAIL_REASON
+
 from .core import Core
 from .errors import (
     ChangeRefused,
@@ -18,7 +20,6 @@ from .errors import (
     ProposalTimeout,
     QueueFull,
 )
-from .library_types import FAIL_REASON
 
 
 class Proposal:

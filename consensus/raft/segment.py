@@ -14,9 +14,10 @@ from pathlib import Path
 
 import msgspec
 
+from consensus.raft.log_record import Entry, encode_record, infer_durable_length, read_records
+
 from .durable_file import replace_durably
 from .errors import StorageDamaged
-from .record import Entry, encode_record, infer_durable_length, read_records
 
 _HEADER = struct.Struct("<8sQQQI")
 _MAGIC = b"HMSEGMT1"
@@ -60,7 +61,7 @@ def create_segment(folder: Path, number: int, entries: Sequence[Entry], *, first
     """Write a segment durably. Replaces a file of the same number."""
     segment = Segment(number, first_index, restarts, [])
     body = _MAGIC, number, first_index, restarts
-    parts = [_HEADER.pack(*body, _checksum(number, first_index, restarts))]
+    parts = [_HEADER.pack(*body, _header_checksum(number, first_index, restarts))]
     for entry in entries:
         # Each record may declare all earlier records durable, because the file is written atomically.
         parts.append(encode_record(entry, segment.length))
@@ -126,14 +127,14 @@ def _decode_header(folder: Path, number: int, data: bytes) -> Segment:
     if len(data) < HEADER_BYTES:
         raise StorageDamaged(path, f"the file is truncated ({len(data)} bytes)", folder.parent)
     magic, number_in_header, first_index, restarts, checksum = _HEADER.unpack(data)
-    if magic != _MAGIC or _checksum(number_in_header, first_index, restarts) != checksum:
+    if magic != _MAGIC or _header_checksum(number_in_header, first_index, restarts) != checksum:
         raise StorageDamaged(path, "its header is damaged", folder.parent)
     if number_in_header != number:
         raise StorageDamaged(path, f"it is segment {number_in_header} by its header", folder.parent)
     return Segment(number, first_index, bool(restarts), [])
 
 
-def _checksum(number: int, first_index: int, restarts: bool) -> int:
+def _header_checksum(number: int, first_index: int, restarts: bool) -> int:
     return zlib.crc32(struct.pack("<QQQ", number, first_index, restarts))
 
 

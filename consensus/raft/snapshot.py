@@ -9,9 +9,10 @@ from pathlib import Path
 
 import msgspec
 
-from .durable_file import read_checksummed, rename_durably, verify_checksummed, write_sealed_chunks
+from consensus.raft.log_record import NO_OP, Entry
+
+from .durable_file import read_checksummed, rename_durably, verify_checksummed, write_checksummed_chunks
 from .errors import StorageDamaged
-from .record import NO_OP, Entry
 from .voter_set import VoterSet
 
 _MAGIC = b"HMSNAPS1"
@@ -44,7 +45,7 @@ def make_snapshot_base_entry(header: SnapshotHeader) -> Entry:
 def write_snapshot(path: Path, header: SnapshotHeader, state: Iterable[bytes]) -> int:
     """Durably replace the snapshot file with the chunks in `state`. Blocks, and returns the size in bytes."""
     head = msgspec.msgpack.encode(header)
-    return write_sealed_chunks(path, _MAGIC, itertools.chain([_LENGTH.pack(len(head)) + head], state))
+    return write_checksummed_chunks(path, _MAGIC, itertools.chain([_LENGTH.pack(len(head)) + head], state))
 
 
 def read_snapshot(path: Path) -> Snapshot:

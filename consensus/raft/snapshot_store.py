@@ -90,7 +90,7 @@ class SnapshotStore:
         """Make a received snapshot the newest one; see `IncomingSnapshot.install`."""
         return receiving.install(self.path)
 
-    def adopt(self, path: Path) -> None:
+    def install_validated_file(self, path: Path) -> None:
         """Durably install `path`, which the caller has validated, as the snapshot file. Blocks."""
         rename_durably(path, self.path)
 

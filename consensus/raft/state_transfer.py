@@ -7,14 +7,15 @@ from pathlib import Path
 
 import trio
 
+from consensus.raft.interfaces import StateMachine
+from consensus.raft.node_status import RaftNodeStatus
+
 from .core import Core
 from .errors import NotRunning
-from .links import StateMachine
 from .snapshot import SnapshotHeader, write_snapshot
-from .view import NodeView
 
 
-class StateTransfer(NodeView):
+class StateTransfer(RaftNodeStatus):
     """Base class of `RaftNode` that implements state export and replacement."""
 
     _fsm: StateMachine

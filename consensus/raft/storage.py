@@ -16,17 +16,18 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
-from ..durable import sync_directory
-from .commit_mark import read_commit_mark, write_commit_mark
+from consensus.atomic_files import sync_directory
+from consensus.raft.commit_index_file import read_commit_mark, write_commit_mark
+from consensus.raft.legacy_journal_migration import convert_one_file_journal
+from consensus.raft.log_record import NO_OP, Entry
+from consensus.raft.vote_file import TermAndVote, create_vote_file, load_vote_file
+
 from .errors import StorageDamaged, StorageMisused
 from .journal import Journal
-from .journal_segments import SEGMENT_BYTES, JournalSegments, create_segments, open_segments
-from .one_file_journal import convert_one_file_journal
-from .record import NO_OP, Entry
+from .journal_segments import SEGMENT_BYTES, JournalSegments, create_segmented_log, open_segmented_log
 from .snapshot import Snapshot, make_snapshot_base_entry, read_snapshot
 from .snapshot_store import SnapshotStore
 from .voter_set import Identity, VoterHistory, VoterSet, decode_change, load_identity, save_identity
-from .votes import Votes, load_votes, save_votes
 
 
 class Storage:
@@ -58,7 +59,7 @@ class Storage:
     def read_commit_index(self) -> int:
         """Return the index of the newest entry in the log that is known to be committed."""
         index, term = read_commit_mark(self._data_dir)
-        is_in_log = self.journal.holds(index) and self.journal.at(index).term == term
+        is_in_log = self.journal.has_index(index) and self.journal.entry_at(index).term == term
         return max(self.applied_index, index if is_in_log else 0)
 
     @property
@@ -98,14 +99,14 @@ def create_storage(data_dir: Path, node_id: str, voters: Sequence[str]) -> None:
     if not used and _has_log(data_dir):
         # An interrupted first start leaves an empty log. Allow it to be retried.
         convert_one_file_journal(data_dir, data_dir / "log", SEGMENT_BYTES)
-        segments, entries = open_segments(data_dir / "log")
+        segments, entries = open_segmented_log(data_dir / "log")
         segments.close()
         used = len(entries) > 1
     if used:
         raise StorageMisused(f"{data_dir} already has a node's files; start that node without bootstrapping or joining")
-    save_votes(data_dir / "votes", Votes())
+    create_vote_file(data_dir / "votes", TermAndVote())
     write_commit_mark(data_dir, 0, 0)
-    create_segments(data_dir / "log", [Entry(NO_OP, 1, 0)])
+    create_segmented_log(data_dir / "log", [Entry(NO_OP, 1, 0)])
     save_identity(data_dir / "identity", Identity(node_id, tuple(sorted(voters))))
     sync_directory(data_dir.parent)
 
@@ -119,7 +120,7 @@ def open_storage(data_dir: Path, node_id: str, segment_bytes: int = SEGMENT_BYTE
     """
     lock = _lock(data_dir)
     try:
-        return _open_locked(data_dir, node_id, lock, segment_bytes)
+        return _open_locked_data_dir(data_dir, node_id, lock, segment_bytes)
     except BaseException:
         os.close(lock)
         raise
@@ -140,12 +141,12 @@ def _lock(data_dir: Path) -> int:
     return lock
 
 
-def _open_locked(data_dir: Path, node_id: str, lock: int, segment_bytes: int) -> Storage:
-    identity = _identity(data_dir, node_id)
-    votes = load_votes(data_dir / "votes")
+def _open_locked_data_dir(data_dir: Path, node_id: str, lock: int, segment_bytes: int) -> Storage:
+    identity = _load_and_check_identity(data_dir, node_id)
+    votes = load_vote_file(data_dir / "votes")
     snapshot = _read_snapshot_if_present(data_dir / "snapshot")
     convert_one_file_journal(data_dir, data_dir / "log", segment_bytes)
-    segments, entries = open_segments(data_dir / "log", segment_bytes, votes.segment)
+    segments, entries = open_segmented_log(data_dir / "log", segment_bytes, votes.segment)
     segments.keep_newest = votes.save_segment_number
     try:
         entries = _align_log_with_snapshot(data_dir, snapshot, segments, entries)
@@ -157,7 +158,7 @@ def _open_locked(data_dir: Path, node_id: str, lock: int, segment_bytes: int) ->
     return Storage(data_dir, lock, journal, voters, snapshot, identity)
 
 
-def _identity(data_dir: Path, node_id: str) -> Identity:
+def _load_and_check_identity(data_dir: Path, node_id: str) -> Identity:
     path = data_dir / "identity"
     try:
         identity = load_identity(path)

@@ -10,8 +10,9 @@ from collections.abc import Callable
 
 import trio
 
+from consensus.raft.wait_primitives import Deadlines, InterruptibleSleep
+
 from .core import Core
-from .waiting import Deadlines, InterruptibleSleep
 
 
 class TickLoop:
@@ -24,7 +25,7 @@ class TickLoop:
         self._deadlines = Deadlines()
         self._failure: Exception | None = None
         self._stepping_s = 0.0
-        """Time spent in ticks since `run` last woke up. Limits the inline ticks of `step`."""
+        """Time spent in ticks since `run` last woke up. Limits the inline ticks of `tick_inline`."""
 
     async def run(self) -> None:
         """Run ticks until cancelled. Re-raises any error of a tick."""
@@ -41,9 +42,9 @@ class TickLoop:
 
     def request_tick(self) -> None:
         """Request a tick in the next event loop iteration."""
-        self._alarm.ring()
+        self._alarm.interrupt()
 
-    def step(self) -> None:
+    def tick_inline(self) -> None:
         """Run a tick inline, to react to a voter's message or a finished flush without an event loop round trip.
 
         If inline ticks have already used `step_slice_s` since the last scheduled tick, only request a tick instead: a
@@ -64,15 +65,15 @@ class TickLoop:
         elif core.news_due_s > core.clock():
             self._alarm.wake_by(core.news_due_s)
 
-    def flushed(self) -> None:
+    def on_flush_finished(self) -> None:
         """Handle a finished flush: on the leader, tick, because entries may now be committed.
 
         A follower needs no tick, as its held responses have already been sent.
         """
         if self._core._isLeader():
-            self.step()
+            self.tick_inline()
 
-    def set_timeout(self, timeout_s: float, over: trio.Event) -> None:
+    def set_event_after(self, timeout_s: float, over: trio.Event) -> None:
         """Set the event `over` after `timeout_s`, unless it has been set by then."""
         deadline_s = self._core.clock() + timeout_s
         self._deadlines.add(deadline_s, over)
@@ -84,5 +85,5 @@ class TickLoop:
         began_s = time.monotonic()
         core._onTick()
         self._stepping_s += time.monotonic() - began_s
-        core.durability.begin()
+        core.durability.start_flush()
         self._observe()

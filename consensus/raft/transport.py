@@ -12,11 +12,12 @@ from typing import Any, Protocol
 
 from pysyncobj.transport import Transport
 
-from .durability import Durability
+from consensus.raft.group_commit import GroupCommitter
+from consensus.raft.interfaces import RaftLinks
+from consensus.raft.pysyncobj_types import Message, Node
+from consensus.raft.relay_routes import RelayRoutes
+
 from .journal import Journal
-from .library_types import Message, Node
-from .links import RaftLinks
-from .relays import RelayRoutes
 
 _DURABLE_MESSAGE_TYPES = frozenset({"response_vote", "request_vote"})
 """Message types that are held back until the sender's term and vote are durable."""
@@ -27,7 +28,7 @@ class RaftCoreView(Protocol):
 
     node_id: str
     journal: Journal
-    durability: Durability
+    durability: GroupCommitter
     clock: Callable[[], float]
 
     @property
@@ -91,11 +92,11 @@ class LinkTransport(Transport):  # type: ignore[misc]
         if kind == "next_node_idx" and not self._voters <= self._up:
             message["unlinked"] = sorted(self._voters - self._up)
         if kind in _DURABLE_MESSAGE_TYPES or (kind == "next_node_idx" and self._acks_unsynced_entries(message)):
-            self._raft.durability.hold(lambda: self._send_if_term_unchanged(term, node, message))
+            self._raft.durability.call_when_durable(lambda: self._send_if_term_unchanged(term, node, message))
             return True
-        return self._route(node.id, message)
+        return self._send_directly_or_by_relay(node.id, message)
 
-    def _route(self, node_id: str, message: Message) -> bool:
+    def _send_directly_or_by_relay(self, node_id: str, message: Message) -> bool:
         if (relay := self.relays.by_target.get(node_id)) is None:
             return self._links.send(node_id, message)
         envelope = {"type": "relay", "to": node_id, "body": message, "from_term": message["from_term"]}
@@ -107,7 +108,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
 
     def _send_if_term_unchanged(self, term: int, node: Node, message: Message) -> None:
         if self._raft.raftCurrentTerm == term:
-            self._route(node.id, message)
+            self._send_directly_or_by_relay(node.id, message)
 
     def destroy(self) -> None:
         """Close all links."""
@@ -116,7 +117,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
 
     # Links to non-voters: guests, and hints (nodes that may know the leader).
 
-    def hear(self, node: Node) -> None:
+    def record_contact(self, node: Node) -> None:
         """Record a message from `node`, and keep a link open for responding to it."""
         if node.id in self._voters:
             return
@@ -128,19 +129,19 @@ class LinkTransport(Transport):  # type: ignore[misc]
         """Replicate to `node`, unless it is a voter."""
         if node.id in self._voters:
             return
-        self.hear(node)
+        self.record_contact(node)
         self._learners.add(node.id)
         if self._is_reachable(node.id) and node not in self._raft.readonlyNodes:
             self._onReadonlyNodeConnected(node)
 
-    def hint(self, voters: set[str]) -> None:
+    def add_leader_hints(self, voters: set[str]) -> None:
         """Keep links to the nodes in `voters` too, because they may know the leader."""
         for node_id in voters - self._hints - {self._raft.node_id}:
             if node_id not in self._voters and node_id not in self._guests:
                 self._links.connect(node_id)
         self._hints |= voters - {self._raft.node_id}
 
-    def reachable(self) -> set[str]:
+    def list_reachable_voters(self) -> set[str]:
         """Return the voters and hinted nodes that are reachable, directly or through a relay."""
         return {node_id for node_id in self._voters | self._hints if self._is_reachable(node_id)}
 
@@ -171,15 +172,15 @@ class LinkTransport(Transport):  # type: ignore[misc]
     def list_linked_voters(self) -> list[str]:
         return sorted(self._voters & self._up)
 
-    def list_unlinked(self) -> set[str]:
+    def list_unlinked_nodes(self) -> set[str]:
         """Return the voters and learners to which this node has no link."""
         return (self._voters | self._learners) - self._up
 
-    def add_route(self, node_id: str, relay: str) -> None:
-        if self.relays.accept(node_id, relay, self._raft.clock()):
+    def add_relay_route(self, node_id: str, relay: str) -> None:
+        if self.relays.accept_offer(node_id, relay, self._raft.clock()):
             self._report_connected(node_id)
 
-    def expire_routes(self) -> None:
+    def expire_relay_routes(self) -> None:
         for node_id in self.relays.expire(self._up, self._raft.clock()):
             if node_id not in self._up:
                 self._onNodeDisconnected(Node(node_id))
@@ -191,7 +192,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
 
     def link_up(self, node_id: str) -> None:
         self._up.add(node_id)
-        self.expire_routes()
+        self.expire_relay_routes()
         self._report_connected(node_id)
 
     def _report_connected(self, node_id: str) -> None:
@@ -202,7 +203,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
 
     def link_down(self, node_id: str) -> None:
         self._up.discard(node_id)
-        self.expire_routes()
+        self.expire_relay_routes()
         if not self._is_reachable(node_id):
             self._onNodeDisconnected(Node(node_id))
 

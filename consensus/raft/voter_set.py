@@ -14,9 +14,10 @@ from typing import Literal
 
 import msgspec
 
+from consensus.raft.log_record import MEMBERSHIP
+
 from .durable_file import read_checksummed, write_checksummed
 from .errors import StorageDamaged
-from .record import MEMBERSHIP
 
 _MAGIC = b"HMVOTER1"
 
@@ -39,7 +40,7 @@ def make_voter_change(voters: VoterSet, kind: Literal["add", "rem"], node_id: st
     return VoterChange(kind, node_id, tuple(sorted(after))) if after else None
 
 
-def encode_change(change: VoterChange) -> bytes:
+def encode_voter_change(change: VoterChange) -> bytes:
     """Encode a membership change as a log command."""
     return MEMBERSHIP + msgspec.msgpack.encode(change)
 
@@ -74,7 +75,7 @@ class VoterHistory:
     def append(self, index: int, voters: Sequence[str]) -> None:
         self._steps.append((index, tuple(sorted(voters))))
 
-    def cut(self, last_index: int) -> None:
+    def truncate_after(self, last_index: int) -> None:
         """Drop the voter sets after `last_index`, because the log was truncated there."""
         self._steps[1:] = [step for step in self._steps[1:] if step[0] <= last_index]
 
@@ -83,7 +84,7 @@ class VoterHistory:
         base = (index, self.at(index))
         self._steps = [base, *(step for step in self._steps if step[0] > index)]
 
-    def restart(self, index: int, voters: Sequence[str]) -> None:
+    def reset_to_snapshot(self, index: int, voters: Sequence[str]) -> None:
         """Reset the history to the voter set of an installed snapshot."""
         self._steps = [(index, tuple(sorted(voters)))]
 

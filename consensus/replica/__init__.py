@@ -3,12 +3,12 @@
 background_proposals.py  proposes the daemon's background commands, once or with retries
 acme_challenges.py  serves responses to ACME HTTP-01 challenges from the replica
 row_repair.py     offline repair that removes a row which crashes every daemon
-events.py         the history of the last 10,000 cluster events
+event_history.py  the history of the last 10,000 cluster events
 failed_entry.py   describes a log entry that the state machine cannot apply
 fingerprint.py    the incremental state hash that detects diverged replicas
-follow.py         resumable streams of cluster events
+event_stream.py   resumable streams of cluster events
 proposer.py       proposes commands from any node, forwarding them to the leader
-restoring.py      converts a backup's state into the initial state of a new cluster
+backup_restore.py  converts a backup's state into the initial state of a new cluster
 row_encoding.py   a row encoding that stays stable when the row's struct gains fields
 snapshot.py       the snapshot format of the state machine
 state_machine.py  the state machine, which applies the log's entries

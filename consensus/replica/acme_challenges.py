@@ -20,7 +20,7 @@ Further requests for unknown tokens fail immediately.
 _TOKEN = re.compile(r"[A-Za-z0-9_-]{1,256}")
 
 
-class AcmeChallenges:
+class AcmeChallengeResponder:
     """Looks up challenge responses, waiting briefly for unknown tokens in case the order is still replicating."""
 
     def __init__(self, fsm: StateMachine) -> None:
@@ -41,7 +41,7 @@ class AcmeChallenges:
         try:
             with trio.move_on_after(WAIT_S):
                 while (found := self._get_responses_by_token().get(token)) is None:
-                    await self._fsm.watch.wait_past(self._fsm.watch.index)
+                    await self._fsm.watch.wait_past_index(self._fsm.watch.index)
         finally:
             self._waiting -= 1
         return found

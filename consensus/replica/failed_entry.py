@@ -46,7 +46,7 @@ class _EntryHeader(Struct, frozen=True):
     command: _CommandTag
 
 
-def describe_failure(index: int, entry: Entry | bytes, error: Exception) -> FailedEntry:
+def describe_failed_entry(index: int, entry: Entry | bytes, error: Exception) -> FailedEntry:
     """Describe the failure of the entry at `index`. Pass the raw bytes as `entry` if decoding failed."""
     if isinstance(entry, bytes) and isinstance(error, msgspec.DecodeError):
         # Safe to show: msgspec's messages contain type and field names, but no values except tags and enums.

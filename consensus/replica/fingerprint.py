@@ -19,7 +19,7 @@ from typing import Any
 from msgspec import Struct
 
 from consensus.outcomes import AnyOutcome
-from consensus.replica.row_encoding import encode_stored
+from consensus.replica.row_encoding import encode_with_stable_headers
 from consensus.store.state import State
 
 HASH_BYTES = 16
@@ -32,13 +32,13 @@ class Fingerprint(Struct, frozen=True):
     rows: int = 0
     chain: bytes = b""
 
-    def advance(self, index: int, data: bytes, outcome: AnyOutcome | None, rows: int) -> Fingerprint:
+    def after_entry(self, index: int, data: bytes, outcome: AnyOutcome | None, rows: int) -> Fingerprint:
         """Return the fingerprint after the entry `data` was applied with `outcome`.
 
         If a command is split over several entries, `outcome` is None for all but the last.
         """
         link = (self.chain, index, outcome, rows.to_bytes(HASH_BYTES, "little"))
-        chain = hashlib.blake2b(encode_stored(link), digest_size=HASH_BYTES)
+        chain = hashlib.blake2b(encode_with_stable_headers(link), digest_size=HASH_BYTES)
         chain.update(data)
         return Fingerprint(rows, chain.digest())
 
@@ -48,7 +48,7 @@ def encode_row(table: str, key: Any, row: Struct) -> bytes:
 
     Rows of the `specs` table include their key, because an app spec does not contain its app and revision.
     """
-    return encode_stored((*key, row) if table == "specs" else row)
+    return encode_with_stable_headers((*key, row) if table == "specs" else row)
 
 
 def hash_row(table: str, encoded: bytes | memoryview) -> int:

@@ -13,8 +13,8 @@ from contextlib import asynccontextmanager
 import trio
 
 from consensus.commands import BeginOperation, EndOperation
-from consensus.log.features import OPERATIONS
-from consensus.model.operation import Activity, Operation, Step
+from consensus.log.feature_levels import OPERATIONS
+from consensus.model.operation import Operation, OperationStage, OperationStep
 from consensus.outcomes import Refusal
 from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
@@ -28,8 +28,14 @@ class TurnRefused(Exception):
     """The operation was rejected because it conflicts with another operation, which the message names."""
 
 
-def make_operation(
-    state: State, driver: str, step: Step, activity: Activity, title: str, volume: str = "", node_id: str = ""
+def make_operation_row(
+    state: State,
+    driver: str,
+    step: OperationStep,
+    activity: OperationStage,
+    title: str,
+    volume: str = "",
+    node_id: str = "",
 ) -> Operation:
     """Build the row for an operation run by the daemon on node `driver`. `volume` is a volume's table key."""
     return Operation(

@@ -12,7 +12,7 @@ from msgspec import Struct
 from consensus.apply.draft import Draft
 from consensus.commands import StoreResponses
 from consensus.log.entry import Entry
-from consensus.model.origin import scope_idempotency_key
+from consensus.model.request_origin import scope_idempotency_key
 from consensus.store.state import State
 
 MAX_KEPT = 512
@@ -25,7 +25,7 @@ class StateTransition(Struct, frozen=True):
     time_s: float
 
 
-class PendingResponses:
+class ResponseRecoveryStates:
     """The states before and after each API command whose response is not stored yet, by user and idempotency key.
 
     An entry is normally dropped within a second, when its response is stored.
@@ -34,10 +34,10 @@ class PendingResponses:
     def __init__(self) -> None:
         self._kept: dict[str, StateTransition] = {}
 
-    def find(self, key: str) -> StateTransition | None:
+    def find_transition(self, key: str) -> StateTransition | None:
         return self._kept.get(key)
 
-    def track(self, entry: Entry, draft: Draft) -> None:
+    def record_applied_entry(self, entry: Entry, draft: Draft) -> None:
         """Record the state transition of an applied entry, and evict old transitions.
 
         If the entry stores API responses instead, drop the transitions that belong to those responses.

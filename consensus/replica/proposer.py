@@ -15,12 +15,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus import clock
-from consensus.apply.origin import OVERTAKEN
+from consensus.apply.request_checks import OVERTAKEN
 from consensus.commands import AnyCommand, Batch
-from consensus.log.entry import CommandId, Entry, encode_checked
+from consensus.log.entry import CommandId, Entry, encode_and_verify_decodable
 from consensus.log.errors import OutcomeUnknown, StorageFull, Unavailable
-from consensus.log.features import PREMISES, compute_required_level
-from consensus.model.origin import Guard, Origin
+from consensus.log.feature_levels import PREMISES, compute_required_feature_level
+from consensus.model.request_origin import Guard, Origin
 from consensus.outcomes import AnyOutcome, Refusal, invalid, refuse_feature_level
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -61,7 +61,7 @@ class Proposer(Protocol):
         ...
 
 
-class UserProposer(Protocol):
+class UserCommandProposer(Protocol):
     """A `Proposer` for commands issued by users. `origin` identifies the user and the request.
 
     If the callback `still_leads` is given, the command is never forwarded to another leader. It is appended to this
@@ -98,7 +98,7 @@ Raises `NotAccepted`.
 def _encode_or_refuse(entry: Entry) -> list[bytes] | Refusal:
     """Encode a command as log entries, or return a refusal if the encoding would not be decodable."""
     try:
-        return encode_checked(entry)
+        return encode_and_verify_decodable(entry)
     except ValueError as error:
         if entry.origin is None:
             log.error("command_not_proposed", command=type(entry.command).__name__, reason=str(error))
@@ -162,7 +162,7 @@ class ClusterProposer:
         origin: Origin | None = None,
         still_leads: Callable[[], bool] | None = None,
     ) -> CommittedCommand:
-        level, agreed = compute_required_level(command, origin), self._fsm.state.feature_level
+        level, agreed = compute_required_feature_level(command, origin), self._fsm.state.feature_level
         if level > agreed:
             return CommittedCommand(self._fsm.index, refuse_feature_level(agreed, level))
         # Avoid `async with`, which costs an event loop iteration even if a slot is free.
@@ -216,7 +216,7 @@ class ClusterProposer:
         # Resolve the unknown outcome by proposing a no-op with the same id to the next leader. Whichever of the two
         # entries comes first in the log decides the outcome.
         void = replace(entry, command=Batch(commands=[]), origin=_NO_OP_ORIGIN, level=PREMISES)
-        return await self._retry_until_applied(waiter, encode_checked(void), timeout_s, sent_at_s=start_s)
+        return await self._retry_until_applied(waiter, encode_and_verify_decodable(void), timeout_s, sent_at_s=start_s)
 
     async def _retry_until_applied(
         self, waiter: _PendingProposal, pieces: list[bytes], timeout_s: float, *, sent_at_s: float | None = None
@@ -252,7 +252,7 @@ class ClusterProposer:
         raise Unavailable(f"the cluster has no leader now: {problem}")
 
 
-class LocalProposer:
+class RaftlessTestProposer:
     """A `Proposer` for tests that applies commands directly to one state machine, without Raft.
 
     Task ids are derived from `session`, so test clusters that share a container engine need different sessions.

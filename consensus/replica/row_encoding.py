@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Raw, Struct
 from msgspec.structs import force_setattr
 
-from consensus.log.struct_fields import contains_matching_struct, find_structs, list_fields, walk_structs
+from consensus.log.struct_fields import contains_matching_struct, find_struct_types, list_fields, walk_struct_types
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment
 from consensus.model.job import JobSpec
@@ -35,9 +35,9 @@ _SHORT_HEADERS = {
 _encoder = msgspec.msgpack.Encoder()
 
 
-def encode_stored(value: Any) -> bytes:
+def encode_with_stable_headers(value: Any) -> bytes:
     """Return the msgpack encoding of a struct, or of a tuple with structs."""
-    return _encoder.encode(_shorten_headers(value))
+    return _encoder.encode(_shorten_map_headers(value))
 
 
 def precompute_encoding_plans() -> None:
@@ -45,35 +45,35 @@ def precompute_encoding_plans() -> None:
 
     Doing it on first use would block the event loop for 20 ms.
     """
-    for kind in walk_structs({State, *find_structs(AnyOutcome)}):
-        _encoding_plan(kind)
+    for kind in walk_struct_types({State, *find_struct_types(AnyOutcome)}):
+        _plan_header_shortening(kind)
 
 
-def _shorten_headers(value: Any) -> Any:
+def _shorten_map_headers(value: Any) -> Any:
     """Return `value` with each struct of over 15 declared fields pre-encoded, with the short header if possible."""
     if isinstance(value, Struct):
-        has_grown, holders = _encoding_plan(type(value))
+        has_grown, holders = _plan_header_shortening(type(value))
         original = value
         for name, default in holders:
             inner = getattr(original, name)
             # msgspec recognises a default by identity, so an equal copy would be written instead of omitted.
             if inner and inner is not default:
                 value = copy(value) if value is original else value
-                force_setattr(value, name, _shorten_headers(inner))
+                force_setattr(value, name, _shorten_map_headers(inner))
         if not has_grown:
             return value
         data = _encoder.encode(value)
         short = _SHORT_HEADERS.get(data[:3])
         return Raw(data if short is None else short + data[3:])
     if isinstance(value, (list, tuple, frozenset)):
-        return [_shorten_headers(item) for item in value]
+        return [_shorten_map_headers(item) for item in value]
     if isinstance(value, dict):
-        return {key: _shorten_headers(item) for key, item in value.items()}
+        return {key: _shorten_map_headers(item) for key, item in value.items()}
     return value
 
 
 @cache
-def _encoding_plan(kind: type[Struct]) -> tuple[bool, list[tuple[str, Any]]]:
+def _plan_header_shortening(kind: type[Struct]) -> tuple[bool, list[tuple[str, Any]]]:
     """Return whether `kind` needs its header shortened, and its fields that may hold such a struct.
 
     The fields are returned as (name, default) pairs.

@@ -13,17 +13,17 @@ from consensus.apply import app, job, task
 from consensus.apply.draft import Draft
 from consensus.commands import DeleteApp, DeleteJob
 from consensus.log.entry import CommandId
-from consensus.model.namespace import DEFAULT, qualified
+from consensus.model.namespace import DEFAULT, qualify_name
 from consensus.replica.fingerprint import sum_row_hashes
 from consensus.replica.snapshot import KEYED_TABLES, StateSnapshot
-from consensus.store.indexes import rebuild_indexes
+from consensus.store.index_rebuild import rebuild_indexes
 from consensus.store.tables import TABLES
 
 _KEYS_SHOWN = 20
 _WITH_DEPENDENTS: Mapping[str, Callable[[Draft, str], object]] = {
     "apps": lambda draft, key: app.delete(draft, DeleteApp(key)),
     "jobs": lambda draft, key: job.delete(draft, DeleteJob(key)),
-    "tasks": lambda draft, key: task.forget(draft, draft.state.tasks[key], recreate=False),
+    "tasks": lambda draft, key: task.delete_task_record(draft, draft.state.tasks[key], recreate=False),
     "services": lambda draft, key: draft.delete_service(draft.state.services[key]),
 }
 _PLAIN_TABLES = (
@@ -41,7 +41,7 @@ Rows of other tables represent stored data or machines, or other rows depend on 
 def find_row_key(image: StateSnapshot, table: str, name: str) -> str | None:
     """Return the key of the row `name` in a `DROPPABLE_TABLES` table, or None. Also tries the default namespace."""
     rows = getattr(image.state, table)
-    return next((key for key in (name, qualified(DEFAULT, name)) if key in rows), None)
+    return next((key for key in (name, qualify_name(DEFAULT, name)) if key in rows), None)
 
 
 def remove_row(image: StateSnapshot, table: str, key: str) -> StateSnapshot:

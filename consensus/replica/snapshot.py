@@ -17,15 +17,15 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.log import features
+from consensus.log import feature_levels
 from consensus.log.entry import Part
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster import Cluster
 from consensus.model.event import Event
 from consensus.outcomes import AnyOutcome
-from consensus.replica.events import EventHistory
+from consensus.replica.event_history import EventLogSnapshot
 from consensus.replica.fingerprint import HASH_BYTES, Fingerprint, add, encode_row, hash_row
-from consensus.store.indexes import rebuild_indexes
+from consensus.store.index_rebuild import rebuild_indexes
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from consensus.store.tables import TABLES
@@ -64,7 +64,7 @@ class StateSnapshot(Struct, frozen=True, kw_only=True):
     state: State
     sessions: list[SessionRecord]
     parts: list[Part]
-    history: EventHistory
+    history: EventLogSnapshot
 
 
 class _SnapshotHeader(Struct, frozen=True):
@@ -209,8 +209,8 @@ def decode(data: bytes | memoryview) -> StateSnapshot:
     head = msgspec.msgpack.decode(body, type=_SnapshotHeader)
     if head.schema > SCHEMA:
         raise ValueError(f"the snapshot has schema {head.schema}, this version knows {SCHEMA}: upgrade this node")
-    if head.level > features.LEVEL:
-        raise ValueError(features.describe_unsupported_level(head.level, "the snapshot"))
+    if head.level > feature_levels.LEVEL:
+        raise ValueError(feature_levels.describe_unsupported_level(head.level, "the snapshot"))
     rows: dict[str, list[Any]] = {name: [] for name in _ROW_TYPES}
     actual = 0
     for table, body in pieces:
@@ -235,5 +235,5 @@ def decode(data: bytes | memoryview) -> StateSnapshot:
         state=rebuild_indexes(state),
         sessions=rows["sessions"],
         parts=rows["parts"],
-        history=EventHistory.from_events(rows["events"], head.forgotten),
+        history=EventLogSnapshot.from_events(rows["events"], head.forgotten),
     )

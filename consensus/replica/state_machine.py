@@ -16,17 +16,17 @@ import structlog
 from msgspec import Struct
 
 from consensus.apply.draft import Draft
-from consensus.apply.origin import apply_entry
+from consensus.apply.request_checks import apply_entry
+from consensus.cooperative_steps import Steps, run_steps_to_completion
 from consensus.log.entry import CommandId, Entry, Part, decode, decode_entry
 from consensus.outcomes import AnyOutcome, Done, conflict, refuse_feature_level
 from consensus.replica import snapshot
-from consensus.replica.events import EventLog
-from consensus.replica.failed_entry import FailedEntry, describe_failure
+from consensus.replica.event_history import EventLog
+from consensus.replica.failed_entry import FailedEntry, describe_failed_entry
 from consensus.replica.fingerprint import Fingerprint, update_row_hash_sum
-from consensus.replica.pending_responses import PendingResponses
+from consensus.replica.pending_responses import ResponseRecoveryStates
 from consensus.replica.watch import AppliedIndexWatch
-from consensus.steps import Steps, run_steps
-from consensus.store.state import State, free_in_chunks
+from consensus.store.state import State, free_state_in_chunks
 
 log = structlog.get_logger()
 
@@ -87,7 +87,7 @@ class StateMachine:
         self.index = 0
         self.events = EventLog()
         self.watch = AppliedIndexWatch()
-        self.unanswered = PendingResponses()
+        self.unanswered = ResponseRecoveryStates()
         self.failed_entry: FailedEntry | None = None
         self._applying: Entry | bytes = b""
         """The entry being applied, or its raw bytes until it has been decoded."""
@@ -159,15 +159,15 @@ class StateMachine:
 
         await self.watch.wait_until(has_changed)
 
-    def _touch(self, apps: Set[str]) -> None:
+    def _notify_apps_changed(self, apps: Set[str]) -> None:
         _call_listeners(self._on_touch, apps)
 
-    def _notify_written(self, rows: WrittenRows | None) -> None:
+    def _notify_write_listeners(self, rows: WrittenRows | None) -> None:
         _call_listeners(self._on_write, rows)
 
     def apply(self, index: int, data: bytes) -> AnyOutcome:
         """Apply one log entry. Never raises: on failure, the state is unchanged and `failed_entry` is set."""
-        return run_steps(self.apply_in_steps(index, data))
+        return run_steps_to_completion(self.apply_in_steps(index, data))
 
     def apply_in_steps(self, index: int, data: bytes) -> Steps[AnyOutcome]:
         """Apply one log entry, as a generator that yields between steps so that the event loop can run.
@@ -181,7 +181,7 @@ class StateMachine:
             outcome = yield from self._apply(index, data)
         except Exception as error:
             # Stop here: applying further entries would make this node's state diverge silently.
-            self.state, self.failed_entry = before, describe_failure(index, self._applying, error)
+            self.state, self.failed_entry = before, describe_failed_entry(index, self._applying, error)
             # Log the traceback without the error message, which may quote a secret value from the entry.
             frames = "".join(traceback.format_tb(error.__traceback__))
             log.critical("state_machine_stopped", index=index, reason=self.fault, exception=frames)
@@ -219,7 +219,7 @@ class StateMachine:
         return outcome
 
     def _update_fingerprint(self, previous: int, data: bytes, outcome: AnyOutcome | None, rows: int) -> None:
-        self.fingerprint = self.fingerprint.advance(self.index, data, outcome, rows)
+        self.fingerprint = self.fingerprint.after_entry(self.index, data, outcome, rows)
         # Elections and membership changes use log indexes too, so the hundredth entry may not be a command.
         if self.index // CHECKPOINT_ENTRIES > previous // CHECKPOINT_ENTRIES:
             self.checkpoints[self.index] = self.fingerprint.chain
@@ -246,7 +246,7 @@ class StateMachine:
 
         `index` is updated only after the last yield.
         """
-        session = self._get_session(entry)
+        session = self._get_or_create_proposer_session(entry)
         number = entry.id.number
         if number in session.answers:
             return session.answers[number], {}
@@ -264,16 +264,16 @@ class StateMachine:
         self.index = index
         session.answers[number] = outcome
         self.state = draft.state
-        self.unanswered.track(entry, draft)
+        self.unanswered.record_applied_entry(entry, draft)
         self.events.append(draft.events)
         if draft.touched_apps:
-            self._touch(draft.touched_apps)
+            self._notify_apps_changed(draft.touched_apps)
         if entry.origin is not None and entry.origin.trace:
             _call_listeners(self._on_trace, entry.origin.trace, draft.written)
-        self._notify_written(draft.written)
+        self._notify_write_listeners(draft.written)
         return outcome, draft.written
 
-    def _get_session(self, entry: Entry) -> _ProposerSession:
+    def _get_or_create_proposer_session(self, entry: Entry) -> _ProposerSession:
         session = self._sessions.get(entry.id.session)
         if session is None:
             horizon_s = entry.time_s - SESSION_TTL_S
@@ -337,15 +337,15 @@ class StateMachine:
     def _install_snapshot(
         self, image: snapshot.StateSnapshot, events: EventLog, sessions: dict[str, _ProposerSession]
     ) -> Iterator[None]:
-        freeing, owners = free_in_chunks([self.state]), self.state.task_owners
+        freeing, owners = free_state_in_chunks([self.state]), self.state.task_owners
         self.state, self.index = image.state, image.index
         self.fingerprint, self.checkpoints = image.fingerprint, {}
-        self.unanswered = PendingResponses()
+        self.unanswered = ResponseRecoveryStates()
         self.events, self._sessions, self._parts = events, sessions, {}
         for part in image.parts:
             self._parts.setdefault(part.id, []).append(part)
         # Include apps that the snapshot no longer has, or listeners would keep them forever.
-        self._touch(owners | self.state.task_owners)
-        self._notify_written(None)
+        self._notify_apps_changed(owners | self.state.task_owners)
+        self._notify_write_listeners(None)
         self.watch.advance(image.index)
         return freeing

@@ -37,7 +37,7 @@ class AppliedIndexWatch:
             del self._conditions[woken]
             woken.set()
 
-    async def wait_past(self, after: int) -> int:
+    async def wait_past_index(self, after: int) -> int:
         """Return the applied index as soon as it is greater than `after`."""
         while self.index <= after:
             await self._moved.wait()
@@ -45,7 +45,7 @@ class AppliedIndexWatch:
 
     async def wait_for(self, index: int) -> None:
         """Return as soon as the entry `index` is applied."""
-        await self.wait_past(index - 1)
+        await self.wait_past_index(index - 1)
 
     async def wait_until(self, condition: Callable[[], object]) -> None:
         """Wait until `condition` returns a true value. Its exceptions propagate to the caller.

@@ -16,15 +16,15 @@ from consensus.model.anonymous_volume import (
     AppVolumes,
     SlotVolumes,
     TaskVolumes,
+    get_replica_slot_key,
     list_anonymous_paths,
     list_container_anonymous_paths,
     map_containers_by_name,
-    slot_key,
     upgrade_legacy_volumes,
 )
 from consensus.model.app_spec import AppSpec
-from consensus.model.data_paths import find_misplaced_mount, is_volume_path_unused
-from consensus.model.namespace import short
+from consensus.model.database_data_paths import find_misplaced_mount, is_volume_path_unused
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import Node, NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
@@ -34,7 +34,7 @@ from consensus.model.volume_group import VolumeGroup
 class AnonymousVolumeTables(Protocol):
     """The tables of `State` that this module reads.
 
-    This module cannot import `State`, because `State.resolve_spec` uses this module.
+    This module cannot import `State`, because `State.resolve_task_spec` uses this module.
     """
 
     @property
@@ -83,7 +83,7 @@ def find_slot_volumes(state: AnonymousVolumeTables, task: Task) -> SlotVolumes |
     Tasks of jobs and hooks never have any.
     """
     row = None if task.run else state.app_volumes.get(task.app)
-    return None if row is None else row.slots.get(slot_key(task))
+    return None if row is None else row.slots.get(get_replica_slot_key(task))
 
 
 def list_inherited_mounts(state: AnonymousVolumeTables, app: str, spec: AppSpec) -> list[AnonymousMount]:
@@ -137,7 +137,7 @@ def list_slots_with_data(state: AnonymousVolumeTables, app: str) -> list[int]:
     return [number for _, number in sorted(ages)]
 
 
-def warn_about_unmounted_data(
+def describe_unmounted_data_risk(
     state: AnonymousVolumeTables, app: str, spec: AppSpec, image_paths: Mapping[str, Sequence[str]]
 ) -> str:
     """Return a warning if new images drop a `VOLUME` path where the app has data, or else "".
@@ -154,14 +154,14 @@ def warn_about_unmounted_data(
     ]
     if not left:
         return ""
-    volume, path = short(left[0].volume), left[0].path
+    volume, path = strip_namespace(left[0].volume), left[0].path
     return (
-        f"{short(spec.name)} starts without its data at {path}, since the new image declares no VOLUME there. The"
+        f"{strip_namespace(spec.name)} starts without its data at {path}, since the new image declares no VOLUME there. The"
         f" data stays in volume {volume}: to go on with it, mount {volume}:{path}"
     )
 
 
-def warn_about_data_loss_risk(
+def describe_node_loss_data_risk(
     state: AnonymousVolumeTables,
     app: str,
     spec: AppSpec,
@@ -195,13 +195,13 @@ def warn_about_data_loss_risk(
         fate = "Until all nodes are upgraded, each update, restart and loss of a node loses it"
     if misplaced is not None:
         path, wrong_path, source = misplaced
-        source = source if source.startswith("/") else short(source)
+        source = source if source.startswith("/") else strip_namespace(source)
         return (
-            f"{short(spec.name)} mounts {source} at the wrong path, {wrong_path}, where it gets no data: the image"
+            f"{strip_namespace(spec.name)} mounts {source} at the wrong path, {wrong_path}, where it gets no data: the image"
             f" writes to {path}, which is an anonymous volume. Mount {source}:{path} instead. If the service has run"
             " already, copy its data there first (see `hivemind help volumes`)"
         )
     return (
-        f"{short(spec.name)} has its data at {', '.join(paths)} in an anonymous volume. {fate}."
+        f"{strip_namespace(spec.name)} has its data at {', '.join(paths)} in an anonymous volume. {fate}."
         f" To make it wait for its data, name the volume: NAME:{next(iter(paths))} (see `hivemind help volumes`)"
     )

@@ -14,7 +14,6 @@ from msgspec import Struct
 from msgspec.structs import astuple
 
 from consensus.model.access import Group, OwnRole
-from consensus.model.address import FloatingAddress
 from consensus.model.alert import Alert, AlertKind
 from consensus.model.alert_receiver import AlertReceiver, SentAlert, Silence
 from consensus.model.anonymous_volume import AppVolumes, TaskVolumes, VolumeAdoption, add_anonymous_mounts
@@ -29,36 +28,38 @@ from consensus.model.clone import Clone
 from consensus.model.cloud_machine import CloudMachine
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.cluster import Cluster
-from consensus.model.cluster_image import ClusterImage, ImageVersion, find_image_version, image_id
+from consensus.model.cluster_image import ClusterImage, ImageVersion, find_image_version, make_cluster_image_key
 from consensus.model.config_file import ConfigFile, ConfigVersion
-from consensus.model.copy_record import DiscardedCopy, KeptCopy, LiveCopy
 from consensus.model.data_transfer import DataTransfer
 from consensus.model.database import Database
-from consensus.model.deployment import Deployment, compute_replica_shares
+from consensus.model.deployment import Deployment, compute_replicas_per_revision
 from consensus.model.domain_health import DomainHealth
-from consensus.model.image import digest_in
+from consensus.model.feature_level_upgrade import Upgrade
+from consensus.model.floating_address import FloatingAddress
+from consensus.model.image import get_digest_from_reference
 from consensus.model.image_scan import ImageScan
 from consensus.model.image_update import ImageCheck, RolledBackImages
-from consensus.model.isolation import Isolation
 from consensus.model.job import Job
+from consensus.model.job_run import Run
 from consensus.model.join_token import JoinToken
 from consensus.model.login_provider import LoginProvider, ProviderUser
-from consensus.model.move import Move
-from consensus.model.namespace import qualified, short
+from consensus.model.namespace import qualify_name, strip_namespace
+from consensus.model.network_isolation import Isolation
 from consensus.model.network_policy import NetworkPolicy, Selector
 from consensus.model.node import ConditionKind, Node, RemovedNode
 from consensus.model.node_pool import NodePool, NodePoolReport
 from consensus.model.operation import Operation
-from consensus.model.origin import OnceRecord, StoredResponse
 from consensus.model.ownership import Ownership
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import PipelineNotice, PipelineRun
+from consensus.model.pre_update_snapshot import UpdateSnapshots
 from consensus.model.preview import PREVIEW_LABEL, Preview
 from consensus.model.priority import BUILT_IN, DEFAULT, PriorityClass
 from consensus.model.published_port import PublishedPort
-from consensus.model.reboot import RebootRun
+from consensus.model.replica_move import Move
+from consensus.model.request_origin import OnceRecord, StoredResponse
 from consensus.model.restore import Restore
-from consensus.model.run import Run
+from consensus.model.rolling_reboot import RebootRun
 from consensus.model.second_factor import SecondFactor
 from consensus.model.secret import DataKey, Secret, SecretAccess, SecretVersion
 from consensus.model.security_policy import SecurityPolicy
@@ -68,18 +69,17 @@ from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_deploy import MigrationStatus, StackDeploy
 from consensus.model.stack_state import StackState
 from consensus.model.task import Task, TaskState
+from consensus.model.task_wait_reasons import AwaitsWriter
 from consensus.model.tenant import Tenant, Use
-from consensus.model.update_snapshot import UpdateSnapshots
-from consensus.model.upgrade import Upgrade
 from consensus.model.user import ApiKey, RevokedToken, User
 from consensus.model.volume import Volume
+from consensus.model.volume_copies import DiscardedCopy, KeptCopy, LiveCopy
 from consensus.model.volume_group import DiscardedMirror, StoragePoolReport, VolumeGroup, VolumePolicy
-from consensus.model.wait import AwaitsWriter
 from consensus.model.workload import has_untolerated_taint
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.anonymous_volumes import list_anonymous_mounts
-from consensus.store.declaration import Table
 from consensus.store.persistent_map import EMPTY, Map
+from consensus.store.table_declaration import TableDeclaration
 
 K = TypeVar("K")
 Keys = Map[str, None]
@@ -116,9 +116,9 @@ def _get_run_namespace(state: State, run: Run) -> str:
 class State(Struct, frozen=True, kw_only=True):
     """An immutable snapshot of the cluster: its tables, and the indexes that `Draft` maintains with them.
 
-    Each table is declared once, by its `Table` annotation. Snapshots, fingerprints, namespace lookups, and `Draft`'s
-    `put` and `delete` all use these declarations (tables.py). Snapshots contain the tables in the order of these
-    fields. A *task* is the record of one replica of an app, or of one attempt of a job.
+    Each table is declared once, by its `TableDeclaration` annotation. Snapshots, fingerprints, namespace lookups, and
+    `Draft`'s `put` and `delete` all use these declarations (tables.py). Snapshots contain the tables in the order of
+    these fields. A *task* is the record of one replica of an app, or of one attempt of a job.
 
     Attributes:
         specs: the spec of each app at each revision (log index) that a task, the app's history or a deployment uses.
@@ -129,116 +129,137 @@ class State(Struct, frozen=True, kw_only=True):
         app_by_host_port: the app that publishes each (host port, protocol) on all addresses.
         apps_by_host_address: the apps that publish a (host port, protocol) on specific addresses, by address.
         specs_by_awaited_app: the keys of the specs that wait for an app to complete. Revision 0 stands for `App.spec`.
-        use_by_namespace: the resource usage that counts against quotas; see tenancy.py.
-        found_by: the secondary indexes of lookups.py, which `find` queries.
+        use_by_namespace: the resource usage that counts against quotas; see quota_usage.py.
+        found_by: the secondary indexes of secondary_indexes.py, which `find` queries.
     """
 
     cluster: Cluster | None = None
-    nodes: Annotated[Map[str, Node], Table(key="id", indexed=True)] = Map()
-    removed_nodes: Annotated[Map[str, RemovedNode], Table(key="id")] = Map()
-    apps: Annotated[Map[str, App], Table(key="name", kind="app", namespace=_get_spec_namespace, indexed=True)] = Map()
-    tasks: Annotated[Map[str, Task], Table(key="id", kind="container", namespace=_get_task_namespace, indexed=True)] = (
+    nodes: Annotated[Map[str, Node], TableDeclaration(key="id", indexed=True)] = Map()
+    removed_nodes: Annotated[Map[str, RemovedNode], TableDeclaration(key="id")] = Map()
+    apps: Annotated[
+        Map[str, App], TableDeclaration(key="name", kind="app", namespace=_get_spec_namespace, indexed=True)
+    ] = Map()
+    tasks: Annotated[
+        Map[str, Task], TableDeclaration(key="id", kind="container", namespace=_get_task_namespace, indexed=True)
+    ] = Map()
+    services: Annotated[
+        Map[str, Service], TableDeclaration(key="name", kind="service", namespace=_get_own_namespace, indexed=True)
+    ] = Map()
+    volumes: Annotated[Map[str, Volume], TableDeclaration(key="name", kind="volume", namespace=_get_own_namespace)] = (
         Map()
     )
-    services: Annotated[
-        Map[str, Service], Table(key="name", kind="service", namespace=_get_own_namespace, indexed=True)
-    ] = Map()
-    volumes: Annotated[Map[str, Volume], Table(key="name", kind="volume", namespace=_get_own_namespace)] = Map()
-    users: Annotated[Map[str, User], Table(key="id")] = Map()
-    api_keys: Annotated[Map[str, ApiKey], Table(key="id")] = Map()
-    revoked_tokens: Annotated[Map[str, RevokedToken], Table(key="id", indexed=True)] = Map()
-    roles: Annotated[Map[str, OwnRole], Table(key="name")] = Map()
-    groups: Annotated[Map[str, Group], Table(key="name")] = Map()
-    alerts: Annotated[Map[str, Alert], Table(key="id", kind="alert", about=lambda alert: alert.resource)] = Map()
-    audit: Annotated[Map[int, AuditRecord], Table(key="number", indexed=True)] = Map()
-    once: Annotated[Map[str, OnceRecord], Table(key="key", indexed=True)] = Map()
+    users: Annotated[Map[str, User], TableDeclaration(key="id")] = Map()
+    api_keys: Annotated[Map[str, ApiKey], TableDeclaration(key="id")] = Map()
+    revoked_tokens: Annotated[Map[str, RevokedToken], TableDeclaration(key="id", indexed=True)] = Map()
+    roles: Annotated[Map[str, OwnRole], TableDeclaration(key="name")] = Map()
+    groups: Annotated[Map[str, Group], TableDeclaration(key="name")] = Map()
+    alerts: Annotated[Map[str, Alert], TableDeclaration(key="id", kind="alert", about=lambda alert: alert.resource)] = (
+        Map()
+    )
+    audit: Annotated[Map[int, AuditRecord], TableDeclaration(key="number", indexed=True)] = Map()
+    once: Annotated[Map[str, OnceRecord], TableDeclaration(key="key", indexed=True)] = Map()
     deployments: Annotated[
-        Map[str, Deployment], Table(key="id", kind="deployment", namespace=_get_own_namespace, indexed=True)
+        Map[str, Deployment], TableDeclaration(key="id", kind="deployment", namespace=_get_own_namespace, indexed=True)
     ] = Map()
-    priority_classes: Annotated[Map[str, PriorityClass], Table(key="name")] = Map()
-    network_policies: Annotated[Map[str, NetworkPolicy], Table(key="name")] = Map()
-    settings: Annotated[Map[str, Setting], Table(key="key")] = Map()
-    jobs: Annotated[Map[str, Job], Table(key="name", kind="job", namespace=_get_spec_namespace, indexed=True)] = Map()
-    runs: Annotated[Map[str, Run], Table(key="id", kind="run", namespace=_get_run_namespace, indexed=True)] = Map()
-    moves: Annotated[Map[str, Move], Table(key="task_id")] = Map()
+    priority_classes: Annotated[Map[str, PriorityClass], TableDeclaration(key="name")] = Map()
+    network_policies: Annotated[Map[str, NetworkPolicy], TableDeclaration(key="name")] = Map()
+    settings: Annotated[Map[str, Setting], TableDeclaration(key="key")] = Map()
+    jobs: Annotated[
+        Map[str, Job], TableDeclaration(key="name", kind="job", namespace=_get_spec_namespace, indexed=True)
+    ] = Map()
+    runs: Annotated[
+        Map[str, Run], TableDeclaration(key="id", kind="run", namespace=_get_run_namespace, indexed=True)
+    ] = Map()
+    moves: Annotated[Map[str, Move], TableDeclaration(key="task_id")] = Map()
     backup_schedules: Annotated[
         Map[str, BackupSchedule],
-        Table(key="name", kind="backup-schedule", about=lambda schedule: f"volume/{schedule.spec.volume}", level=2),
+        TableDeclaration(
+            key="name", kind="backup-schedule", about=lambda schedule: f"volume/{schedule.spec.volume}", level=2
+        ),
     ] = Map()
-    secrets: Annotated[Map[str, Secret], Table(key="name", kind="secret", namespace=_get_own_namespace, level=3)] = (
+    secrets: Annotated[
+        Map[str, Secret], TableDeclaration(key="name", kind="secret", namespace=_get_own_namespace, level=3)
+    ] = Map()
+    secret_versions: Annotated[Map[str, SecretVersion], TableDeclaration(key="id", level=3)] = Map()
+    secret_accesses: Annotated[Map[str, SecretAccess], TableDeclaration(key="secret", level=3)] = Map()
+    data_keys: Annotated[Map[str, DataKey], TableDeclaration(key="id", level=3)] = Map()
+    config_files: Annotated[
+        Map[str, ConfigFile], TableDeclaration(key="name", kind="config-file", namespace=_get_own_namespace, level=3)
+    ] = Map()
+    config_versions: Annotated[Map[str, ConfigVersion], TableDeclaration(key="id", level=3)] = Map()
+    image_policies: Annotated[Map[str, SecurityPolicy], TableDeclaration(key="id", kind="security-policy", level=3)] = (
         Map()
     )
-    secret_versions: Annotated[Map[str, SecretVersion], Table(key="id", level=3)] = Map()
-    secret_accesses: Annotated[Map[str, SecretAccess], Table(key="secret", level=3)] = Map()
-    data_keys: Annotated[Map[str, DataKey], Table(key="id", level=3)] = Map()
-    config_files: Annotated[
-        Map[str, ConfigFile], Table(key="name", kind="config-file", namespace=_get_own_namespace, level=3)
+    image_scans: Annotated[Map[str, ImageScan], TableDeclaration(key="key", level=3)] = Map()
+    cluster_images: Annotated[
+        Map[str, ClusterImage], TableDeclaration(key="id", namespace=_get_own_namespace, level=3)
     ] = Map()
-    config_versions: Annotated[Map[str, ConfigVersion], Table(key="id", level=3)] = Map()
-    image_policies: Annotated[Map[str, SecurityPolicy], Table(key="id", kind="security-policy", level=3)] = Map()
-    image_scans: Annotated[Map[str, ImageScan], Table(key="key", level=3)] = Map()
-    cluster_images: Annotated[Map[str, ClusterImage], Table(key="id", namespace=_get_own_namespace, level=3)] = Map()
-    join_tokens: Annotated[Map[str, JoinToken], Table(key="id", level=3)] = Map()
-    tenants: Annotated[Map[str, Tenant], Table(key="id", indexed=True, level=3)] = Map()
+    join_tokens: Annotated[Map[str, JoinToken], TableDeclaration(key="id", level=3)] = Map()
+    tenants: Annotated[Map[str, Tenant], TableDeclaration(key="id", indexed=True, level=3)] = Map()
     pipelines: Annotated[
-        Map[str, Pipeline], Table(key="name", kind="pipeline", namespace=_get_own_namespace, level=3)
+        Map[str, Pipeline], TableDeclaration(key="name", kind="pipeline", namespace=_get_own_namespace, level=3)
     ] = Map()
-    pipeline_runs: Annotated[Map[str, PipelineRun], Table(key="id", namespace=_get_own_namespace, level=3)] = Map()
-    pipeline_notices: Annotated[Map[str, PipelineNotice], Table(key="id", level=3)] = Map()
-    alert_receivers: Annotated[Map[str, AlertReceiver], Table(key="name", level=3)] = Map()
-    silences: Annotated[Map[str, Silence], Table(key="name", level=3)] = Map()
-    sent_alerts: Annotated[Map[str, SentAlert], Table(key="id", level=3)] = Map()
-    cloud_providers: Annotated[Map[str, CloudProvider], Table(key="name", level=3)] = Map()
-    cloud_machines: Annotated[Map[str, CloudMachine], Table(key="name", kind="cloud-machine", level=3)] = Map()
-    node_pools: Annotated[Map[str, NodePool], Table(key="name", kind="node-pool", level=3)] = Map()
-    pool_reports: Annotated[Map[str, NodePoolReport], Table(key="name", level=3)] = Map()
+    pipeline_runs: Annotated[
+        Map[str, PipelineRun], TableDeclaration(key="id", namespace=_get_own_namespace, level=3)
+    ] = Map()
+    pipeline_notices: Annotated[Map[str, PipelineNotice], TableDeclaration(key="id", level=3)] = Map()
+    alert_receivers: Annotated[Map[str, AlertReceiver], TableDeclaration(key="name", level=3)] = Map()
+    silences: Annotated[Map[str, Silence], TableDeclaration(key="name", level=3)] = Map()
+    sent_alerts: Annotated[Map[str, SentAlert], TableDeclaration(key="id", level=3)] = Map()
+    cloud_providers: Annotated[Map[str, CloudProvider], TableDeclaration(key="name", level=3)] = Map()
+    cloud_machines: Annotated[Map[str, CloudMachine], TableDeclaration(key="name", kind="cloud-machine", level=3)] = (
+        Map()
+    )
+    node_pools: Annotated[Map[str, NodePool], TableDeclaration(key="name", kind="node-pool", level=3)] = Map()
+    pool_reports: Annotated[Map[str, NodePoolReport], TableDeclaration(key="name", level=3)] = Map()
     certificates: Annotated[
-        Map[str, Certificate], Table(key="name", kind="certificate", namespace=_get_own_namespace, level=3)
+        Map[str, Certificate], TableDeclaration(key="name", kind="certificate", namespace=_get_own_namespace, level=3)
     ] = Map()
-    acme_accounts: Annotated[Map[str, AcmeAccount], Table(key="directory", level=3)] = Map()
-    stopped_apps: Annotated[Map[str, StoppedApp], Table(key="app", level=4)] = Map()
-    app_volumes: Annotated[Map[str, AppVolumes], Table(key="app", level=4)] = Map()
-    task_volumes: Annotated[Map[str, TaskVolumes], Table(key="task_id", level=4)] = Map()
-    volume_adoptions: Annotated[Map[str, VolumeAdoption], Table(key="volume", level=4)] = Map()
-    live_copies: Annotated[Map[str, LiveCopy], Table(key="id", level=4)] = Map()
+    acme_accounts: Annotated[Map[str, AcmeAccount], TableDeclaration(key="directory", level=3)] = Map()
+    stopped_apps: Annotated[Map[str, StoppedApp], TableDeclaration(key="app", level=4)] = Map()
+    app_volumes: Annotated[Map[str, AppVolumes], TableDeclaration(key="app", level=4)] = Map()
+    task_volumes: Annotated[Map[str, TaskVolumes], TableDeclaration(key="task_id", level=4)] = Map()
+    volume_adoptions: Annotated[Map[str, VolumeAdoption], TableDeclaration(key="volume", level=4)] = Map()
+    live_copies: Annotated[Map[str, LiveCopy], TableDeclaration(key="id", level=4)] = Map()
     kept_copies: Annotated[
-        Map[str, KeptCopy], Table(key="id", kind="kept-copy", namespace=_get_own_namespace, level=4)
+        Map[str, KeptCopy], TableDeclaration(key="id", kind="kept-copy", namespace=_get_own_namespace, level=4)
     ] = Map()
-    discarded_copies: Annotated[Map[str, DiscardedCopy], Table(key="id", level=4)] = Map()
-    update_snapshots: Annotated[Map[str, UpdateSnapshots], Table(key="volume", level=4)] = Map()
-    volume_policies: Annotated[Map[str, VolumePolicy], Table(key="volume", level=4)] = Map()
-    volume_groups: Annotated[Map[str, VolumeGroup], Table(key="id", indexed=True, level=4)] = Map()
-    mirror_discards: Annotated[Map[str, DiscardedMirror], Table(key="id", level=4)] = Map()
-    storage_pools: Annotated[Map[str, StoragePoolReport], Table(key="node_id", level=4)] = Map()
-    login_providers: Annotated[Map[str, LoginProvider], Table(key="name", level=4)] = Map()
-    provider_users: Annotated[Map[str, ProviderUser], Table(key="user_id", level=4)] = Map()
-    second_factors: Annotated[Map[str, SecondFactor], Table(key="user_id", level=4)] = Map()
-    export_marks: Annotated[Map[str, ExportMark], Table(key="name", level=4)] = Map()
-    reboots: Annotated[Map[str, RebootRun], Table(key="id", level=4)] = Map()
-    addresses: Annotated[Map[str, FloatingAddress], Table(key="address", kind="address", level=4)] = Map()
-    image_checks: Annotated[Map[str, ImageCheck], Table(key="app", level=4)] = Map()
+    discarded_copies: Annotated[Map[str, DiscardedCopy], TableDeclaration(key="id", level=4)] = Map()
+    update_snapshots: Annotated[Map[str, UpdateSnapshots], TableDeclaration(key="volume", level=4)] = Map()
+    volume_policies: Annotated[Map[str, VolumePolicy], TableDeclaration(key="volume", level=4)] = Map()
+    volume_groups: Annotated[Map[str, VolumeGroup], TableDeclaration(key="id", indexed=True, level=4)] = Map()
+    mirror_discards: Annotated[Map[str, DiscardedMirror], TableDeclaration(key="id", level=4)] = Map()
+    storage_pools: Annotated[Map[str, StoragePoolReport], TableDeclaration(key="node_id", level=4)] = Map()
+    login_providers: Annotated[Map[str, LoginProvider], TableDeclaration(key="name", level=4)] = Map()
+    provider_users: Annotated[Map[str, ProviderUser], TableDeclaration(key="user_id", level=4)] = Map()
+    second_factors: Annotated[Map[str, SecondFactor], TableDeclaration(key="user_id", level=4)] = Map()
+    export_marks: Annotated[Map[str, ExportMark], TableDeclaration(key="name", level=4)] = Map()
+    reboots: Annotated[Map[str, RebootRun], TableDeclaration(key="id", level=4)] = Map()
+    addresses: Annotated[Map[str, FloatingAddress], TableDeclaration(key="address", kind="address", level=4)] = Map()
+    image_checks: Annotated[Map[str, ImageCheck], TableDeclaration(key="app", level=4)] = Map()
     previews: Annotated[
-        Map[str, Preview], Table(key="id", kind="preview", namespace=lambda _, row: row.stack, level=4)
+        Map[str, Preview], TableDeclaration(key="id", kind="preview", namespace=lambda _, row: row.stack, level=4)
     ] = Map()
-    upgrades: Annotated[Map[str, Upgrade], Table(key="level", level=4)] = Map()
-    last_deploys: Annotated[Map[str, StackCheckpoint], Table(key="stack", level=5)] = Map()
-    ownerships: Annotated[Map[str, Ownership], Table(key="id", level=5)] = Map()
-    domain_health: Annotated[Map[str, DomainHealth], Table(key="domain", level=5)] = Map()
-    databases: Annotated[Map[str, Database], Table(key="app", namespace=_get_own_namespace, level=5)] = Map()
-    catalog_sources: Annotated[Map[str, CatalogSource], Table(key="name", level=5)] = Map()
-    clones: Annotated[Map[str, Clone], Table(key="namespace", namespace=_get_own_namespace, level=6)] = Map()
-    image_rollbacks: Annotated[Map[str, RolledBackImages], Table(key="app", level=6)] = Map()
-    backup_policies: Annotated[Map[str, BackupPolicy], Table(key="id", level=6)] = Map()
+    upgrades: Annotated[Map[str, Upgrade], TableDeclaration(key="level", level=4)] = Map()
+    last_deploys: Annotated[Map[str, StackCheckpoint], TableDeclaration(key="stack", level=5)] = Map()
+    ownerships: Annotated[Map[str, Ownership], TableDeclaration(key="id", level=5)] = Map()
+    domain_health: Annotated[Map[str, DomainHealth], TableDeclaration(key="domain", level=5)] = Map()
+    databases: Annotated[Map[str, Database], TableDeclaration(key="app", namespace=_get_own_namespace, level=5)] = Map()
+    catalog_sources: Annotated[Map[str, CatalogSource], TableDeclaration(key="name", level=5)] = Map()
+    clones: Annotated[Map[str, Clone], TableDeclaration(key="namespace", namespace=_get_own_namespace, level=6)] = Map()
+    image_rollbacks: Annotated[Map[str, RolledBackImages], TableDeclaration(key="app", level=6)] = Map()
+    backup_policies: Annotated[Map[str, BackupPolicy], TableDeclaration(key="id", level=6)] = Map()
     stack_backups: Annotated[
-        Map[str, StackBackup], Table(key="stack", kind="stack-backup", namespace=lambda _, row: row.stack, level=6)
+        Map[str, StackBackup],
+        TableDeclaration(key="stack", kind="stack-backup", namespace=lambda _, row: row.stack, level=6),
     ] = Map()
-    responses: Annotated[Map[str, StoredResponse], Table(key="key", level=6)] = Map()
-    restores: Annotated[Map[str, Restore], Table(key="id", level=6)] = Map()
-    stack_deploys: Annotated[Map[str, StackDeploy], Table(key="id", level=6)] = Map()
-    operations: Annotated[Map[str, Operation], Table(key="id", level=7)] = Map()
-    observed_ports: Annotated[Map[str, ObservedPorts], Table(key="app", level=7)] = Map()
-    stack_states: Annotated[Map[str, StackState], Table(key="stack", level=7)] = Map()
-    data_transfers: Annotated[Map[str, DataTransfer], Table(key="task_id", level=8)] = Map()
+    responses: Annotated[Map[str, StoredResponse], TableDeclaration(key="key", level=6)] = Map()
+    restores: Annotated[Map[str, Restore], TableDeclaration(key="id", level=6)] = Map()
+    stack_deploys: Annotated[Map[str, StackDeploy], TableDeclaration(key="id", level=6)] = Map()
+    operations: Annotated[Map[str, Operation], TableDeclaration(key="id", level=7)] = Map()
+    observed_ports: Annotated[Map[str, ObservedPorts], TableDeclaration(key="app", level=7)] = Map()
+    stack_states: Annotated[Map[str, StackState], TableDeclaration(key="stack", level=7)] = Map()
+    data_transfers: Annotated[Map[str, DataTransfer], TableDeclaration(key="task_id", level=8)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()
@@ -258,7 +279,7 @@ class State(Struct, frozen=True, kw_only=True):
     tenant_by_namespace: Map[str, str] = Map()
     group_by_volume: Map[str, str] = Map()
     use_by_namespace: Map[str, Use] = Map()
-    found_by: lookups.Lookups = Map()
+    found_by: secondary_indexes.Lookups = Map()
 
     @property
     def feature_level(self) -> int:
@@ -266,20 +287,20 @@ class State(Struct, frozen=True, kw_only=True):
         return 1 if self.cluster is None else self.cluster.feature_level
 
     @property
-    def is_rehearsal(self) -> bool:
+    def is_restore_rehearsal(self) -> bool:
         return self.cluster is not None and self.cluster.rehearsal
 
-    def find(self, lookup: lookups.Lookup[K], *terms: Hashable) -> list[K]:
+    def find(self, lookup: secondary_indexes.SecondaryIndex[K], *terms: Hashable) -> list[K]:
         """Query a secondary index: return the sorted keys of the rows that match any of `terms`."""
         index = self.found_by.get(lookup.name, EMPTY)
         return sorted({key for term in terms for key in index.get(term, ())})
 
-    def get_indexed_keys(self, lookup: lookups.Lookup[K], term: Hashable) -> Collection[K]:
+    def get_indexed_keys(self, lookup: secondary_indexes.SecondaryIndex[K], term: Hashable) -> Collection[K]:
         """Return the keys that a secondary index holds for `term`, unsorted and without copying them."""
         members: Collection[K] = self.found_by.get(lookup.name, EMPTY).get(term, ())
         return members
 
-    def list_terms(self, lookup: lookups.Lookup[K]) -> Collection[Any]:
+    def list_terms(self, lookup: secondary_indexes.SecondaryIndex[K]) -> Collection[Any]:
         """Return all terms in a secondary index, in no particular order."""
         return self.found_by.get(lookup.name, EMPTY)
 
@@ -290,9 +311,9 @@ class State(Struct, frozen=True, kw_only=True):
         """
         # Also try each prefix that ends before a dash: the mount `data` gives a replica the volume `data-2`.
         stems = (name[:end] for name in volumes for end, sign in enumerate(f"{name}-") if sign == "-")
-        return self.find(lookups.BY_MOUNT[table], *stems)
+        return self.find(secondary_indexes.BY_MOUNT[table], *stems)
 
-    def select(self, *fields: str) -> dict[str, object]:
+    def select_fields(self, *fields: str) -> dict[str, object]:
         """Return the named fields, to pass to `StateMachine.wait_for_change` without pinning the whole state."""
         return {name: getattr(self, name) for name in fields}
 
@@ -311,14 +332,14 @@ class State(Struct, frozen=True, kw_only=True):
         return self.backup_policies.get(POLICY_ID)
 
     @property
-    def workloads(self) -> frozenset[str]:
+    def workload_names(self) -> frozenset[str]:
         """The names of everything that can have tasks: apps, jobs, and other owners of runs."""
         return frozenset((*self.apps, *self.jobs, *self.run_ids_by_owner))
 
     @property
     def task_owners(self) -> frozenset[str]:
-        """The names in `workloads`, plus those of deleted workloads that still have tasks."""
-        return self.workloads.union(self.task_ids_by_app)
+        """The names in `workload_names`, plus those of deleted workloads that still have tasks."""
+        return self.workload_names.union(self.task_ids_by_app)
 
     def list_runs(self, owner: str) -> list[Run]:
         """Return the runs of a job or another owner, the oldest first."""
@@ -329,14 +350,16 @@ class State(Struct, frozen=True, kw_only=True):
         """Return all retained attempts of a run, sorted by slot and age."""
         return [task for task in self.list_app_tasks(run.owner) if task.run == run.id]
 
-    def list_earlier_unfinished_tasks(self, run: Run) -> list[Task]:
+    def list_earlier_runs_active_tasks(self, run: Run) -> list[Task]:
         """Return the unfinished tasks of the same owner's earlier runs, including runs that were pruned."""
-        earlier = (task for task in self.list_app_tasks(run.owner) if task.run != run.id and not task.is_ended_attempt)
+        earlier = (
+            task for task in self.list_app_tasks(run.owner) if task.run != run.id and not task.is_finished_job_attempt
+        )
         return [task for task in earlier if task.run not in self.runs or self.runs[task.run].number < run.number]
 
-    def resolve_spec(self, task: Task) -> AppSpec:
+    def resolve_task_spec(self, task: Task) -> AppSpec:
         """Return the task's effective spec, with its tenant's defaults and its per-replica and anonymous volumes."""
-        spec = self.apply_defaults(self.specs[task.app, task.revision])
+        spec = self.apply_tenant_defaults(self.specs[task.app, task.revision])
         if (task.app in self.app_volumes or task.id in self.task_volumes) and (
             mounts := list_anonymous_mounts(self, task)
         ):
@@ -349,16 +372,19 @@ class State(Struct, frozen=True, kw_only=True):
         is_own = tenant is not None and tenant.id == preview.id and tenant.labels.get(PREVIEW_LABEL) == preview.stack
         return tenant if is_own else None
 
-    def find_held_image(self, image: str, namespace: str) -> ImageVersion | None:
+    def find_registry_image(self, image: str, namespace: str) -> ImageVersion | None:
         """Return the version of `image` that the cluster's own registry holds for `namespace`, or None."""
         if not self.cluster_images:
             return None
-        row, digest = self.cluster_images.get(image_id(namespace, image)), digest_in(image)
+        row, digest = (
+            self.cluster_images.get(make_cluster_image_key(namespace, image)),
+            get_digest_from_reference(image),
+        )
         if not digest:
             return None if row is None else row.current
         if row is not None and (version := row.version(digest)) is not None:
             return version
-        keys = self.find(lookups.IMAGES_BY_DIGEST, (namespace, digest))
+        keys = self.find(secondary_indexes.IMAGES_BY_DIGEST, (namespace, digest))
         return find_image_version(map(self.cluster_images.__getitem__, keys), image)
 
     def are_credentials_revoked(self, user_id: str, *, key_id: str, credentials_version: int) -> bool:
@@ -373,24 +399,24 @@ class State(Struct, frozen=True, kw_only=True):
         user = self.users.get(user_id)
         return credentials_version != 0 and (user is None or user.credentials_version != credentials_version)
 
-    def is_attempt_running(self, run_id: str, attempt: int) -> bool:
+    def is_pipeline_attempt_running(self, run_id: str, attempt: int) -> bool:
         """Return whether a pipeline run is in progress, and has not been reassigned since that attempt."""
         run = self.pipeline_runs.get(run_id)
         return run is not None and not run.status.ended and run.attempt == attempt
 
     def find_user(self, username: str) -> User | None:
-        return next((self.users[key] for key in self.find(lookups.USERS_BY_NAME, username)), None)
+        return next((self.users[key] for key in self.find(secondary_indexes.USERS_BY_NAME, username)), None)
 
-    def apply_defaults(self, spec: AppSpec) -> AppSpec:
+    def apply_tenant_defaults(self, spec: AppSpec) -> AppSpec:
         """Return `spec` with its tenant's default resources filled in for containers that request none."""
         tenant = self._find_hosting_tenant(spec.namespace) if self.tenants else None
-        return spec if tenant is None else tenant.defaults.applied(spec)
+        return spec if tenant is None else tenant.defaults.apply_to_spec(spec)
 
     def find_tenant(self, namespace: str | None) -> Tenant | None:
         """Return the tenant to which `namespace` belongs."""
         return self.tenants.get(self.tenant_by_namespace.get(namespace or "", ""))
 
-    def find_isolation(self, spec: AppSpec) -> Isolation | None:
+    def find_network_isolation(self, spec: AppSpec) -> Isolation | None:
         """Return the network isolation rules for the replicas of `spec`, or None if they use host networking."""
         tenant = self.find_tenant(spec.namespace) if self.tenants else None
         own = spec.isolation
@@ -400,14 +426,14 @@ class State(Struct, frozen=True, kw_only=True):
             own = own.confine_to_clone(clone.namespace, outbound=clone.outbound)
         elif tenant is not None and tenant.is_network_isolated:
             own = own.confine_to_tenant(tenant.id)
-        return own.as_internal() if self.is_rehearsal else own
+        return own.as_internal() if self.is_restore_rehearsal else own
 
-    def is_isolated(self, namespace: str) -> bool:
+    def is_namespace_isolated(self, namespace: str) -> bool:
         """Return whether containers of `namespace` must not reach containers of other namespaces."""
         tenant = self.find_tenant(namespace) if self.tenants else None
         return (tenant is not None and tenant.is_network_isolated) or (bool(self.clones) and namespace in self.clones)
 
-    def is_restore_test(self, namespace: str) -> bool:
+    def is_restore_test_namespace(self, namespace: str) -> bool:
         clone = self.clones.get(namespace) if self.clones else None
         return clone is not None and clone.is_test
 
@@ -416,9 +442,11 @@ class State(Struct, frozen=True, kw_only=True):
 
         A restore test belongs to no tenant, but uses the tenant of the namespace whose backup it tests.
         """
-        return self.find_tenant(self.clones[namespace].source if self.is_restore_test(namespace) else namespace)
+        return self.find_tenant(
+            self.clones[namespace].source if self.is_restore_test_namespace(namespace) else namespace
+        )
 
-    def is_suspended(self, namespace: str) -> bool:
+    def is_namespace_suspended(self, namespace: str) -> bool:
         tenant = self.find_tenant(namespace) if self.tenants else None
         return tenant is not None and tenant.suspended
 
@@ -434,7 +462,7 @@ class State(Struct, frozen=True, kw_only=True):
 
     def list_per_node_volume_paths(self, spec: AppSpec) -> frozenset[str]:
         """Return the host directories of the spec's volumes that are not tied to one node."""
-        volumes = (self.volumes.get(mount.name) for mount in spec.all_volumes)
+        volumes = (self.volumes.get(mount.name) for mount in spec.all_volume_mounts)
         return frozenset(volume.path for volume in volumes if volume and volume.path and volume.is_per_node)
 
     def is_outdated(self, task: Task) -> bool:
@@ -449,35 +477,40 @@ class State(Struct, frozen=True, kw_only=True):
         - its node cannot run its image, or another program there uses a port that the task publishes;
         - it is not serving, and its node lacks a path that it mounts.
 
-        The node-related reasons do not apply to a replica that has run to completion, or that `is_initializing`.
+        The node-related reasons do not apply to a replica that has run to completion, or that
+        `is_task_initializing_data`.
         """
         app = self.apps.get(task.app)
-        if app is not None and (task.generation < app.generation or not self.is_live(app, task.revision)):
+        if app is not None and (task.generation < app.generation or not self.is_revision_desired(app, task.revision)):
             return True
-        if self.moves and self.is_moving(task.id):
+        if self.moves and self.is_task_moving(task.id):
             return True
         node = None if task.node_id is None else self.nodes.get(task.node_id)
         if node is None or self.is_permanently_finished(task):
             return False
-        return self._must_task_leave_node(node, app, task) and not self.is_initializing(task)
+        return self._must_task_leave_node(node, app, task) and not self.is_task_initializing_data(task)
 
     def _must_task_leave_node(self, node: Node, app: App | None, task: Task) -> bool:
         if app is not None and app.architectures and not node.facts.runs(app.architectures.get(task.revision, "")):
             return True
-        if node.taken_ports and not task.bound_to and self.resolve_spec(task).host_ports.intersection(node.taken_ports):
+        if (
+            node.taken_ports
+            and not task.bound_to
+            and self.resolve_task_spec(task).host_ports.intersection(node.taken_ports)
+        ):
             return True
         if node.host_paths and not (task.bound_to or task.serving or self._node_has_mounted_paths(node, task)):
             return True
         if node.evacuated and self._moves_on_evacuation(node, task):
             return True
-        if self.tenants and not node.belongs_to(
+        if self.tenants and not node.is_dedicated_to_tenant(
             self.find_required_tenant_label(self.specs[task.app, task.revision].namespace)
         ):
             return True
         if not (node.draining or node.taints):
             return False
         drains = node.draining and not self._is_exempt_from_drain(node, app, task)
-        return drains or has_untolerated_taint(node.taints, self.resolve_spec(task).tolerations, ("NoExecute",))
+        return drains or has_untolerated_taint(node.taints, self.resolve_task_spec(task).tolerations, ("NoExecute",))
 
     def _is_exempt_from_drain(self, node: Node, app: App | None, task: Task) -> bool:
         """Return whether the task may stay on its draining node until an operation in progress has finished."""
@@ -486,7 +519,7 @@ class State(Struct, frozen=True, kw_only=True):
         has_served = task.serving_since_s is not None or task.first_served_at_s is not None
         return not has_served or (bool(deployment_id) and deployment_id == app.rollout)
 
-    def is_initializing(self, task: Task) -> bool:
+    def is_task_initializing_data(self, task: Task) -> bool:
         """Return whether the task is a stateful replica that has never been ready, and so must not be moved.
 
         Database entrypoints skip initialization once their first file exists, so an interrupted initialization is never
@@ -497,7 +530,7 @@ class State(Struct, frozen=True, kw_only=True):
         if (has_served and not self._is_database_not_listening(task)) or task.run or not task.wanted:
             return False
         node = self.nodes.get(task.node_id or "")
-        if self.feature_level < _SAFE_RESTARTS or node is None or not node.has_live_tasks or node.evacuated:
+        if self.feature_level < _SAFE_RESTARTS or node is None or not node.tasks_count_as_alive or node.evacuated:
             return False
         statuses = (task.status, *task.containers.values())
         if task.status.state.terminal or any(
@@ -506,7 +539,9 @@ class State(Struct, frozen=True, kw_only=True):
             return False
         # The task cannot start while its predecessor runs, and stopping the predecessor may wait for the move.
         predecessor = self.tasks.get(task.waits_for.task_id) if isinstance(task.waits_for, AwaitsWriter) else None
-        return not (predecessor is not None and predecessor.wanted) and bool(self.resolve_spec(task).written_volumes)
+        return not (predecessor is not None and predecessor.wanted) and bool(
+            self.resolve_task_spec(task).sharing_by_writable_volume
+        )
 
     def _is_database_not_listening(self, task: Task) -> bool:
         """Return whether a managed database has not yet listened on any TCP port, as while its init scripts run.
@@ -539,18 +574,20 @@ class State(Struct, frozen=True, kw_only=True):
             return False
         # After the services that waited for a new migration are rolled back, only the deploy still records that this
         # task was a migration.
-        deploys = (self.stack_deploys[key] for key in self.get_indexed_keys(lookups.DEPLOYS_BY_STACK, spec.namespace))
-        results = (each.migrations.get(short(task.app)) for each in deploys)
+        deploys = (
+            self.stack_deploys[key] for key in self.get_indexed_keys(secondary_indexes.DEPLOYS_BY_STACK, spec.namespace)
+        )
+        results = (each.migrations.get(strip_namespace(task.app)) for each in deploys)
         has_failed = any(each is not None and each.status is MigrationStatus.FAILED for each in results)
         return has_failed or task.app in self.specs_by_awaited_app
 
-    def list_unfinished_tasks(self, node_id: str) -> list[Task]:
+    def list_tasks_to_drain(self, node_id: str) -> list[Task]:
         """Return the tasks that must leave a node before it is empty, in no particular order."""
         tasks = map(self.tasks.__getitem__, self.task_ids_by_node.get(node_id, _NONE))
         return [task for task in tasks if not self.is_permanently_finished(task)]
 
     def _node_has_mounted_paths(self, node: Node, task: Task) -> bool:
-        spec = self.resolve_spec(task)
+        spec = self.resolve_task_spec(task)
         return all(
             node.has_host_path(path, unless_known=True)
             for path in spec.host_paths | self.list_per_node_volume_paths(spec)
@@ -562,53 +599,55 @@ class State(Struct, frozen=True, kw_only=True):
         A task stays if its data is on the node, if it must not run twice, or if it has completed. A serving task only
         moves if the node's engine is unavailable.
         """
-        spec = self.resolve_spec(task)
+        spec = self.resolve_task_spec(task)
         if task.bound_to or spec.keep_lost or (task.has_completed and not task.run):
             return False
-        if any(mount.name in self.volumes and self.volumes[mount.name].is_bound for mount in spec.all_volumes):
+        if any(mount.name in self.volumes and self.volumes[mount.name].is_bound for mount in spec.all_volume_mounts):
             return False
         return not task.serving or node.condition(ConditionKind.ENGINE_UNAVAILABLE) is not None
 
-    def is_moving(self, task_id: str) -> bool:
+    def is_task_moving(self, task_id: str) -> bool:
         """Return whether the task is being moved to another node."""
         move = self.moves.get(task_id)
         return move is not None and move.under_way
 
-    def is_live(self, app: App, revision: int) -> bool:
+    def is_revision_desired(self, app: App, revision: int) -> bool:
         """Return whether the app should currently have replicas of `revision`."""
         if app.name not in self.changing_apps:
             return revision == app.revision
         if app.standby is not None and revision == app.standby.revision:
             return True
-        return any(share.revision == revision for share in compute_replica_shares(app, self.find_deployment(app)))
+        return any(
+            share.revision == revision for share in compute_replicas_per_revision(app, self.find_active_deployment(app))
+        )
 
     def filters_packets(self, node_id: str) -> bool:
         """Return whether network policies apply to all packets of the node, because it is part of the overlay."""
         node = self.nodes.get(node_id)
         return node is not None and node.filters_packets
 
-    def selects(self, selector: Selector, task: Task) -> bool:
+    def selector_matches_task(self, selector: Selector, task: Task) -> bool:
         """Return whether a network policy's selector matches the task."""
         spec = self.specs[task.app, task.revision]
-        return selector.selects({"app": short(task.app), **spec.labels}, spec.namespace)
+        return selector.selects({"app": strip_namespace(task.app), **spec.labels}, spec.namespace)
 
     def list_workload_keys_by_name(self, name: str) -> set[str]:
         """Return candidate keys for the apps and jobs with this bare name, including deleted ones with tasks.
 
         The result may contain keys that do not exist.
         """
-        return {name, *(owner for owner, _ in self.find(lookups.SPECS_BY_BARE_OWNER, name))}
+        return {name, *(owner for owner, _ in self.find(secondary_indexes.SPECS_BY_BARE_OWNER, name))}
 
     def find_workloads_by_labels(self, namespace: str, labels: Iterable[tuple[str, str]]) -> set[str]:
         """Return candidate keys for the apps and jobs of `namespace` that have a revision with all `labels`.
 
         The result is a superset, which the caller must filter.
         """
-        groups = (self.get_indexed_keys(lookups.SPECS_BY_LABEL, (namespace, *label)) for label in labels)
-        fewest = min(groups, key=len, default=self.get_indexed_keys(lookups.IN_NAMESPACE["specs"], namespace))
+        groups = (self.get_indexed_keys(secondary_indexes.SPECS_BY_LABEL, (namespace, *label)) for label in labels)
+        fewest = min(groups, key=len, default=self.get_indexed_keys(secondary_indexes.IN_NAMESPACE["specs"], namespace))
         return {owner for owner, _ in fewest}
 
-    def list_selected_tasks(self, selector: Selector) -> list[Task]:
+    def list_tasks_matching_selector(self, selector: Selector) -> list[Task]:
         """Return the tasks that a network policy's selector matches, in no particular order."""
         namespace, app = selector.only_namespace, selector.labels.get("app")
         if namespace is None:
@@ -616,25 +655,25 @@ class State(Struct, frozen=True, kw_only=True):
         else:
             owners = self.find_workloads_by_labels(namespace, selector.labels.items())
             # If a spec has no `app` label, the selector matches the app's name instead.
-            owners.update(() if app is None else (app, qualified(namespace, app)))
+            owners.update(() if app is None else (app, qualify_name(namespace, app)))
         tasks = (self.tasks[task_id] for owner in owners for task_id in self.task_ids_by_app.get(owner, _NONE))
-        return [task for task in tasks if self.selects(selector, task)]
+        return [task for task in tasks if self.selector_matches_task(selector, task)]
 
-    def find_deployment(self, app: App) -> Deployment | None:
+    def find_active_deployment(self, app: App) -> Deployment | None:
         """Return the app's running deployment, or None."""
         return self.deployments.get(app.rollout)
 
     def list_deployments(self, app: str) -> list[Deployment]:
         """Return the retained deployments of `app`, including those of deleted apps with the same key, by id."""
-        return [self.deployments[key] for key in self.find(lookups.DEPLOYMENTS_BY_APP, app)]
+        return [self.deployments[key] for key in self.find(secondary_indexes.DEPLOYMENTS_BY_APP, app)]
 
     def list_backup_schedules(self, volume: str) -> list[BackupSchedule]:
         """Return the backup schedules of `volume`, by name."""
-        return [self.backup_schedules[key] for key in self.find(lookups.SCHEDULES_BY_VOLUME, volume)]
+        return [self.backup_schedules[key] for key in self.find(secondary_indexes.SCHEDULES_BY_VOLUME, volume)]
 
     def list_alerts(self, kind: AlertKind) -> list[Alert]:
         """Return the alerts whose topic is of `kind`, by id."""
-        return [self.alerts[key] for key in self.find(lookups.ALERTS_BY_KIND, kind)]
+        return [self.alerts[key] for key in self.find(secondary_indexes.ALERTS_BY_KIND, kind)]
 
     def is_on_standby(self, task: Task) -> bool:
         """Return whether the task is a standby replica, which gets no traffic."""
@@ -659,7 +698,7 @@ class State(Struct, frozen=True, kw_only=True):
         if not task.serving:
             return False
         node = None if task.node_id is None else self.nodes.get(task.node_id)
-        return node is not None and node.has_live_tasks
+        return node is not None and node.tasks_count_as_alive
 
     def find_app_publishing_port(self, port: PublishedPort, *, but: str = "") -> str | None:
         """Return the app, other than `but`, that publishes `port` or one that overlaps it.
@@ -680,7 +719,7 @@ class State(Struct, frozen=True, kw_only=True):
                 return name
         return None
 
-    def find_contested_ports(self, ports: Iterable[tuple[int, str]], *, but: str) -> set[tuple[int, str]]:
+    def find_possibly_taken_ports(self, ports: Iterable[tuple[int, str]], *, but: str) -> set[tuple[int, str]]:
         """Return the entries of `ports` that a service, or an app other than `but`, may already publish.
 
         This is a fast pre-filter for thousands of ports. Only its results need to be checked with
@@ -698,7 +737,7 @@ class State(Struct, frozen=True, kw_only=True):
     def _list_specs_in_rollout(self, but: str) -> Iterator[tuple[str, AppSpec]]:
         """Yield (app name, spec) for the old and new specs of all deployments in progress, except app `but`'s."""
         for name in sorted(name for name in self.changing_apps if name != but):
-            deployment = self.find_deployment(self.apps[name])
+            deployment = self.find_active_deployment(self.apps[name])
             # An in-place change frees the old ports immediately. Before level 5, it cannot change the ports.
             if deployment is None or (deployment.in_place and deployment.promoted and self.feature_level >= 5):
                 continue
@@ -719,7 +758,7 @@ class State(Struct, frozen=True, kw_only=True):
         for app in sorted(self.apps_by_service.get(service, _NONE)):
             yield from self.list_app_tasks(app)
 
-    def list_volume_users(self, volume: str) -> list[Task]:
+    def list_tasks_mounting_volume(self, volume: str) -> list[Task]:
         """Return the tasks that mount `volume`."""
         specs = {key: self.specs[key] for key in self.find_rows_mounting("specs", [volume])}
         return [
@@ -727,19 +766,19 @@ class State(Struct, frozen=True, kw_only=True):
             for app in sorted({app for app, _ in specs})
             for task in self.list_app_tasks(app)
             if (spec := specs.get((task.app, task.revision))) is not None
-            and any(mount.name == volume for mount in spec.resolve_for_replica(task.slot).all_volumes)
-        ] + self.list_anonymous_volume_users({volume})
+            and any(mount.name == volume for mount in spec.resolve_for_replica(task.slot).all_volume_mounts)
+        ] + self.list_tasks_claiming_volumes({volume})
 
-    def list_anonymous_volume_users(self, volumes: Collection[str]) -> list[Task]:
+    def list_tasks_claiming_volumes(self, volumes: Collection[str]) -> list[Task]:
         """Return the tasks that have claimed one of `volumes` as an anonymous volume, sorted by id."""
-        return [self.tasks[task_id] for task_id in self.find(lookups.TASKS_BY_ANONYMOUS_VOLUME, *volumes)]
+        return [self.tasks[task_id] for task_id in self.find(secondary_indexes.TASKS_BY_ANONYMOUS_VOLUME, *volumes)]
 
 
 _ROWS_PER_CHUNK = 100
 """Rows freed per step: about 0.3 ms for large rows."""
 
 
-def free_in_chunks(holder: list[State]) -> Iterator[None]:
+def free_state_in_chunks(holder: list[State]) -> Iterator[None]:
     """Free a state incrementally, yielding after each chunk of rows. `holder` must hold its last reference.
 
     Freeing the whole state at once would block the event loop for 0.1 s with 10,000 apps.

@@ -1,6 +1,6 @@
 """The registry of the cluster state's tables, and generic lookups of a row's table and namespace.
 
-The registry is built from the `Table` annotations on the fields of `State`.
+The registry is built from the `TableDeclaration` annotations on the fields of `State`.
 """
 
 from __future__ import annotations
@@ -12,30 +12,30 @@ from typing import Any
 
 from msgspec import Struct
 
-from consensus.store import lookups
-from consensus.store.declaration import Table
+from consensus.store import secondary_indexes
 from consensus.store.state import State
+from consensus.store.table_declaration import TableDeclaration
 
 
-def _list_declared_tables() -> Iterator[Table]:
+def _list_declared_tables() -> Iterator[TableDeclaration]:
     for name, hint in typing.get_type_hints(State, include_extras=True).items():
         for table in getattr(hint, "__metadata__", ()):
             yield replace(table, name=name, row=typing.get_args(hint.__origin__)[1])
 
 
-TABLES: Mapping[str, Table] = {table.name: table for table in _list_declared_tables()}
+TABLES: Mapping[str, TableDeclaration] = {table.name: table for table in _list_declared_tables()}
 """All tables by name, in snapshot order.
 
 `State.specs` is not included, because its keys have two parts. It comes last in snapshots.
 """
-TABLE_OF: Mapping[type[Struct], Table] = {table.row: table for table in TABLES.values()}
+TABLE_OF: Mapping[type[Struct], TableDeclaration] = {table.row: table for table in TABLES.values()}
 """All tables by row type."""
 NAMESPACED_TABLES = frozenset(table.name for table in TABLES.values() if table.namespaced)
 """Names of the tables whose rows may be in a namespace."""
-_BY_KIND: Mapping[str, Table] = {table.kind: table for table in TABLES.values() if table.kind}
+_BY_KIND: Mapping[str, TableDeclaration] = {table.kind: table for table in TABLES.values() if table.kind}
 
 
-def find_command_table(command: type[Struct]) -> Table:
+def find_command_table(command: type[Struct]) -> TableDeclaration:
     """Return the table of a command that is a CreateRow[R], UpdateRow[R] or DeleteRow[R].
 
     Raises LookupError for others.
@@ -44,7 +44,7 @@ def find_command_table(command: type[Struct]) -> Table:
     return get_row_table(next((kind for base in bases for kind in typing.get_args(base)), command))
 
 
-def get_row_table(kind: type[Struct]) -> Table:
+def get_row_table(kind: type[Struct]) -> TableDeclaration:
     """Return the table of a type of row. Raises LookupError if no table has rows of this type."""
     if kind not in TABLE_OF:
         raise LookupError(f"State (consensus/store/state.py) has no table of {kind.__name__}: add a field with a Table")
@@ -65,8 +65,11 @@ def list_keys(state: State, table: str, *namespaces: str) -> list[str]:
     if table == "stack_backups":
         return sorted(name for name in set(namespaces) if name in state.stack_backups)
     if table == "backup_schedules":
-        return state.find(lookups.SCHEDULES_BY_VOLUME, *list_keys(state, "volumes", *namespaces))
-    return state.find(lookups.PREVIEWS_BY_STACK if table == "previews" else lookups.IN_NAMESPACE[table], *namespaces)
+        return state.find(secondary_indexes.SCHEDULES_BY_VOLUME, *list_keys(state, "volumes", *namespaces))
+    return state.find(
+        secondary_indexes.PREVIEWS_BY_STACK if table == "previews" else secondary_indexes.IN_NAMESPACE[table],
+        *namespaces,
+    )
 
 
 def list_rows_by_label(state: State, table: str, namespace: str, label: str, value: str) -> list[Any]:
@@ -74,20 +77,24 @@ def list_rows_by_label(state: State, table: str, namespace: str, label: str, val
 
     Works only for labels that start with `hivemind.`.
     """
-    return [getattr(state, table)[key] for key in state.find(lookups.BY_LABEL[table], (namespace, label, value))]
+    return [
+        getattr(state, table)[key] for key in state.find(secondary_indexes.BY_LABEL[table], (namespace, label, value))
+    ]
 
 
 def list_keys_by_name(state: State, table: str, name: str) -> list[str]:
     """Return the sorted keys of the rows of `table` that are called `name`, in any namespace."""
-    return sorted([*([name] if name in getattr(state, table) else []), *state.find(lookups.BY_BARE_NAME[table], name)])
+    return sorted(
+        [*([name] if name in getattr(state, table) else []), *state.find(secondary_indexes.BY_BARE_NAME[table], name)]
+    )
 
 
-def _find_key_namespace(state: State, table: Table, key: str) -> str | None:
+def _find_key_namespace(state: State, table: TableDeclaration, key: str) -> str | None:
     row = getattr(state, table.name).get(key)
     return None if row is None else find_row_namespace(state, table, row)
 
 
-def find_row_namespace(state: State, table: Table, row: Struct) -> str | None:
+def find_row_namespace(state: State, table: TableDeclaration, row: Struct) -> str | None:
     """Return the namespace that `row` is in, or would be in, as a row of `table`."""
     if table.about is not None:
         return find_resource_namespace(state, table.about(row))

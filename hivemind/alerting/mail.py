@@ -17,15 +17,15 @@ TIMEOUT_S = 15.0
 _AUTH_SUCCEEDED, _AUTH_CONTINUE = 235, 334
 
 
-class TokenLogin(Struct, frozen=True):
+class XOAuth2Credentials(Struct, frozen=True):
     """XOAUTH2 credentials: a mailbox and its OAuth 2 access token."""
 
     user: str
     token: str
 
 
-def submit(
-    message: EmailMessage, target: EmailTarget, addresses: Sequence[str], login: bytes | TokenLogin | None
+def send_email(
+    message: EmailMessage, target: EmailTarget, addresses: Sequence[str], login: bytes | XOAuth2Credentials | None
 ) -> str:
     """Send `message` through the first of `addresses` that accepts a connection.
 
@@ -40,13 +40,13 @@ def submit(
     # The name that certificates are checked against; `connect` does not set it.
     server._host = target.host  # type: ignore[attr-defined]
     with closing(server):
-        _connect(server, addresses, target.port)
+        _connect_to_first_reachable(server, addresses, target.port)
         if target.tls == "starttls":
             server.starttls(context=make_client_context())
-        if isinstance(login, TokenLogin):
+        if isinstance(login, XOAuth2Credentials):
             _log_in_with_token(server, login)
         elif login is not None:
-            _log_in(server, login.strip())
+            _log_in_with_password(server, login.strip())
         try:
             refused = server.send_message(message)
         except smtplib.SMTPRecipientsRefused as error:
@@ -57,7 +57,7 @@ def submit(
         return _describe_refused_recipients(refused)
 
 
-def _log_in_with_token(server: smtplib.SMTP, login: TokenLogin) -> None:
+def _log_in_with_token(server: smtplib.SMTP, login: XOAuth2Credentials) -> None:
     """Authenticate with XOAUTH2.
 
     The token is sent on its own line, because it exceeds the maximum length of a command (RFC 4954).
@@ -76,7 +76,7 @@ def _log_in_with_token(server: smtplib.SMTP, login: TokenLogin) -> None:
         raise smtplib.SMTPAuthenticationError(code, answer)
 
 
-def _log_in(server: smtplib.SMTP, login: bytes) -> None:
+def _log_in_with_password(server: smtplib.SMTP, login: bytes) -> None:
     """Authenticate with `login`, which has the form ``user:password``.
 
     Non-ASCII credentials are sent manually, because smtplib supports only ASCII although SASL allows UTF-8.
@@ -107,7 +107,7 @@ def _describe_refused_recipients(recipients: Mapping[str, tuple[int, bytes]]) ->
     return ", ".join(f"{name}: {code} {text.decode('utf-8', 'replace')}" for name, (code, text) in recipients.items())
 
 
-def _connect(server: smtplib.SMTP, addresses: Sequence[str], port: int) -> None:
+def _connect_to_first_reachable(server: smtplib.SMTP, addresses: Sequence[str], port: int) -> None:
     for address in addresses[:-1]:
         try:
             server.connect(address, port)

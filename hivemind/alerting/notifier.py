@@ -13,22 +13,22 @@ from msgspec import Struct
 
 from api.interfaces.exports import ExportStatus
 from consensus.commands import RecordSentAlerts
-from consensus.encoding.digest import digest_row
+from consensus.encoding.row_digest import digest_row
 from consensus.model.alert_receiver import AlertReceiver
-from consensus.model.quantity import duration_s
-from consensus.queries.security.owners import explain_stopped_delegate
+from consensus.model.sizes_and_durations import duration_s
+from consensus.queries.security.owner_authorization import explain_stopped_delegate
 from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.alerting.notice import AlertNotification, build_notification, find_next_silence_end_s
+from hivemind.alerting.pending_notifications import AlertNotification, build_notification, find_next_silence_end_s
 from hivemind.alerting.senders import NotificationSender
 from hivemind.exports.delivery import TargetAway, TargetRefuses
-from hivemind.orchestrator.leading import run_while_leader
+from hivemind.orchestrator.leader_only import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
 from runtime.supervision.error_boundary import explain_unexpected_error
 from runtime.supervision.problems import end_problem, record_problem
-from runtime.supervision.workers import Workers
+from runtime.supervision.workers import KeyedTaskSet
 
 log = structlog.get_logger()
 
@@ -99,21 +99,24 @@ class AlertNotifier:
 
     async def run(self) -> None:
         """Send notifications whenever this node is the leader, until cancelled."""
-        await run_while_leader(self._raft, self._lead)
+        await run_while_leader(self._raft, self._run_as_leader)
 
-    async def _lead(self, _term: int) -> None:
+    async def _run_as_leader(self, _term: int) -> None:
         """Run a separate task for each receiver, so that a slow receiver does not delay the others."""
         self._leads = True
         try:
             async with trio.open_nursery() as nursery:
-                workers, receivers = Workers(nursery), self._fsm.state.alert_receivers
+                workers, receivers = KeyedTaskSet(nursery), self._fsm.state.alert_receivers
                 while True:
                     before, receivers = receivers, self._fsm.state.alert_receivers
                     for name in [name for name in self._problems if receivers.get(name) != before.get(name)]:
                         del self._problems[name]
                     workers.update(
                         {
-                            (name, digest_row(receiver)): (f"receiver {name}", partial(self._send_notices, receiver))
+                            (name, digest_row(receiver)): (
+                                f"receiver {name}",
+                                partial(self._notify_receiver_forever, receiver),
+                            )
                             for name, receiver in receivers.items()
                         }
                     )
@@ -122,19 +125,19 @@ class AlertNotifier:
             self._leads = False
             self._problems.clear()
 
-    async def _send_notices(self, receiver: AlertReceiver) -> None:
+    async def _notify_receiver_forever(self, receiver: AlertReceiver) -> None:
         if receiver.heartbeat is not None:
             await self._send_heartbeats(receiver, duration_s(receiver.heartbeat.interval))
         pauses = Backoff(first_s=self._pace.retry_s, last_s=self._pace.last_retry_s)
         repeat_at = trio.current_time()
         while True:
-            notice = await self._wait_for_notice(receiver, repeat_at)
+            notice = await self._wait_for_due_notification(receiver, repeat_at)
             try:
                 refused = await self._senders.send(receiver, notice)
             except (TargetAway, TargetRefuses) as error:
-                self._record_failure(receiver.name, str(error))
+                self._record_delivery_failure(receiver.name, str(error))
                 asked_s = error.retry_after_s if isinstance(error, TargetAway) else 0.0
-                await trio.sleep(max(asked_s, pauses.next_s() * self._rng.uniform(0.5, 1.0)))
+                await trio.sleep(max(asked_s, pauses.next_delay_s() * self._rng.uniform(0.5, 1.0)))
                 continue
             except Exception as error:
                 self._problems[receiver.name] = explain_unexpected_error(error)
@@ -147,7 +150,7 @@ class AlertNotifier:
             pauses.reset()
             repeat_at = trio.current_time() + self._pace.repeat_s
             if notice.has_changes:
-                await self._record(receiver, notice)
+                await self._record_sent_alerts(receiver, notice)
                 await trio.sleep(self._pace.pause_s)
 
     async def _send_heartbeats(self, receiver: AlertReceiver, interval_s: float) -> NoReturn:
@@ -166,7 +169,7 @@ class AlertNotifier:
             except (TargetAway, TargetRefuses) as error:
                 problem = str(error)
             if problem:
-                self._record_failure(receiver.name, problem)
+                self._record_delivery_failure(receiver.name, problem)
             else:
                 self._problems.pop(receiver.name, None)
                 end_problem("alerts_not_sent", subject=receiver.name)
@@ -174,7 +177,7 @@ class AlertNotifier:
             # Retry soon, so that the monitor does not mistake one lost request for a dead cluster.
             await trio.sleep(min(interval_s, _HEARTBEAT_RETRY_S) if problem else interval_s)
 
-    async def _wait_for_notice(self, receiver: AlertReceiver, repeat_at: float) -> AlertNotification:
+    async def _wait_for_due_notification(self, receiver: AlertReceiver, repeat_at: float) -> AlertNotification:
         """Wait until a notification is due for the receiver, and return it."""
         fsm = self._fsm
         repeats = receiver.alertmanager is not None
@@ -197,14 +200,14 @@ class AlertNotifier:
             with trio.move_on_after(wait_s):
                 await fsm.wait_for_change(alerts=state.alerts, silences=state.silences)
 
-    async def _record(self, receiver: AlertReceiver, notice: AlertNotification) -> None:
+    async def _record_sent_alerts(self, receiver: AlertReceiver, notice: AlertNotification) -> None:
         """Record in the Raft log that `notice` was sent. Failures retry only this write, never the message."""
         command = RecordSentAlerts(
             receiver=receiver.name, begun=notice.begun, ended=[alert.id for alert in notice.ended]
         )
         await retry_until_committed(self._proposer, command)
 
-    def _record_failure(self, name: str, reason: str) -> None:
+    def _record_delivery_failure(self, name: str, reason: str) -> None:
         if name not in self._problems:
             log.warning("alerts_not_sent", receiver=name, reason=reason)
         self._problems[name] = reason

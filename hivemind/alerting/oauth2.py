@@ -11,7 +11,7 @@ from msgspec import Struct
 from consensus.model.alert_receiver import OAuth2Client
 from hivemind.exports.delivery import TargetAway
 from hivemind.exports.http_target import fetch_response
-from hivemind.exports.responses import explain_response, shorten_to_one_line
+from hivemind.exports.response_classification import shorten_to_one_line, summarize_error_response
 
 
 class _TokenResponse(Struct, frozen=True):
@@ -42,4 +42,6 @@ async def fetch_token(http: httpx2.AsyncClient, client: OAuth2Client, client_sec
     if found.error:
         reason = ": ".join(filter(None, (found.error, found.error_description)))
         raise TargetAway(f"{url} responded with {answer.status_code}: {shorten_to_one_line(reason)}")
-    raise TargetAway(f"{url} responded without an access token" if answer.is_success else explain_response(url, answer))
+    raise TargetAway(
+        f"{url} responded without an access token" if answer.is_success else summarize_error_response(url, answer)
+    )

@@ -13,16 +13,16 @@ from typing import Protocol
 import structlog
 import trio
 
-from consensus.encoding.digest import digest_row
+from consensus.encoding.row_digest import digest_row
 from consensus.model.alert import Alert
 from consensus.model.alert_receiver import AlertReceiver
 from consensus.replica.state_machine import StateMachine
-from hivemind.alerting.notice import AlertNotification, should_receive
 from hivemind.alerting.notifier import NotificationTiming
+from hivemind.alerting.pending_notifications import AlertNotification, should_send_alert_to_receiver
 from hivemind.alerting.senders import NotificationSender
 from hivemind.exports.delivery import TargetAway, TargetRefuses
 from runtime.backoff import Backoff
-from runtime.supervision.workers import Workers
+from runtime.supervision.workers import KeyedTaskSet
 
 log = structlog.get_logger()
 
@@ -34,10 +34,10 @@ class QuorumAlertSource(Protocol):
 
     def should_notify(self) -> bool: ...
 
-    async def wait_polled(self) -> None: ...
+    async def wait_for_next_poll(self) -> None: ...
 
 
-class QuorumNotifier:
+class QuorumLossNotifier:
     """Notifies alert receivers when the quorum is lost and when it is restored. `now_s` returns Unix time."""
 
     def __init__(
@@ -58,31 +58,33 @@ class QuorumNotifier:
     async def run(self) -> None:
         """Run a separate task for each receiver, until cancelled."""
         async with trio.open_nursery() as nursery:
-            workers = Workers(nursery)
+            workers = KeyedTaskSet(nursery)
             while True:
                 receivers = self._fsm.state.alert_receivers
                 workers.update(
                     {
-                        (name, digest_row(receiver)): (f"receiver {name}", partial(self._serve, receiver))
+                        (name, digest_row(receiver)): (f"receiver {name}", partial(self._notify_receiver, receiver))
                         for name, receiver in receivers.items()
                         if receiver.heartbeat is None
                     }
                 )
                 await self._fsm.wait_for_change(alert_receivers=receivers)
 
-    async def _serve(self, receiver: AlertReceiver) -> None:
+    async def _notify_receiver(self, receiver: AlertReceiver) -> None:
         pauses = Backoff(first_s=self._pace.retry_s, last_s=self._pace.last_retry_s)
         sent: Alert | None = None
         sent_s = 0.0
         while True:
             if (notice := self._find_due_notification(receiver, sent, sent_s)) is None:
-                await self._quorum.wait_polled()
+                await self._quorum.wait_for_next_poll()
                 continue
             try:
                 refused = await self._senders.send(receiver, notice)
             except (TargetAway, TargetRefuses) as error:
                 log.warning("alerts_not_sent", receiver=receiver.name, reason=str(error))
-                await trio.sleep(max(error.retry_after_s if isinstance(error, TargetAway) else 0.0, pauses.next_s()))
+                await trio.sleep(
+                    max(error.retry_after_s if isinstance(error, TargetAway) else 0.0, pauses.next_delay_s())
+                )
                 continue
             if refused:
                 log.warning("alerts_not_sent_to_all", receiver=receiver.name, reason=refused)
@@ -94,7 +96,7 @@ class QuorumNotifier:
     ) -> AlertNotification | None:
         if (alert := self._quorum.get_alert()) is None:
             return None if sent is None else AlertNotification([], [sent], [])
-        if not should_receive(self._fsm.state, receiver, alert, self._now_s()):
+        if not should_send_alert_to_receiver(self._fsm.state, receiver, alert, self._now_s()):
             return None
         if sent is None:
             return AlertNotification([alert], [], []) if self._quorum.should_notify() else None

@@ -14,14 +14,14 @@ import msgspec
 import trio
 
 from consensus.model.alert import Alert, Severity
-from consensus.model.alert_receiver import AlertReceiver, EmailTarget, is_url
-from hivemind.alerting import mail, messages, oauth2
-from hivemind.alerting.notice import AlertNotification
+from consensus.model.alert_receiver import AlertReceiver, EmailTarget, is_url_without_credentials
+from hivemind.alerting import mail, message_formats, oauth2
+from hivemind.alerting.pending_notifications import AlertNotification
 from hivemind.exports.delivery import TargetAway, TargetRefuses
 from hivemind.exports.http_target import fetch_response, make_authorization_header
-from hivemind.exports.responses import check_response
+from hivemind.exports.response_classification import raise_unless_success
 from runtime.request_errors import describe_error
-from runtime.user_urls import UserUrls
+from runtime.ssrf_protection import UserUrlGuard
 
 TIMEOUT_S = 15.0
 _BASIC_AUTH_DISABLED = re.compile("basic authentication is (disabled|not supported)", re.IGNORECASE)
@@ -39,7 +39,7 @@ class NotificationSender:
         now_s: returns Unix time.
     """
 
-    def __init__(self, urls: UserUrls, *, secret: Callable[[str], bytes], now_s: Callable[[], float]) -> None:
+    def __init__(self, urls: UserUrlGuard, *, secret: Callable[[str], bytes], now_s: Callable[[], float]) -> None:
         self._urls = urls
         self._secret = secret
         self._now_s = now_s
@@ -76,55 +76,63 @@ class NotificationSender:
         if receiver.email is not None:
             return await self._send_email(receiver.email, notice, secret)
         if receiver.slack is not None:
-            await self._post("Slack", _read_url_secret(secret, receiver.secret), messages.format_slack(notice))
+            await self._post_json(
+                "Slack", _read_url_secret(secret, receiver.secret), message_formats.format_slack(notice)
+            )
         elif receiver.discord is not None:
-            await self._post("Discord", _read_url_secret(secret, receiver.secret), messages.format_discord(notice))
+            await self._post_json(
+                "Discord", _read_url_secret(secret, receiver.secret), message_formats.format_discord(notice)
+            )
         elif receiver.telegram is not None:
             if secret is None or not _BOT_TOKEN.fullmatch(secret):
                 raise TargetAway(f"secret {receiver.secret!r} is not a bot's token, such as 123456:ABC-DEF")
             url = f"{receiver.telegram.url.rstrip('/')}/bot{secret.decode()}/sendMessage"
-            await self._post("Telegram", url, messages.format_telegram(notice, receiver.telegram))
+            await self._post_json("Telegram", url, message_formats.format_telegram(notice, receiver.telegram))
         elif receiver.ntfy is not None:
-            await self._post("ntfy", receiver.ntfy.url, messages.format_ntfy(notice, receiver.ntfy), secret)
+            await self._post_json("ntfy", receiver.ntfy.url, message_formats.format_ntfy(notice, receiver.ntfy), secret)
         elif receiver.heartbeat is not None:
             async with self._urls.client(timeout_s=TIMEOUT_S) as client:
                 request = client.get(_read_url_secret(secret, receiver.secret))
-                check_response("the monitor", await fetch_response("the monitor", request))
+                raise_unless_success("the monitor", await fetch_response("the monitor", request))
         elif receiver.alertmanager is not None:
             url = receiver.alertmanager.url.rstrip("/")
-            await self._post(url, f"{url}/api/v2/alerts", messages.format_alertmanager(notice, self._now_s()), secret)
+            await self._post_json(
+                url, f"{url}/api/v2/alerts", message_formats.format_alertmanager(notice, self._now_s()), secret
+            )
         elif receiver.webhook is not None:
-            body = messages.format_webhook(notice, receiver.name, self._now_s())
+            body = message_formats.format_webhook(notice, receiver.name, self._now_s())
             if url := receiver.webhook.url:
-                await self._post(url, url, body, secret)
+                await self._post_json(url, url, body, secret)
             else:
-                await self._post("the webhook", _read_url_secret(secret, receiver.secret), body)
+                await self._post_json("the webhook", _read_url_secret(secret, receiver.secret), body)
         return ""
 
-    async def _post(self, name: str, url: str, body: Any, login: bytes | None = None) -> None:
+    async def _post_json(self, name: str, url: str, body: Any, login: bytes | None = None) -> None:
         """POST `body` as JSON to `url`. Errors identify the receiver by `name`, because the URL may be secret."""
         headers: Mapping[str, str] = (
             _JSON if login is None else {**_JSON, "Authorization": make_authorization_header(login)}
         )
         async with self._urls.client(timeout_s=TIMEOUT_S) as client:
             request = client.post(url, content=msgspec.json.encode(body), headers=dict(headers))
-            check_response(name, await fetch_response(name, request))
+            raise_unless_success(name, await fetch_response(name, request))
 
     async def _send_email(self, target: EmailTarget, notice: AlertNotification, secret: bytes | None) -> str:
         try:
-            message = messages.format_email(notice, target, self._now_s())
+            message = message_formats.format_email(notice, target, self._now_s())
         except (ValueError, AttributeError, IndexError, HeaderParseError) as error:
             # Python's parser raises all of these for broken addresses, which earlier versions have stored.
             raise TargetAway("`from` or `to` has an address that cannot be written in a message") from error
-        login: bytes | mail.TokenLogin | None = secret
+        login: bytes | mail.XOAuth2Credentials | None = secret
         if target.oauth2 is not None:
             # Fetch a new token every time. Messages are rare, so a cached token would usually have expired.
             async with self._urls.client(timeout_s=TIMEOUT_S) as client:
                 token = await oauth2.fetch_token(client, target.oauth2, secret or b"")
-            login = mail.TokenLogin(target.oauth2.user or target.sender, token)
+            login = mail.XOAuth2Credentials(target.oauth2.user or target.sender, token)
         try:
             addresses = [str(address) for address in await self._urls.addresses(target.host, target.port)]
-            return await trio.to_thread.run_sync(mail.submit, message, target, addresses, login, abandon_on_cancel=True)
+            return await trio.to_thread.run_sync(
+                mail.send_email, message, target, addresses, login, abandon_on_cancel=True
+            )
         except (OSError, UnicodeError, smtplib.SMTPException, httpx2.ConnectError) as error:
             reason = " ".join(_describe_smtp_error(error).split())
             advice = "; use `oauth2` instead" if _BASIC_AUTH_DISABLED.search(reason) else ""
@@ -133,7 +141,7 @@ class NotificationSender:
 
 def _read_url_secret(secret: bytes | None, name: str) -> str:
     url = (secret or b"").decode("utf-8", "replace")
-    if not is_url(url):
+    if not is_url_without_credentials(url):
         raise TargetAway(f"secret {name!r} is not a URL")
     return url
 

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec import Struct
 
-from consensus import clock, durable
+from consensus import atomic_files, clock
 from hivemind.certificates.cluster_signed import LIFETIME, issue_server_certificate
 from hivemind.client.pinning import API_NAME
 from hivemind.peer.ca import CLOCK_SKEW_S, ClusterCA
@@ -32,7 +32,7 @@ class CertificateFiles(Struct, frozen=True):
     key: Path
 
 
-def list_certificate_names(node_id: str, addresses: Iterable[str]) -> tuple[str, ...]:
+def list_subject_alt_names(node_id: str, addresses: Iterable[str]) -> tuple[str, ...]:
     """Return the subject alternative names for this node's certificate.
 
     These are its node ID, its hostname, localhost, its IP addresses and `API_NAME`.
@@ -57,7 +57,7 @@ def is_certificate_current(
     except (OSError, ValueError, x509.ExtensionNotFound):
         return False
     covered = {*extension.get_values_for_type(x509.DNSName), *map(str, extension.get_values_for_type(x509.IPAddress))}
-    key = _read_key(files.key)
+    key = _read_private_key(files.key)
     return (
         key is not None
         and key.public_key() == certificate.public_key()
@@ -75,17 +75,17 @@ def write(
     An existing key is reused, because the commands that install Hivemind on new machines pin its public key.
     `chain_pem` is appended to the certificate, and defaults to the CA's certificate.
     """
-    key = _read_key(files.key)
+    key = _read_private_key(files.key)
     if key is None:
         key = ec.generate_private_key(ec.SECP256R1())
         key_pem = key.private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )
         files.key.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        durable.write(files.key, key_pem)
+        atomic_files.write(files.key, key_pem)
     certificate = issue_server_certificate(ca, key.public_key(), names, now, clock_skew=timedelta(seconds=CLOCK_SKEW_S))
     chain = (chain_pem or ca.certificate_pem).encode()
-    durable.write(files.certificate, certificate.public_bytes(serialization.Encoding.PEM) + chain)
+    atomic_files.write(files.certificate, certificate.public_bytes(serialization.Encoding.PEM) + chain)
 
 
 def public_key_pin(certificate_file: Path) -> str:
@@ -98,7 +98,7 @@ def public_key_pin(certificate_file: Path) -> str:
     return f"sha256//{base64.b64encode(hashlib.sha256(der).digest()).decode()}"
 
 
-def _read_key(path: Path) -> ec.EllipticCurvePrivateKey | None:
+def _read_private_key(path: Path) -> ec.EllipticCurvePrivateKey | None:
     """Read the private key, or return None if the file is missing or corrupt."""
     try:
         key = serialization.load_pem_private_key(path.read_bytes(), password=None)

@@ -17,8 +17,8 @@ from consensus.model.image import repository
 from hivemind.api_server.image_resolver import REGISTRY_TIMEOUT_S
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
-from runtime.engine.registry_access import open_registry
 from runtime.engine.registry_client import Manifest, RegistryClient, RegistryError
+from runtime.engine.registry_connection import open_registry
 from runtime.engine.registry_login import RegistryLogins
 from runtime.registry.blob_readers import BlobUnavailable
 
@@ -50,9 +50,9 @@ class ImageComparer:
         try:
             with trio.fail_after(REGISTRY_TIMEOUT_S):
                 turn = self._turns.setdefault(repository(image), trio.Lock())
-                async with turn, self._open(image, namespace) as read:
+                async with turn, self._open_manifest_reader(image, namespace) as read:
                     for architecture in architectures:
-                        if not await _are_identical(read, old, new, architecture):
+                        if not await _are_images_identical(read, old, new, architecture):
                             return False
         except (RegistryError, BlobUnavailable, EngineError, trio.TooSlowError, ValueError) as error:
             log.warning("images_not_compared", image=image, reason=str(error) or "the registry did not respond in time")
@@ -60,7 +60,7 @@ class ImageComparer:
         return bool(architectures)
 
     @asynccontextmanager
-    async def _open(self, image: str, namespace: str) -> AsyncIterator[_Read]:
+    async def _open_manifest_reader(self, image: str, namespace: str) -> AsyncIterator[_Read]:
         """Yield a function that returns the manifest for a digest. It connects to the registry only when necessary."""
         host, _, path = repository(image).partition("/")
         client: RegistryClient | None = None
@@ -86,7 +86,7 @@ class ImageComparer:
             yield read
 
 
-async def _are_identical(read: _Read, old: str, new: str, architecture: str) -> bool:
+async def _are_images_identical(read: _Read, old: str, new: str, architecture: str) -> bool:
     before, after = [_select_platform_digests(await read(digest), digest, architecture) for digest in (old, new)]
     if before == after:
         return bool(before)

@@ -8,16 +8,16 @@ from contextlib import suppress
 import structlog
 import trio
 
-from consensus.model.image import digest_in, repository
+from consensus.model.image import get_digest_from_reference, repository
 from hivemind.api_server.image_resolver import INSPECT_TIMEOUT_S, REGISTRY_TIMEOUT_S
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
-from runtime.engine.image_facts import ImageFacts, fetch_image_facts, parse_image_config
-from runtime.engine.registry_access import open_registry
+from runtime.engine.image_metadata import ImageFacts, fetch_image_facts, parse_image_config
 from runtime.engine.registry_client import RegistryError
+from runtime.engine.registry_connection import open_registry
 from runtime.engine.registry_login import RegistryLogins
 from runtime.registry.blob_readers import BlobUnavailable
-from runtime.registry.content import Content
+from runtime.registry.cluster_store import Content
 
 log = structlog.get_logger()
 
@@ -59,7 +59,7 @@ class ImageInspector:
         key = image, namespace
         if (
             key not in self._cache
-            and digest_in(image)
+            and get_digest_from_reference(image)
             and (facts := await self._fetch_from_registry(image, namespace)) is not None
         ):
             self._cache[key] = facts
@@ -71,12 +71,12 @@ class ImageInspector:
         host, _, path = repository(image).partition("/")
         try:
             with trio.fail_after(REGISTRY_TIMEOUT_S):
-                content = self._held and await self._held.read_configuration(namespace, digest_in(image))
+                content = self._held and await self._held.read_image_config(namespace, get_digest_from_reference(image))
                 if content:
                     return parse_image_config(content)
                 login = await self._logins.login_for(image, namespace)
                 async with open_registry(host, login, self._engine) as registry:
-                    return await fetch_image_facts(registry, path, digest_in(image))
+                    return await fetch_image_facts(registry, path, get_digest_from_reference(image))
         except (RegistryError, BlobUnavailable, EngineError, trio.TooSlowError, ValueError) as error:
             log.warning("image_not_inspected", image=image, reason=str(error) or "the registry did not respond in time")
             return None

@@ -16,8 +16,8 @@ from consensus.model.image import ImageFound
 from consensus.store.state import State
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError, ImageNotFound, RegistryRefused
-from runtime.engine.registry_login import RegistryLogins, get_registry_host, refusal
-from runtime.tasks.image_pulls import ImagePulls
+from runtime.engine.registry_login import RegistryLogins, format_access_denied, get_registry_host
+from runtime.tasks.image_pulls import ImagePuller
 
 log = structlog.get_logger()
 
@@ -29,7 +29,7 @@ REGISTRY_COOLDOWN_S = 30.0
 """How long deploys skip a registry after a request to it has timed out."""
 
 
-async def image_volumes(engine: Engine, pulls: ImagePulls, image: str, namespace: str) -> Sequence[str] | None:
+async def image_volumes(engine: Engine, pulls: ImagePuller, image: str, namespace: str) -> Sequence[str] | None:
     """Return an image's `VOLUME` paths if this node's engine has the image. Implements `api.deps.ImageVolumes`.
 
     The result is only used for a warning, so a slow engine yields None.
@@ -52,16 +52,16 @@ class ImageResolver:
         self._silent_until_s: dict[str, float] = {}
 
     async def __call__(self, image: str, namespace: str) -> ImageFound | None:
-        held = self._state().find_held_image(image, namespace)
+        held = self._state().find_registry_image(image, namespace)
         if held is not None:
             return ImageFound(held.digest, held.architectures)
         try:
-            return await self._look_up(image, namespace)
+            return await self._look_up_digest(image, namespace)
         except ImageUnresolved as error:
             log.warning("image_unresolved", image=image, reason=str(error))
             raise
 
-    async def _look_up(self, image: str, namespace: str) -> ImageFound | None:
+    async def _look_up_digest(self, image: str, namespace: str) -> ImageFound | None:
         host = get_registry_host(image)
         if self._silent_until_s.get(host, 0.0) > self._now_s():
             raise ImageUnresolved(f"registry {host} did not respond in time a moment ago")
@@ -76,7 +76,7 @@ class ImageResolver:
         except ImageNotFound as error:
             raise ImageMissing(str(error)) from error
         except RegistryRefused as error:
-            raise ImageUnresolved(refusal(image, namespace, login, str(error))) from error
+            raise ImageUnresolved(format_access_denied(image, namespace, login, str(error))) from error
         except EngineError as error:
             raise ImageUnresolved(str(error)) from error
         self._silent_until_s.pop(host, None)

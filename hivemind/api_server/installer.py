@@ -36,7 +36,7 @@ All proofs go into one header, which Python's HTTP client limits to 64 KiB.
 """
 
 
-class Installer:
+class InstallerDownloads:
     """Provides the install script and the Hivemind archive to new machines.
 
     Args:
@@ -66,7 +66,7 @@ class Installer:
         ca = cluster.ca_certificate_pem.decode() if cluster is not None and scheme == "https" else ""
         return script(f"{scheme}://{host}", f"{name}:{self._peer_port}", ca).encode()
 
-    def script_for_own_address(self) -> bytes:
+    def render_script_for_own_address(self) -> bytes:
         """Return the install script for a machine that reaches this node at its advertised address."""
         host = _bracket_ipv6(self._facts.address)
         return self.script("https" if self._speaks_tls else "http", f"{host}:{self._facts.api_port}")
@@ -84,7 +84,7 @@ class Installer:
         return BuildArchive(size, {unpack.PROOF_HEADER: " ".join(proofs)}, _read_chunks(file, size))
 
     @asynccontextmanager
-    async def download(self, _: None) -> AsyncIterator[AsyncIterator[bytes]]:
+    async def stream_archive_to_peer(self, _: None) -> AsyncIterator[AsyncIterator[bytes]]:
         """Stream the archive to another node of the cluster. Raises GatewayError if the archive cannot be built."""
         try:
             file, _digest = await self._get_or_build_archive()

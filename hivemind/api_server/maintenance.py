@@ -53,7 +53,7 @@ class ClusterMaintenance:
         leader_id = self._raft.leader_id
         if leader_id is None:
             raise Unavailable("the cluster has no leader now")
-        timeout_s = _CALL_TIMEOUT_S + 2 * _ELECTION_FLUSHES * self._raft.flush_s
+        timeout_s = _CALL_TIMEOUT_S + 2 * _ELECTION_FLUSHES * self._raft.flush_duration_s
         try:
             leader = await self._channel.call(leader_id, TRANSFER_SERVICE, to, timeout_s=timeout_s)
         except PeerRefusal as error:
@@ -64,7 +64,7 @@ class ClusterMaintenance:
             raise Unavailable(str(error)) from error
         return str(leader)
 
-    async def request_leave(self, node_id: str) -> None:
+    async def ask_node_to_leave(self, node_id: str) -> None:
         try:
             await self._channel.call(node_id, leaving.SERVICE, None, timeout_s=leaving.CALL_TIMEOUT_S)
         except PeerRefusal as error:
@@ -72,7 +72,7 @@ class ClusterMaintenance:
         except PeerError as error:
             raise NodeUnreachable(str(error)) from error
 
-    async def serve_transfer(self, peer: str, body: Any) -> str:
+    async def serve_leadership_transfer(self, peer: str, body: Any) -> str:
         """Handle `transfer_leadership` on the leader. Registered as the peer service `TRANSFER_SERVICE`."""
         own, voters = self._raft.node_id, self._raft.voters
         if body is not None and body == self._raft.leader_id:
@@ -88,14 +88,14 @@ class ClusterMaintenance:
         except RaftError as error:
             raise PeerRefusal("unavailable", f"the leadership was not handed over: {error}") from error
         seen = self._raft.leadership
-        with trio.move_on_after(_ELECTION_TIMEOUT_S + _ELECTION_FLUSHES * self._raft.flush_s):
+        with trio.move_on_after(_ELECTION_TIMEOUT_S + _ELECTION_FLUSHES * self._raft.flush_duration_s):
             while seen.leader_id is None:
                 seen = await self._raft.wait_leadership_change(seen)
             return seen.leader_id
         raise PeerRefusal("unavailable", "no new leader was elected yet")
 
     @asynccontextmanager
-    async def backup(self) -> AsyncIterator[AsyncIterator[bytes]]:
+    async def stream_state_backup(self) -> AsyncIterator[AsyncIterator[bytes]]:
         """Stream a backup of this node's copy of the replicated state. See ClusterMaintenance."""
         path = trio.Path(self._folder / f"backup.{secrets.token_hex(4)}")
         try:

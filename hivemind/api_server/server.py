@@ -13,11 +13,11 @@ from api.http.hypercorn_fixes.connection import TlsSettings
 from api.serve import Accept, ServeConfig, serve
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.config import DaemonConfig
-from runtime.addresses.listeners import AddressChanges
-from runtime.network.tcp_port import listen_tcp
+from runtime.addresses.listeners import FloatingAddressWatcher
+from runtime.network.tcp_proxy import listen_tcp
 from runtime.registry.listener import RegistryListener
 from runtime.supervision.error_boundary import report_error
-from runtime.supervision.restarts import StartSignal
+from runtime.supervision.restarts import ReusableTaskStatus
 from runtime.supervision.supervisor import Component
 
 GRACE_S = 6.0
@@ -43,7 +43,7 @@ class ApiServer:
         door: RegistryListener,
         proxied: AsyncIterable[trio.SocketStream],
         from_runs: AsyncIterable[trio.SocketStream],
-        floating: AddressChanges,
+        floating: FloatingAddressWatcher,
     ) -> None:
         self._config = config
         if certificates is not None:
@@ -64,13 +64,13 @@ class ApiServer:
         self.shutdown = trio.Event()
         self._running = trio.Lock()
 
-    async def prepare(self) -> list[Component]:
+    async def prepare_tls(self) -> list[Component]:
         """Load the TLS files, and return the background components that keep them up to date.
 
         Raises:
             StartupError: the files cannot be used.
         """
-        return [] if self._certificates is None else await self._certificates.prepare()
+        return [] if self._certificates is None else await self._certificates.load_and_list_components()
 
     async def run(self, started: Callable[[], None]) -> None:
         """Serve requests, and call `started` once the port is open. Raises OSError if the address cannot be bound."""
@@ -85,7 +85,7 @@ class ApiServer:
                 proxied=self._proxied,
                 from_runs=self._from_runs,
                 accept_more=self._listen_on_floating_ips,
-                task_status=StartSignal(started),
+                task_status=ReusableTaskStatus(started),
             )
 
     async def _listen_on_floating_ips(self, accept: Accept) -> None:
@@ -96,7 +96,7 @@ class ApiServer:
         bind = self._config.bind
         await self._floating.serve_floating_addresses(("0.0.0.0", "::") if bind == "::" else (bind,), accept_at)
 
-    async def wait_ended(self) -> None:
+    async def wait_for_requests_to_finish(self) -> None:
         """Wait until the last request has finished after `shutdown`."""
         async with self._running:
             return

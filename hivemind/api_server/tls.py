@@ -22,7 +22,7 @@ from hivemind.credentials.sealing import MemberKeys
 from hivemind.lifecycle.errors import StartupError
 from hivemind.peer.ca import ClusterCA
 from hivemind.peer.identity import Identity
-from runtime.addresses.listeners import AddressChanges
+from runtime.addresses.listeners import FloatingAddressWatcher
 from runtime.supervision.problems import record_problem
 from runtime.supervision.supervisor import Component
 
@@ -68,10 +68,10 @@ class ReloadingTlsContext:
     def load(self) -> None:
         """Load the certificate and key. Raises StartupError if the files cannot be used."""
         try:
-            self._seen = self._state()
+            self._seen = self._read_file_mtimes_and_inodes()
             self._context = self._make_context()
         except (OSError, ValueError) as error:
-            paths = ", ".join(map(str, self._paths()))
+            paths = ", ".join(map(str, self._list_watched_files()))
             raise StartupError(f"TLS: expected a certificate, its key and PEM files ({paths}): {error}") from error
 
     async def run(self) -> None:
@@ -83,7 +83,7 @@ class ReloadingTlsContext:
     def _reload_if_changed(self) -> str:
         """Reload the files if they have changed. Return the error message if that fails, and otherwise ""."""
         try:
-            now = self._state()
+            now = self._read_file_mtimes_and_inodes()
             if now == self._seen:
                 return ""
             self._context = self._make_context()
@@ -94,11 +94,11 @@ class ReloadingTlsContext:
         log.info("tls_reloaded", certificate=str(self._files.certificate))
         return ""
 
-    def _paths(self) -> list[Path]:
+    def _list_watched_files(self) -> list[Path]:
         return [self._files.certificate, self._files.key, *([self._client_ca] if self._client_ca else [])]
 
-    def _state(self) -> tuple[tuple[int, int], ...]:
-        return tuple((stat.st_mtime_ns, stat.st_ino) for stat in (path.stat() for path in self._paths()))
+    def _read_file_mtimes_and_inodes(self) -> tuple[tuple[int, int], ...]:
+        return tuple((stat.st_mtime_ns, stat.st_ino) for stat in (path.stat() for path in self._list_watched_files()))
 
     def _make_context(self) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -132,7 +132,7 @@ class ApiCertificates:
         self._files = CertificateFiles(folder / "certificate.pem", folder / "key.pem")
         self._node_id = identity.node_id
         self._own_addresses = config.advertise, config.bind
-        self._floating = AddressChanges(fsm)
+        self._floating = FloatingAddressWatcher(fsm)
         self._identity = identity
         self._renewing = trio.Lock()
         self._fsm = fsm
@@ -143,10 +143,10 @@ class ApiCertificates:
         self._given: ReloadingTlsContext | None = None
         if config.tls_cert is not None and config.tls_key is not None:
             given = CertificateFiles(config.tls_cert, config.tls_key)
-            self._given = ReloadingTlsContext(given, config.tls_client_ca, self._own_context)
+            self._given = ReloadingTlsContext(given, config.tls_client_ca, self._get_node_certificate_context)
         self._waits = config.tls == "auto"
 
-    async def prepare(self) -> list[Component]:
+    async def load_and_list_components(self) -> list[Component]:
         """Load the configured files, and return the background components that keep all certificates up to date.
 
         Raises:
@@ -157,7 +157,7 @@ class ApiCertificates:
             await trio.to_thread.run_sync(self._given.load)
             parts.append(Component("tls-files", self._given.run, optional=False))
         elif self._waits:
-            await self.renew()
+            await self.renew_if_needed()
         if self._client_ca is not None:
             parts.append(Component("tls-client-ca", self._reload_client_ca_on_change, optional=False))
         return parts
@@ -176,7 +176,7 @@ class ApiCertificates:
         """Return the hash of the public key that clients such as curl see, or None until there is a certificate."""
         return (self._given or self._own).public_key_pin
 
-    def _own_context(self) -> ssl.SSLContext | None:
+    def _get_node_certificate_context(self) -> ssl.SSLContext | None:
         return self._own.context() if self._has_own.is_set() else None
 
     async def _reload_client_ca_on_change(self) -> None:
@@ -185,28 +185,30 @@ class ApiCertificates:
 
     async def _keep_renewing(self) -> None:
         while True:
-            changed = self._floating.watch()
-            await self.renew()
+            changed = self._floating.get_next_change_event()
+            await self.renew_if_needed()
             with trio.move_on_after(RENEWAL_POLL_S):
                 await changed.wait()
 
-    async def renew(self) -> None:
+    async def renew_if_needed(self) -> None:
         """Ensure that the node has a valid certificate.
 
         Issuing a new certificate waits for the CA's key to be in this node's copy of the cluster state.
         """
         async with self._renewing:
-            names = certificate.list_certificate_names(
+            names = certificate.list_subject_alt_names(
                 self._node_id, [*self._own_addresses, *sorted(self._fsm.state.addresses)]
             )
-            if not await trio.to_thread.run_sync(self._is_current, self._find_up_to_date_cluster(), names):
-                while (cluster := self._find_up_to_date_cluster()) is None:
-                    await self._fsm.watch.wait_past(self._fsm.watch.index)
-                await trio.to_thread.run_sync(self._write, cluster, names)
+            if not await trio.to_thread.run_sync(
+                self._is_certificate_current, self._find_cluster_with_current_ca(), names
+            ):
+                while (cluster := self._find_cluster_with_current_ca()) is None:
+                    await self._fsm.watch.wait_past_index(self._fsm.watch.index)
+                await trio.to_thread.run_sync(self._issue_certificate, cluster, names)
             await trio.to_thread.run_sync(self._own.load)
             self._has_own.set()
 
-    def _find_up_to_date_cluster(self) -> Cluster | None:
+    def _find_cluster_with_current_ca(self) -> Cluster | None:
         """Return the cluster's stored record, or None if it may still contain an earlier CA.
 
         That is the case while the local Raft state is older than the CA in the node's identity file, as after a
@@ -215,7 +217,7 @@ class ApiCertificates:
         cluster = self._fsm.state.cluster
         return cluster if cluster is not None and cluster.ca_step >= self._identity.ca_step else None
 
-    def _is_current(self, cluster: Cluster | None, names: tuple[str, ...]) -> bool:
+    def _is_certificate_current(self, cluster: Cluster | None, names: tuple[str, ...]) -> bool:
         if cluster is not None:
             chain_pem: str | None = cluster.ca_chain_pem
         else:
@@ -223,8 +225,10 @@ class ApiCertificates:
             chain_pem = None if self._identity.ca_step else self._identity.ca_pems[0]
         return certificate.is_certificate_current(self._files, chain_pem, names, now=certificate.get_certificate_time())
 
-    def _write(self, cluster: Cluster, names: tuple[str, ...]) -> None:
-        ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *self._member_keys.all)
+    def _issue_certificate(self, cluster: Cluster, names: tuple[str, ...]) -> None:
+        ca = ClusterCA.load_with_encrypted_key(
+            cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *self._member_keys.all
+        )
         certificate.write(
             self._files, ca, names, now=certificate.get_certificate_time(), chain_pem=cluster.ca_chain_pem
         )

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from consensus.model.image import digest_in
-from consensus.model.image_pin import images_of
+from consensus.model.image import get_digest_from_reference
+from consensus.model.image_pin import iter_pinned_images
 from consensus.model.node import Node, NodeStatus
 from consensus.model.recovery_point import SavedImage
-from consensus.model.stack_contents import StackContents
+from consensus.model.stack_backup_contents import StackContents
 from consensus.queries.backups.backup_images import list_external_images, make_uncovered_image_key
 from consensus.queries.backups.stack_backups import list_workloads
 from consensus.store.state import State
-from runtime.backups.engine_images import STORE_IMAGE, StoreRequest
+from runtime.backups.engine_images import STORE_IMAGE, ImageBackupRequest
 from runtime.backups.repository.image_blobs import BlobFolder
 from runtime.backups.repository.repository import Repository
 from runtime.container_access import GatewayError
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
 from runtime.tasks.image_pulls import ImageRequest
 from runtime.volumes.backups.store import StoreError
 
@@ -31,13 +31,13 @@ class StackImageBackup:
         gaps: why each other image is missing, in the format of `RecoveryPoint.uncovered`.
     """
 
-    def __init__(self, nodes: Nodes, state: State, contents: StackContents) -> None:
+    def __init__(self, nodes: NodeRpc, state: State, contents: StackContents) -> None:
         self._nodes, self._contents = nodes, contents
         self._ready = [node for _, node in sorted(state.nodes.items()) if node.status is NodeStatus.READY]
         self._users: dict[str, set[str | None]] = {}
         for row in list_workloads(state, contents.namespace):
             node_ids = {task.node_id for task in state.list_app_tasks(row.name)}
-            for image in images_of(row.spec):
+            for image in iter_pinned_images(row.spec):
                 self._users.setdefault(image, set()).update(node_ids)
         self.saved: list[SavedImage] = []
         self.gaps: dict[str, str] = {}
@@ -57,10 +57,15 @@ class StackImageBackup:
         contents = self._contents
         points = (await repository.list_points(contents.namespace, repository.incarnation)).points
         # Order the images from oldest to newest, so that the newest wins for each name and architecture.
-        earlier = (each for point in points[::-1] if point.tenant == contents.tenant for each in point.engine_images)
+        earlier = (
+            each
+            for point in points[::-1]
+            if point.tenant == contents.tenant
+            for each in point.images_outside_cluster_registry
+        )
         known = {(each.name, each.architecture): each for each in earlier if each.name in names}.values()
         folder = await BlobFolder.open(repository) if known else None
-        intact = [each for each in known if folder is not None and await _is_intact(folder, each)]
+        intact = [each for each in known if folder is not None and await _has_all_image_blobs(folder, each)]
         for name in names:
             self.saved += await self._store_image(name, tuple(each for each in intact if each.name == name))
 
@@ -70,7 +75,7 @@ class StackImageBackup:
         `known` has copies from earlier backups. They are trusted only if `name` has a digest, because a tag may have
         moved.
         """
-        saved, problems = list(known if digest_in(name) else ()), list[str]()
+        saved, problems = list(known if get_digest_from_reference(name) else ()), list[str]()
         stack_nodes = {node_id for each in self._users.values() for node_id in each}
         nodes = sorted(self._ready, key=lambda node: (node.id not in stack_nodes, node.id != self._nodes.node_id))
         users = [node for node in nodes if node.id in self._users.get(name, ())]
@@ -79,7 +84,7 @@ class StackImageBackup:
             """Ask a node to store the image. Return False if the node's engine does not use images."""
             request = ImageRequest(name, self._contents.namespace, "missing" if pulls else "never")
             try:
-                result = await self._nodes.call(node.id, STORE_IMAGE, StoreRequest(request, known))
+                result = await self._nodes.call(node.id, STORE_IMAGE, ImageBackupRequest(request, known))
             except GatewayError as error:
                 problems.append(f"node {node.id}: {error}")
                 return True
@@ -101,10 +106,10 @@ class StackImageBackup:
         return saved or known
 
     def _is_never_pulled(self, name: str) -> bool:
-        return all(spec.pull_policy == "never" for spec in self._contents.workloads if name in images_of(spec))
+        return all(spec.pull_policy == "never" for spec in self._contents.workloads if name in iter_pinned_images(spec))
 
 
-async def _is_intact(folder: BlobFolder, image: SavedImage) -> bool:
+async def _has_all_image_blobs(folder: BlobFolder, image: SavedImage) -> bool:
     for digest in image.blobs:
         if await folder.measure(digest) is None:
             return False

@@ -68,12 +68,12 @@ class AcmeUnreachable(AcmeAway):
     """The ACME server cannot be reached at all."""
 
 
-class Problem(Struct, frozen=True):
+class ProblemDocument(Struct, frozen=True):
     """An error document from the server (RFC 7807)."""
 
     type: str = ""
     detail: str = ""
-    subproblems: tuple[Problem, ...] = ()
+    subproblems: tuple[ProblemDocument, ...] = ()
 
     @property
     def kind(self) -> str:
@@ -124,7 +124,7 @@ class Order(Struct, frozen=True):
     authorizations: tuple[str, ...]
     finalize: str
     certificate: str | None = None
-    error: Problem | None = None
+    error: ProblemDocument | None = None
 
 
 class Challenge(Struct, frozen=True):
@@ -132,7 +132,7 @@ class Challenge(Struct, frozen=True):
     url: str
     status: str
     token: str = ""
-    error: Problem | None = None
+    error: ProblemDocument | None = None
 
 
 class Identifier(Struct, frozen=True):
@@ -148,11 +148,11 @@ class Authorization(Struct, frozen=True):
     wildcard: bool = False
 
     @property
-    def error(self) -> Problem | None:
+    def error(self) -> ProblemDocument | None:
         return next((one.error for one in self.challenges if one.error is not None), None)
 
     @property
-    def is_stalled(self) -> bool:
+    def is_awaiting_challenge_retry(self) -> bool:
         """Whether a challenge has failed but stays pending until the client requests a retry, as step-ca does."""
         return any(one.status == "pending" and one.error is not None for one in self.challenges)
 
@@ -204,7 +204,7 @@ class AcmeClient:
 
     async def register(self, email: str, external: ExternalAccount | None) -> str:
         """Create the account, or find the existing account with the same key. Return its URL."""
-        directory = await self._find()
+        directory = await self._get_directory()
         body: dict[str, Any] = {"termsOfServiceAgreed": True, "contact": _make_contact_list(email)}
         if external is not None:
             body["externalAccountBinding"] = self._sign_external_binding(external, directory.new_account)
@@ -228,12 +228,12 @@ class AcmeClient:
                 raise
             return "revoked" not in str(error)
 
-    async def order(self, domain: str, replaced: str = "", profile: str = "") -> tuple[str, Order]:
+    async def place_order(self, domain: str, replaced: str = "", profile: str = "") -> tuple[str, Order]:
         """Place a new order for `domain`. Return its URL and the order.
 
         `replaced` identifies the certificate being renewed, as returned by `compute_renewal_id`.
         """
-        directory = await self._find()
+        directory = await self._get_directory()
         kind = "ip" if is_ip_address(domain) else "dns"
         body: dict[str, Any] = {"identifiers": [{"type": kind, "value": domain}]}
         if profile:
@@ -260,7 +260,7 @@ class AcmeClient:
 
         The certificate ID comes from `compute_renewal_id`.
         """
-        directory = await self._find()
+        directory = await self._get_directory()
         if not directory.renewal_info:
             return None
         answer = await self._send_with_retries("GET", f"{directory.renewal_info.rstrip('/')}/{certificate}")
@@ -272,7 +272,7 @@ class AcmeClient:
     async def get(self, url: str, kind: type[T]) -> T:
         return self._decode(await self._post(url, None), kind)
 
-    async def begin(self, challenge: Challenge) -> None:
+    async def request_validation(self, challenge: Challenge) -> None:
         """Tell the server that `challenge` is ready to be validated."""
         await self._post(challenge.url, {})
 
@@ -286,11 +286,13 @@ class AcmeClient:
             if error.kind != "orderNotReady":
                 raise
 
-    async def certificate(self, url: str) -> str:
+    async def download_certificate(self, url: str) -> str:
         """Download the certificate chain, in PEM."""
         return (await self._post(url, None)).text
 
-    async def settled(self, url: str, kind: type[Pending], *, unsettled: tuple[str, ...], timeout_s: float) -> Pending:
+    async def poll_until_settled(
+        self, url: str, kind: type[Pending], *, unsettled: tuple[str, ...], timeout_s: float
+    ) -> Pending:
         """Poll the order or authorization at `url` until its status is not in `unsettled`, and return it.
 
         Raises:
@@ -304,7 +306,7 @@ class AcmeClient:
                 found = self._decode(answer, kind)
                 if found.status not in unsettled:
                     return found
-                if isinstance(found, Authorization) and found.is_stalled:
+                if isinstance(found, Authorization) and found.is_awaiting_challenge_retry:
                     break
                 pause_s = min(_MAX_POLL_S, 2 * pause_s)
                 await trio.sleep(min(_MAX_POLL_S, max(pause_s, parse_retry_after_s(answer))))
@@ -324,7 +326,7 @@ class AcmeClient:
 
     # -- requests
 
-    async def _find(self) -> Directory:
+    async def _get_directory(self) -> Directory:
         if self._places is None:
             answer = await self._send_with_retries("GET", self.directory, follow_redirects=True)
             if answer.is_error:
@@ -348,23 +350,23 @@ class AcmeClient:
             answer = await self._send_with_retries(
                 "POST", url, content=content, headers={"Content-Type": "application/jose+json"}
             )
-            self._keep_nonce(answer)
+            self._save_response_nonce(answer)
             if answer.is_success:
                 return answer
-            error = self._error(answer)
+            error = self._make_error(answer)
             if error.kind != "badNonce":
                 raise error
         raise AcmeAway(f"{self.host}: the CA rejected {_NONCE_ATTEMPTS} nonces in a row")
 
     async def _take_nonce(self) -> str:
         if not self._nonces:
-            answer = await self._send_with_retries("HEAD", (await self._find()).new_nonce)
-            self._keep_nonce(answer)
+            answer = await self._send_with_retries("HEAD", (await self._get_directory()).new_nonce)
+            self._save_response_nonce(answer)
             if not self._nonces:
                 raise AcmeAway(f"{self.host}: the CA sent no nonce", retry_after_s=parse_retry_after_s(answer))
         return self._nonces.pop()
 
-    def _keep_nonce(self, answer: httpx2.Response) -> None:
+    def _save_response_nonce(self, answer: httpx2.Response) -> None:
         if nonce := answer.headers.get("replay-nonce"):
             self._nonces.append(nonce)
 
@@ -387,7 +389,7 @@ class AcmeClient:
             await trio.sleep(max(pause_s, asked_s))
         raise AcmeUnreachable(f"{self.host}: {reason}", retry_after_s=asked_s)
 
-    def _error(self, answer: httpx2.Response) -> AcmeError:
+    def _make_error(self, answer: httpx2.Response) -> AcmeError:
         kind, pause_s = _parse_problem_document(answer).kind, parse_retry_after_s(answer)
         # An error without an ACME type may come from a proxy, so it is not final.
         is_final = answer.status_code == 404 or (bool(kind) and answer.status_code != 429)
@@ -442,11 +444,11 @@ def _make_jws(header: Mapping[str, Any], payload: bytes, sign: Any) -> bytes:
     return msgspec.json.encode({"protected": protected, "payload": text, "signature": _base64url(signature)})
 
 
-def _parse_problem_document(answer: httpx2.Response) -> Problem:
+def _parse_problem_document(answer: httpx2.Response) -> ProblemDocument:
     try:
-        return msgspec.json.decode(answer.content, type=Problem)
+        return msgspec.json.decode(answer.content, type=ProblemDocument)
     except msgspec.MsgspecError:
-        return Problem()
+        return ProblemDocument()
 
 
 def _describe_error_response(answer: httpx2.Response) -> str:

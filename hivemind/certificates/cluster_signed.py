@@ -45,14 +45,14 @@ def issue_server_certificate(
         .not_valid_after(now + LIFETIME)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
-        .add_extension(x509.SubjectAlternativeName([to_subject_alt_name(name) for name in names]), critical=False)
+        .add_extension(x509.SubjectAlternativeName([to_x509_subject_alt_name(name) for name in names]), critical=False)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
         .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()), critical=False)
         .sign(signer, hashes.SHA256())
     )
 
 
-def to_subject_alt_name(name: str) -> x509.GeneralName:
+def to_x509_subject_alt_name(name: str) -> x509.GeneralName:
     """Convert a domain or an IP address to an X.509 subject alternative name."""
     try:
         return x509.IPAddress(ip_address(name))

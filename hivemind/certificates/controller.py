@@ -22,33 +22,33 @@ from msgspec.structs import replace
 
 from consensus.commands import AnyCommand, IssueCertificate, RenewCertificate, ReportOrder
 from consensus.log.errors import ConsensusError
-from consensus.log.features import CERTIFICATE_DIRECTORIES
+from consensus.log.feature_levels import CERTIFICATE_DIRECTORIES
 from consensus.model.certificate import Certificate, CertificateOrder, Source
 from consensus.model.domain_settings import OWN_CA, DomainSettings
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.setting import read_settings_section
 from consensus.outcomes import Refusal
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.certificates import pem
-from hivemind.certificates.accounts import AcmeAccounts, CredentialSources
 from hivemind.certificates.acme import AcmeClient, AcmeError, AcmeUnreachable, compute_renewal_id
+from hivemind.certificates.acme_accounts import AcmeAccounts, CredentialSources
+from hivemind.certificates.acme_order import PlacedOrder, fetch_challenge_responses
+from hivemind.certificates.acme_server_change import is_from_another_acme_server
 from hivemind.certificates.backoff import OrderTiming, compute_earliest_renewal_s
+from hivemind.certificates.challenge_readiness import ChallengeWaiter
 from hivemind.certificates.cluster_signed import issue_server_certificate
+from hivemind.certificates.dns_challenge_webhook import DnsChallengeProvider, WebhookDnsProvider
 from hivemind.certificates.dns_lookups import DnsLookups
-from hivemind.certificates.dns_records import DnsHook, DnsRecords
-from hivemind.certificates.lego.records import LegoRecords
-from hivemind.certificates.orders import PlacedOrder, fetch_challenge_responses
-from hivemind.certificates.origins import is_from_another_server
+from hivemind.certificates.lego.dns_provider import LegoDnsProvider
 from hivemind.certificates.public_names import is_ip_address
-from hivemind.certificates.ready_nodes import ChallengeWaiter
 from hivemind.certificates.renewal_schedule import choose_issuer, list_plan_inputs, plan_certificates
 from hivemind.certificates.uploads import encrypt_certificate
-from hivemind.credentials.data_keys import DataKeys
-from hivemind.orchestrator.leading import run_while_leader
+from hivemind.credentials.data_keys import DataKeyCipher
+from hivemind.orchestrator.leader_only import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
-from hivemind.peer.ca import dump_key
+from hivemind.peer.ca import encode_private_key_pem
 from runtime.peers.errors import CertificateInvalid
 from runtime.supervision.error_boundary import report_error
 
@@ -91,7 +91,7 @@ class CertificateController:
         fsm: StateMachine,
         proposer: Proposer,
         raft: RaftView,
-        keys: DataKeys,
+        keys: DataKeyCipher,
         sources: CredentialSources,
         *,
         rng: random.Random,
@@ -104,7 +104,7 @@ class CertificateController:
         self._raft = raft
         self._keys = keys
         self._sources = sources
-        self._accounts = AcmeAccounts(fsm, keys, sources, self._record_step)
+        self._accounts = AcmeAccounts(fsm, keys, sources, self._record_order_step)
         self._rng = rng
         self._now_s = now_s
         self._pace = pace or OrderTiming()
@@ -116,12 +116,12 @@ class CertificateController:
 
     async def run(self) -> None:
         """Manage certificates whenever this node is the leader, until cancelled."""
-        await run_while_leader(self._raft, self._lead)
+        await run_while_leader(self._raft, self._run_as_leader)
 
-    async def _lead(self, _term: int) -> None:
+    async def _run_as_leader(self, _term: int) -> None:
         working: set[str] = set()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._watch_inputs)
+            nursery.start_soon(self._wake_on_plan_input_changes)
             nursery.start_soon(self._renew_undecryptable)
             nursery.start_soon(self._poll_renewal_info)
             while True:
@@ -142,13 +142,13 @@ class CertificateController:
                         _strip_wildcard, working
                     ):
                         working.add(name)
-                        nursery.start_soon(self._work, name, working)
+                        nursery.start_soon(self._obtain_or_record_failure, name, working)
                 with trio.move_on_after(min(MAX_SLEEP_S, max(0.0, todo.next_s - now_s))):
                     await self._woken.wait()
                 # Even under constant changes, planning takes at most a tenth of the time.
                 await trio.sleep(max(_DEBOUNCE_S, 10 * planned_s))
 
-    async def _watch_inputs(self) -> None:
+    async def _wake_on_plan_input_changes(self) -> None:
         """Wake the main loop whenever the inputs of the certificate plan change."""
         while True:
             self._woken.set()
@@ -161,7 +161,7 @@ class CertificateController:
         """Request the renewal of certificates whose keys cannot be decrypted, for example after restoring a backup."""
         state = self._fsm.state
         used = {row.issued.data_key for row in state.certificates.values() if row.issued is not None}
-        lost = {key for key in used if not self._keys.has(state, key)}
+        lost = {key for key in used if not self._keys.can_decrypt(state, key)}
         for name, row in state.certificates.items():
             is_lost = row.issued is not None and row.issued.data_key in lost
             # Requesting it again would reset the backoff after a failure.
@@ -178,7 +178,7 @@ class CertificateController:
             if not rows or settings.acme_directory == OWN_CA:
                 continue
             try:
-                async with self._accounts.client(settings) as client:
+                async with self._accounts.open_client(settings) as client:
                     for row in rows:
                         await self._renew_if_server_advises(client, row)
             except (AcmeError, ConsensusError) as error:
@@ -194,7 +194,7 @@ class CertificateController:
         if row.source != "acme" or row.issued is None or row.renewal_asked or row.order or row.failure:
             return False
         is_in_time = compute_earliest_renewal_s(row) <= self._now_s() < row.issued.not_after_s
-        return is_in_time and not is_from_another_server(self._fsm.state, row, settings.directory)
+        return is_in_time and not is_from_another_acme_server(self._fsm.state, row, settings.directory)
 
     async def _renew_if_server_advises(self, client: AcmeClient, row: Certificate) -> None:
         """Request the certificate's renewal if the server's suggested time has come.
@@ -212,19 +212,19 @@ class CertificateController:
             log.info("certificate_renewal_advised", certificate=name)
             await self._proposer.propose(RenewCertificate(name))
 
-    async def _work(self, name: str, working: set[str]) -> None:
+    async def _obtain_or_record_failure(self, name: str, working: set[str]) -> None:
         """Obtain one certificate, or record in the cluster state why that failed."""
         settings = read_settings_section(self._fsm.state.settings, DomainSettings)
         try:
             try:
                 await self._obtain_certificate(name, settings)
             except (AcmeError, pem.Unusable, CertificateInvalid) as error:
-                await self._record_failure(name, error, settings)
+                await self._record_order_failure(name, error, settings)
             except (_Overtaken, ConsensusError):
                 raise
             except Exception as error:
                 report_error(f"certificate {name}", error)
-                await self._record_failure(
+                await self._record_order_failure(
                     name, AcmeError(f"{type(error).__name__}: see the leader's log for details"), settings
                 )
         except (_Overtaken, ConsensusError) as error:
@@ -236,7 +236,7 @@ class CertificateController:
             working.discard(name)
             self._woken.set()
 
-    async def _record_failure(self, name: str, error: Exception, settings: DomainSettings) -> None:
+    async def _record_order_failure(self, name: str, error: Exception, settings: DomainSettings) -> None:
         """Record the failure of an attempt with `settings`, and when to try again."""
         state, row, now_s = self._fsm.state, self._require_managed_certificate(name), self._now_s()
         failures = 1 if row.failure is None else row.failure.attempts + 1
@@ -257,7 +257,9 @@ class CertificateController:
             pause_s = 0.0
         log.warning("certificate_failed", certificate=name, reason=str(error), retry_in_s=round(pause_s))
         order = None if has_ended else row.order
-        await self._record_step(ReportOrder(name=name, order=order, failure=str(error), retry_at_s=now_s + pause_s))
+        await self._record_order_step(
+            ReportOrder(name=name, order=order, failure=str(error), retry_at_s=now_s + pause_s)
+        )
 
     def _require_managed_certificate(self, name: str) -> Certificate:
         row = self._fsm.state.certificates.get(name)
@@ -265,7 +267,7 @@ class CertificateController:
             raise _Overtaken(f"certificate {name!r} was deleted or uploaded meanwhile")
         return row
 
-    async def _record_step(self, command: AnyCommand) -> None:
+    async def _record_order_step(self, command: AnyCommand) -> None:
         """Store a step of an order in the Raft log.
 
         Raises _Overtaken if the cluster rejects the step, and ConsensusError if it cannot be committed.
@@ -275,7 +277,7 @@ class CertificateController:
             raise _Overtaken(outcome.message)
 
     async def _obtain_certificate(self, name: str, settings: DomainSettings) -> None:
-        if choose_issuer(short(name), settings) == "cluster":
+        if choose_issuer(strip_namespace(name), settings) == "cluster":
             await self._issue_from_cluster_ca(name)
             return
         known = self._unreachable
@@ -292,15 +294,15 @@ class CertificateController:
         self._unreachable = None
 
     async def _obtain_from_acme(self, name: str, settings: DomainSettings) -> None:
-        async with self._accounts.client(settings) as client:
+        async with self._accounts.open_client(settings) as client:
             try:
                 await self._run_acme_order(name, client, settings)
                 return
             except AcmeError as error:
                 if not await self._accounts.replace_if_lost(client, settings, error):
                     raise
-        await self._record_step(ReportOrder(name=name))
-        async with self._accounts.client(settings) as client:
+        await self._record_order_step(ReportOrder(name=name))
+        async with self._accounts.open_client(settings) as client:
             await self._run_acme_order(name, client, settings)
 
     # -- the cluster's own CA
@@ -309,7 +311,7 @@ class CertificateController:
         key = ec.generate_private_key(ec.SECP256R1())
         now = datetime.fromtimestamp(self._now_s(), UTC)
         ca = self._sources.ca()
-        certificate = issue_server_certificate(ca, key.public_key(), [short(name)], now)
+        certificate = issue_server_certificate(ca, key.public_key(), [strip_namespace(name)], now)
         chain = certificate.public_bytes(serialization.Encoding.PEM).decode()
         cluster = self._fsm.state.cluster
         await self._store_issued_certificate(
@@ -319,21 +321,21 @@ class CertificateController:
     async def _store_issued_certificate(
         self, name: str, source: Source, chain: str, key: ec.EllipticCurvePrivateKey, directory: str = ""
     ) -> None:
-        read = partial(pem.read, chain, dump_key(key), self._now_s(), by_user=False)
+        read = partial(pem.parse_chain_and_key, chain, encode_private_key_pem(key), self._now_s(), by_user=False)
         found = await trio.to_thread.run_sync(read)
         # ACME certificates get no remark about trust, because users with their own ACME server know its CA.
         issued, data_key = encrypt_certificate(
             self._keys, replace(found, remark=_CLUSTER_CA_REMARK if source == "cluster" else "")
         )
         recorded = directory if self._fsm.state.feature_level >= CERTIFICATE_DIRECTORIES else ""
-        await self._record_step(IssueCertificate(name, source, issued, data_key, recorded))
+        await self._record_order_step(IssueCertificate(name, source, issued, data_key, recorded))
         until = datetime.fromtimestamp(issued.not_after_s, UTC)
         log.info("certificate_issued", certificate=name, issuer=issued.issuer, until=until.isoformat())
 
     # -- the ACME server
 
     async def _run_acme_order(self, name: str, client: AcmeClient, settings: DomainSettings) -> None:
-        domain = short(name)
+        domain = strip_namespace(name)
         dns, is_wildcard = self._choose_dns_provider(domain, client, settings), domain.startswith("*.")
         if is_wildcard and dns is None:
             raise AcmeError(
@@ -343,31 +345,39 @@ class CertificateController:
         order = self._require_managed_certificate(name).order
         key = None
         if order is not None and order.directory == client.directory:
-            key = self._accounts.opened(order.key, order.data_key, _make_order_associated_data(order.url))
+            key = self._accounts.decrypt_private_key(order.key, order.data_key, _make_order_associated_data(order.url))
         if order is None or key is None:
             if trio.current_time() < self._limited_until:
                 await trio.sleep_until(self._limited_until)
             order, key = await self._place_order(name, client, settings.acme_profile)
         else:
             log.info("certificate_order_continues", certificate=name)
-        prepare_http = partial(self._wait_for_nodes, domain, order, settings)
-        may_use_http = not is_wildcard and not isinstance(dns, DnsHook)
-        chain = await PlacedOrder(client, order.url, key, dns, prepare_http if may_use_http else None).chain(domain)
+        prepare_http = partial(self._wait_for_nodes_to_serve_challenge, domain, order, settings)
+        may_use_http = not is_wildcard and not isinstance(dns, WebhookDnsProvider)
+        chain = await PlacedOrder(
+            client, order.url, key, dns, prepare_http if may_use_http else None
+        ).complete_and_fetch_chain(domain)
         await self._store_issued_certificate(name, "acme", chain, key, client.directory)
 
-    def _choose_dns_provider(self, domain: str, client: AcmeClient, settings: DomainSettings) -> DnsRecords | None:
+    def _choose_dns_provider(
+        self, domain: str, client: AcmeClient, settings: DomainSettings
+    ) -> DnsChallengeProvider | None:
         """Return the provider that sets the DNS-01 records of `domain`, or None if there is none. Raises AcmeError."""
         if is_ip_address(domain):
             return None
         lookups = DnsLookups(settings.resolver_addresses)
         if settings.dns_provider:
-            read_secret = partial(self._sources.text, settings, "dns_provider_secret")
-            return LegoRecords(settings.dns_provider, read_secret, client, lookups, self._lego_turn)
+            read_secret = partial(self._sources.read_setting_text, settings, "dns_provider_secret")
+            return LegoDnsProvider(settings.dns_provider, read_secret, client, lookups, self._lego_turn)
         if settings.dns_hook:
-            return DnsHook(settings.dns_hook, self._sources.text(settings, "dns_secret").encode() or None, lookups)
+            return WebhookDnsProvider(
+                settings.dns_hook, self._sources.read_setting_text(settings, "dns_secret").encode() or None, lookups
+            )
         return None
 
-    async def _wait_for_nodes(self, domain: str, order: CertificateOrder, settings: DomainSettings) -> None:
+    async def _wait_for_nodes_to_serve_challenge(
+        self, domain: str, order: CertificateOrder, settings: DomainSettings
+    ) -> None:
         """Wait until the nodes serve the HTTP-01 responses of `order`, because failed validations are rate-limited."""
         if self._answering is not None:
             await self._answering(domain, order.answers, settings.http_port)
@@ -377,10 +387,10 @@ class CertificateController:
     ) -> tuple[CertificateOrder, ec.EllipticCurvePrivateKey]:
         """Place an order, and store its challenge responses in the cluster state so that all nodes can serve them."""
         row = self._require_managed_certificate(name)
-        replaced = "" if is_from_another_server(self._fsm.state, row, client.directory) else _get_renewal_id(row)
-        url, placed = await client.order(short(name), replaced, profile)
+        replaced = "" if is_from_another_acme_server(self._fsm.state, row, client.directory) else _get_renewal_id(row)
+        url, placed = await client.place_order(strip_namespace(name), replaced, profile)
         key = ec.generate_private_key(ec.SECP256R1())
-        value = self._keys.seal(dump_key(key).encode(), _make_order_associated_data(url))
+        value = self._keys.seal(encode_private_key_pem(key).encode(), _make_order_associated_data(url))
         order = CertificateOrder(
             url=url,
             directory=client.directory,
@@ -388,12 +398,12 @@ class CertificateController:
             data_key=value.data_key.id,
             answers=await fetch_challenge_responses(client, placed),
         )
-        await self._record_step(ReportOrder(name=name, order=order, data_key=value.data_key))
+        await self._record_order_step(ReportOrder(name=name, order=order, data_key=value.data_key))
         return order, key
 
 
 def _strip_wildcard(name: str) -> str:
-    return short(name).removeprefix("*.")
+    return strip_namespace(name).removeprefix("*.")
 
 
 def _get_renewal_id(row: Certificate) -> str:

@@ -52,7 +52,7 @@ class DnsLookups:
     def __init__(self, resolvers: Sequence[tuple[str, int]]) -> None:
         self.resolvers = resolvers
 
-    async def follow_aliases(self, name: str) -> str:
+    async def follow_cname_chain(self, name: str) -> str:
         """Follow the CNAME chain from `name` and return its target, or `name` itself if it has no CNAME.
 
         A CNAME that comes from a wildcard is ignored, because it stops applying as soon as `name` has its own record.
@@ -65,7 +65,7 @@ class DnsLookups:
             name = target
         return name
 
-    async def wait_for_record(self, name: str, value: str) -> None:
+    async def wait_for_txt_propagation(self, name: str, value: str) -> None:
         """Wait until all of the zone's name servers have the TXT record, for at most `PROPAGATION_TIMEOUT_S`.
 
         The name servers are queried directly, because resolvers cache the absence of a record.
@@ -82,9 +82,9 @@ class DnsLookups:
                 return
             async with trio.open_nursery() as nursery:
                 for server in servers:
-                    nursery.start_soon(self._wait_at_server, server, name, value)
+                    nursery.start_soon(self._wait_for_record_at_name_server, server, name, value)
 
-    async def _wait_at_server(self, server: str, name: str, value: str) -> None:
+    async def _wait_for_record_at_name_server(self, server: str, name: str, value: str) -> None:
         """Wait for the record at any address of `server`, since this node may lack IPv4 or IPv6."""
         with trio.move_on_after(BLIND_WAIT_S) as silence:
             addresses = [address for kind in ("A", "AAAA") for address in await self._resolve_records(server, kind)]

@@ -69,7 +69,7 @@ class ParsedCertificate(Struct, frozen=True, kw_only=True):
     remark: str
 
 
-def read(chain: str, key: str, now_s: float, *, by_user: bool = True) -> ParsedCertificate:
+def parse_chain_and_key(chain: str, key: str, now_s: float, *, by_user: bool = True) -> ParsedCertificate:
     """Parse and validate a certificate chain and its private key.
 
     The chain's certificates may be in any order, and the key may be in the same text.
@@ -81,14 +81,14 @@ def read(chain: str, key: str, now_s: float, *, by_user: bool = True) -> ParsedC
         Unusable: the key does not match, or the certificate has expired or cannot be parsed.
     """
     try:
-        return _read(chain, key, now_s, by_user=by_user)
+        return _parse_and_validate(chain, key, now_s, by_user=by_user)
     except Unusable:
         raise
     except _UNREADABLE as error:
         raise Unusable("certificate", f"a part of it cannot be read: {error}") from error
 
 
-def _read(chain: str, key: str, now_s: float, *, by_user: bool) -> ParsedCertificate:
+def _parse_and_validate(chain: str, key: str, now_s: float, *, by_user: bool) -> ParsedCertificate:
     certificates = parse_certificates(chain)
     private_key = _parse_private_key(key or chain, "key" if key else "certificate")
     public_key = private_key.public_key()
@@ -103,7 +103,7 @@ def _read(chain: str, key: str, now_s: float, *, by_user: bool) -> ParsedCertifi
         raise Unusable("certificate", f"it expired on {leaf.not_valid_after_utc:%Y-%m-%d}")
     ordered = _order_chain(leaf, certificates)
     if by_user:
-        _refuse_without_intermediate(ordered, certificates)
+        _require_intermediate_certificate(ordered, certificates)
     return ParsedCertificate(
         chain="".join(one.public_bytes(serialization.Encoding.PEM).decode() for one in ordered),
         key=private_key.private_bytes(
@@ -166,12 +166,12 @@ def _order_chain(leaf: x509.Certificate, certificates: Sequence[x509.Certificate
                 f" {_get_display_name(chain[-1])}"
             )
             raise Unusable("certificate", f"{reason}: it is another one of the same name, or damaged")
-        if above is None or above in chain or _is_root(above, certificates):
+        if above is None or above in chain or _is_root_certificate(above, certificates):
             return chain
         chain.append(above)
 
 
-def _is_root(certificate: x509.Certificate, certificates: Sequence[x509.Certificate]) -> bool:
+def _is_root_certificate(certificate: x509.Certificate, certificates: Sequence[x509.Certificate]) -> bool:
     """Return whether the certificate is a root, meaning self-issued and not signed by another key in the chain.
 
     A CA whose key was rotated also has a self-issued certificate, but its previous key signed that one.
@@ -188,7 +188,9 @@ def _has_signed(above: x509.Certificate, below: x509.Certificate) -> bool:
     return True
 
 
-def _refuse_without_intermediate(chain: Sequence[x509.Certificate], certificates: Sequence[x509.Certificate]) -> None:
+def _require_intermediate_certificate(
+    chain: Sequence[x509.Certificate], certificates: Sequence[x509.Certificate]
+) -> None:
     """Raise Unusable if the chain has only the server's certificate, but its issuer publishes an intermediate.
 
     A private CA may sign directly with its root. That is accepted if the root is included, or if the certificate has no

@@ -9,8 +9,8 @@ specs/                builds the specs of apps and jobs from flags and files
 templates/            commands and flags that many resource types share
 waits/                waits for drains, reboots and upgrades
 command_table.py      the registry of all commands and their modules
-docker_names.py       hints for users who type docker compose's prefixed resource names
-exits.py              prints request errors, and maps them to exit codes
+compose_name_hints.py  hints for users who type docker compose's prefixed resource names
+error_handling.py     prints request errors, and maps them to exit codes
 generated_nouns.py    the resource types whose commands are generated from the API
 help.py               ``hivemind help``: command help and manual pages
 installed_version.py  reads the installed version of Hivemind

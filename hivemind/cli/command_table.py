@@ -170,7 +170,7 @@ _IGNORED_FLAGS = {"rm": (("--force", "-f"), ("--volumes", "-v"))}
 """Flags that are accepted but have no effect, because Docker users type them out of habit."""
 
 
-def add_recommendations(path: str, command: click.Command) -> None:
+def add_newer_command_hints_to_help(path: str, command: click.Command) -> None:
     """Append the advice from `RECOMMENDED` to the help of `command` and its subcommands, without importing any."""
     if path in _ADVICE:
         command.epilog = f"Recommended: {_ADVICE[path]}"
@@ -180,11 +180,11 @@ def add_recommendations(path: str, command: click.Command) -> None:
 
         def prepare_with_advice(name: str, loaded: click.Command) -> None:
             prepare(name, loaded)
-            add_recommendations(f"{path} {name}", loaded)
+            add_newer_command_hints_to_help(f"{path} {name}", loaded)
 
         commands.prepare = prepare_with_advice
     for name, each in commands.list_loaded() if isinstance(commands, LazyCommands) else commands.items():
-        add_recommendations(f"{path} {name}", each)
+        add_newer_command_hints_to_help(f"{path} {name}", each)
 
 
 class CommandTable(LazyCommands):
@@ -198,7 +198,7 @@ class CommandTable(LazyCommands):
         super().__init__({**places, **dict.fromkeys(self._plain, "")})
         self.prepare = prepare
 
-    def list_sections(self) -> Iterator[tuple[str, list[str]]]:
+    def list_help_sections(self) -> Iterator[tuple[str, list[str]]]:
         """Yield each heading with its command names, in the order of `help --all`."""
         for heading, commands in COMMAND_LOCATIONS.items():
             yield heading, [*commands, *(self._plain if heading == RESOURCES else ())]
@@ -207,7 +207,7 @@ class CommandTable(LazyCommands):
         if ":" not in (full := self._places[name]) and full:
             return self._make_alias(name, full)
         if name in self._plain:
-            from hivemind.cli.templates.generated_groups import make_crud_group
+            from hivemind.cli.templates.crud_groups import make_crud_group
 
             return make_crud_group(self._plain[name])
         return super().load(name)

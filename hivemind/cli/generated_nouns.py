@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from hivemind.cli.templates.generated_groups import CrudResourceType
+from hivemind.cli.templates.crud_groups import CrudResourceType
 
 PLAIN_NOUNS = (
     CrudResourceType(

@@ -11,8 +11,8 @@ import click
 
 from hivemind.cli.command_table import CommandTable
 from hivemind.cli.synonyms import resolve_synonyms
-from hivemind.manual.pages import Page, pages, redirects
-from hivemind.manual.search import search_index, search_text
+from hivemind.manual.pages import Page, load_pages, load_redirects
+from hivemind.manual.search import search_page_text, search_titles_and_descriptions
 from hivemind.manual.terminal import render_page_text, render_topic_list
 from hivemind.terminal.table import compute_column_widths, lay_out_row
 
@@ -22,7 +22,7 @@ _GAP = 2
 
 
 @click.command("help")
-@click.argument("topic", nargs=-1, shell_complete=lambda context, parameter, text: _list_topics(text))
+@click.argument("topic", nargs=-1, shell_complete=lambda context, parameter, text: _list_manual_topics(text))
 @click.option("--manual", is_flag=True, help="Show the manual page if a command has the same name.")
 @click.option("--all", "-a", "lists_all", is_flag=True, help="List all commands.")
 @click.pass_context
@@ -42,8 +42,8 @@ def help_command(context: click.Context, topic: Sequence[str], manual: bool, lis
             raise click.UsageError("--all takes no topic; `hivemind COMMAND --help` lists its subcommands")
         click.echo(_format_all_commands(context, root))
         return
-    found = {page.topic: page for page in pages()}
-    found |= {old: found[new.partition("#")[0]] for old, new in redirects().items() if "#" not in old}
+    found = {page.topic: page for page in load_pages()}
+    found |= {old: found[new.partition("#")[0]] for old, new in load_redirects().items() if "#" not in old}
     name = "-".join(topic).lower().removesuffix(".md")
     if name in found and (manual or name not in root.commands):
         _print_manual_page(found[name])
@@ -64,14 +64,14 @@ def _format_all_commands(context: click.Context, root: click.Group) -> str:
     assert isinstance(root.commands, CommandTable)
     formatter = context.make_formatter()
     width = max(map(len, root.commands))
-    for heading, names in root.commands.list_sections():
+    for heading, names in root.commands.list_help_sections():
         with formatter.section(heading):
             formatter.write_dl([(name.ljust(width), root.commands[name].get_short_help_str(200)) for name in names])
     return f"{formatter.getvalue()}\n`hivemind COMMAND --help` explains a command, and lists its subcommands."
 
 
-def _list_topics(start: str) -> list[str]:
-    return [page.topic for page in pages() if page.topic.startswith(start)]
+def _list_manual_topics(start: str) -> list[str]:
+    return [page.topic for page in load_pages() if page.topic.startswith(start)]
 
 
 def _topic_is_command(root: click.Group, topic: Sequence[str]) -> bool:
@@ -85,13 +85,13 @@ def _topic_is_command(root: click.Group, topic: Sequence[str]) -> bool:
     command = root.commands[first]
     if not rest or (isinstance(command, click.Group) and rest[0] in command.commands):
         return True
-    return not search_index(" ".join(topic))
+    return not search_titles_and_descriptions(" ".join(topic))
 
 
 def _make_did_you_mean_hint(name: str, names: Sequence[str]) -> str:
     """Return a "Did you mean" hint: pages about the term, similar names, or pages that mention it."""
     similar = difflib.get_close_matches(name, names, n=3, cutoff=0.7)
-    near = list(dict.fromkeys([*search_index(name)[:2], *similar])) or search_text(name)
+    near = list(dict.fromkeys([*search_titles_and_descriptions(name)[:2], *similar])) or search_page_text(name)
     return f" Did you mean {' or '.join(f'`hivemind help {each}`' for each in near[:3])}?" if near else ""
 
 

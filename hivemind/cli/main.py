@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import click
 
-from hivemind.cli.command_table import CommandTable, add_recommendations
+from hivemind.cli.command_table import CommandTable, add_newer_command_hints_to_help
 from hivemind.cli.connection.name_completion import add_name_completion
 from hivemind.cli.connection.session import add_root_options
 from hivemind.cli.synonyms import RootGroup
-from hivemind.terminal.terminal_text import install_escape_filter
+from hivemind.terminal.control_escaping import install_output_escaping
 
 
-def _prepare(name: str, command: click.Command) -> None:
+def _prepare_loaded_command(name: str, command: click.Command) -> None:
     add_name_completion(cli, name, command)
-    add_recommendations(name, command)
+    add_newer_command_hints_to_help(name, command)
 
 
 def _print_version(context: click.Context, parameter: click.Parameter, value: bool) -> None:
@@ -26,7 +26,7 @@ def _print_version(context: click.Context, parameter: click.Parameter, value: bo
 
 @click.group(
     cls=RootGroup,
-    commands=CommandTable(_prepare),
+    commands=CommandTable(_prepare_loaded_command),
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
 )
 @click.option(
@@ -51,6 +51,6 @@ def cli() -> None:
 
 
 def main() -> None:
-    install_escape_filter()
+    install_output_escaping()
     # On Windows, click would expand * and $NAME even inside quotes, which would break schedules and container commands.
     cli(prog_name="hivemind", windows_expand_args=False)

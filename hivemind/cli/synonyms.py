@@ -13,11 +13,11 @@ from typing import Any
 import click
 
 from hivemind.cli.command_table import MAIN_COMMANDS
-from hivemind.cli.compat.commands import Translation, translate_by_rules
 from hivemind.cli.compat.compose import translate_compose
+from hivemind.cli.compat.translation_rules import CommandTranslation, translate_by_rules
 from hivemind.cli.connection.session import TYPED_ARGS_KEY
-from hivemind.cli.exits import ErrorHandlingGroup, report
-from hivemind.terminal.remarks import ExitCode, warn
+from hivemind.cli.error_handling import ErrorHandlingGroup, report_errors_and_exit
+from hivemind.terminal.notes_and_exit_codes import ExitCode, warn
 
 _VERBS = (("ls", "list"), ("info", "inspect", "show", "describe"), ("delete", "rm", "remove"), ("create", "add"))
 """Sets of synonymous verbs. A command group defines at most one verb of each set, and the others are its aliases."""
@@ -87,7 +87,7 @@ class RootGroup(ErrorHandlingGroup):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         args = _strip_tool_prefix(args)
         if ctx.resilient_parsing:
-            from hivemind.cli.compat.completed_words import find_verb_completions
+            from hivemind.cli.compat.verb_completion import find_verb_completions
 
             if (group := find_verb_completions(args)) is not None:
                 return args[0], group, []
@@ -96,17 +96,17 @@ class RootGroup(ErrorHandlingGroup):
             # Imported lazily, like the imports below, because every command imports this module.
             from hivemind.cli.compat.kubectl import split_command_by_kind
 
-            commands = split_command_by_kind(args, lambda kind: _find_kubectl_resource_type(self, kind) is not None)
+            commands = split_command_by_kind(args, lambda kind: _find_kubectl_command_group(self, kind) is not None)
             if len(commands) > 1:
-                return args[0], _CommandSequence(commands), []
+                return args[0], _MultiKindCommand(commands), []
             (args,) = commands
-        args = self._translate(ctx, args)
+        args = self._translate_to_native_command(ctx, args)
         named = len(args) > 1 and not args[1].startswith("-") and "-f" not in args
         if args[0] in _KUBECTL_VERBS and (named or args[0] not in self.commands) and not ctx.resilient_parsing:
-            raise click.UsageError(self._explain_missing_kind(args), ctx)
+            raise click.UsageError(self._explain_unknown_kubectl_kind(args), ctx)
         return super().resolve_command(ctx, args)
 
-    def _translate(self, ctx: click.Context, args: list[str]) -> list[str]:
+    def _translate_to_native_command(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Translate `args` to Hivemind's own command words.
 
         Raises click.UsageError with an explanation if the command has no equivalent.
@@ -134,7 +134,7 @@ class RootGroup(ErrorHandlingGroup):
             args = ["describe", *args[1:]]  # unlike `get`, this completes names
         return resolve_synonyms(self, args)
 
-    def _explain_missing_kind(self, args: Sequence[str]) -> str:
+    def _explain_unknown_kubectl_kind(self, args: Sequence[str]) -> str:
         """Return the error for a kubectl command whose resource kind is missing or does not exist in Hivemind."""
         kinds = "`hivemind help --all` lists the kinds of resources"
         if len(args) < 2 or args[1].startswith("-"):
@@ -189,7 +189,7 @@ def _strip_tool_prefix(words: list[str]) -> list[str]:
     return words
 
 
-class _CommandSequence(click.Command):
+class _MultiKindCommand(click.Command):
     """Runs the commands for several resource kinds in sequence, as in kubectl's comma-separated kinds."""
 
     def __init__(self, commands: Sequence[list[str]]) -> None:
@@ -221,15 +221,15 @@ class _CommandSequence(click.Command):
                 # A service may already have been deleted together with its app.
                 if not (place and name == "service" and error.status == 404):
                     errors.append(error)
-        report(errors)
+        report_errors_and_exit(errors)
 
 
-def _translate_foreign_command(words: Sequence[str]) -> Translation | None:
+def _translate_foreign_command(words: Sequence[str]) -> CommandTranslation | None:
     """Translate another tool's command, or return None if it is not known.
 
     Global flags, such as ``-n shop``, may appear at any position.
     """
-    known = _translate_flags(words) or translate_by_rules(words)
+    known = _translate_swarm_or_kubectl_flags(words) or translate_by_rules(words)
     if known is not None and known.words:
         return known
     left, shared = list[str](), list[str]()
@@ -238,11 +238,11 @@ def _translate_foreign_command(words: Sequence[str]) -> Translation | None:
         (shared if is_value or word.partition("=")[0] in _GLOBAL_FLAGS else left).append(word)
     if not shared or "--" in words or not left:
         return known
-    found = _translate_flags(left) or translate_by_rules(left)
+    found = _translate_swarm_or_kubectl_flags(left) or translate_by_rules(left)
     return known if found is None or not found.words else found._replace(words=[*found.words, *shared])
 
 
-def _translate_flags(words: Sequence[str]) -> Translation | None:
+def _translate_swarm_or_kubectl_flags(words: Sequence[str]) -> CommandTranslation | None:
     """Translate a Swarm or kubectl command whose flags have a different form in Hivemind."""
     if words[0] == "service":
         from hivemind.cli.compat.swarm import translate_swarm
@@ -264,12 +264,12 @@ def resolve_synonyms(root: click.Group, words: Sequence[str]) -> list[str]:
     if (
         words[0] in _KUBECTL_VERBS
         and len(words) > 1
-        and (noun := _find_kubectl_resource_type(root, words[1])) is not None
+        and (noun := _find_kubectl_command_group(root, words[1])) is not None
     ):
         named = len(words) > 2 and not words[2].startswith("-")
         verb = "info" if named or words[0] == "describe" else "ls"
         words[:2] = [noun, "delete" if words[0] == "delete" else verb]
-    elif words[0] not in root.commands and (noun := _find_resource_type(root, words[0])) is not None:
+    elif words[0] not in root.commands and (noun := _find_resource_command_group(root, words[0])) is not None:
         plural = words[0].endswith("s") and (len(words) == 1 or words[1] not in ("-h", "--help"))
         words[:1] = [noun, "ls"] if plural and (len(words) == 1 or words[1].startswith("-")) else [noun]
     group: click.Command | None = root
@@ -281,15 +281,15 @@ def resolve_synonyms(root: click.Group, words: Sequence[str]) -> list[str]:
     return words
 
 
-def _find_kubectl_resource_type(root: click.Group, word: str) -> str | None:
+def _find_kubectl_command_group(root: click.Group, word: str) -> str | None:
     """Return the name of the command group for the kubectl resource type `word`, or None.
 
     The word may be a plural. kubectl's deployments map to apps.
     """
-    return "app" if word.removesuffix("s") == "deployment" else _find_resource_type(root, word)
+    return "app" if word.removesuffix("s") == "deployment" else _find_resource_command_group(root, word)
 
 
-def _find_resource_type(root: click.Group, word: str) -> str | None:
+def _find_resource_command_group(root: click.Group, word: str) -> str | None:
     """Return the name of the command group that `word` refers to, or None. The word may be a plural."""
     singular = word.removesuffix("s")
     for name in (word, singular, _RESOURCE_ALIASES.get(word), _RESOURCE_ALIASES.get(singular)):

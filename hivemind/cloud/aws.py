@@ -17,7 +17,7 @@ import httpx2
 import trio
 from msgspec import Struct
 
-from api.interfaces.cloud_instance import (
+from api.interfaces.cloud_types import (
     CloudMissing,
     CloudNetwork,
     CloudRefusal,
@@ -27,10 +27,10 @@ from api.interfaces.cloud_instance import (
     SshKey,
 )
 from consensus.model.cloud_provider import CloudProvider
-from hivemind.cloud import dry_run, images
-from hivemind.cloud.addresses.driver import Host, ProviderAddress
+from hivemind.cloud import default_os_image, dry_run
+from hivemind.cloud.addresses.driver import CandidateHost, ProviderAddress
 from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, InstanceRequest
-from hivemind.cloud.requests import Authorise, ProviderFault, ProviderHttpClient
+from hivemind.cloud.http_client import Authorise, ProviderErrorResponse, ProviderHttpClient
 
 _VERSION = "2016-11-15"
 _DEBIAN_OWNER_ID = "136693071363"
@@ -76,7 +76,7 @@ def parse_aws_key(text: str) -> AwsKey:
     return AwsKey(*parts)
 
 
-def make_signer(region: str, key: Callable[[], Awaitable[AwsKey]], service: str = "ec2") -> Authorise:
+def make_sigv4_signer(region: str, key: Callable[[], Awaitable[AwsKey]], service: str = "ec2") -> Authorise:
     """Return a function that signs requests with SigV4, calling `key` each time to get the current key."""
 
     async def sign(request: httpx2.Request) -> None:
@@ -102,15 +102,15 @@ def _compute_sigv4_headers(service: str, region: str, key: AwsKey, request: http
     return dict(signed.headers.items())
 
 
-def parse_fault(answer: httpx2.Response) -> ProviderFault:
+def parse_error_response(answer: httpx2.Response) -> ProviderErrorResponse:
     try:
         error = _parse_xml(answer.content).find(".//Error")
     except ElementTree.ParseError:
         error = None
     if error is None:
-        return ProviderFault(answer.text)
+        return ProviderErrorResponse(answer.text)
     code = _get_child_text(error, "Code")
-    return ProviderFault(
+    return ProviderErrorResponse(
         f"{code}: {_get_child_text(error, 'Message')}",
         throttled=_THROTTLED.fullmatch(code) is not None,
         missing=_MISSING.fullmatch(code) is not None,
@@ -118,18 +118,18 @@ def parse_fault(answer: httpx2.Response) -> ProviderFault:
     )
 
 
-def endpoint(provider: CloudProvider, service: str, region: str) -> str:
+def make_endpoint_url(provider: CloudProvider, service: str, region: str) -> str:
     """Return the API URL of an AWS service in a region."""
     domain = {"cn": "amazonaws.com.cn", "eusc": "amazonaws.eu"}.get(region.partition("-")[0], "amazonaws.com")
     return (provider.endpoint or f"https://{service}.{region}.{domain}").rstrip("/") + "/"
 
 
-class Ec2:
+class Ec2Driver:
     """The EC2 implementation of `Driver` and `AddressDriver`."""
 
     def __init__(self, provider: CloudProvider, api: ProviderHttpClient) -> None:
         self._region = provider.region
-        self._url = endpoint(provider, "ec2", provider.region)
+        self._url = make_endpoint_url(provider, "ec2", provider.region)
         self._api = api
 
     async def check(self) -> None:
@@ -144,9 +144,11 @@ class Ec2:
 
     async def create(self, order: InstanceRequest) -> Instance:
         answer = await self._ask(
-            "RunInstances", await self._make_run_parameters(order, await self._find_image(order)), repeat=False
+            "RunInstances",
+            await self._make_run_instances_parameters(order, await self._find_image(order)),
+            repeat=False,
         )
-        return self._parse_instance(_require_element(answer, ".//instancesSet/item"))
+        return self._parse_instance(_require_xml_element(answer, ".//instancesSet/item"))
 
     async def perform_dry_run(self, order: InstanceRequest) -> None:
         """Check that a machine could be created, without creating it.
@@ -155,19 +157,23 @@ class Ec2:
         """
         image = await self._find_image(order)
         of_image = _ARCHITECTURES.get(_get_child_text(image, "architecture"), "")
-        dry_run.check_architecture(
+        dry_run.check_image_matches_architecture(
             order, of_image=of_image, of_type=(await self._find_instance_type(order)).architecture
         )
-        dry_run.check_disk(order, image_gb=_list_image_disks(image).get(_get_child_text(image, "rootDeviceName"), 0))
+        dry_run.check_image_fits_disk(
+            order, image_gb=_map_image_disk_sizes_gb(image).get(_get_child_text(image, "rootDeviceName"), 0)
+        )
         for key in order.ssh_keys:
-            with dry_run.report_missing_field("AWS", "ssh_keys", key):
+            with dry_run.convert_not_found_to_refusal("AWS", "ssh_keys", key):
                 await self._ask("DescribeKeyPairs", {"KeyName.1": key})
         for group in order.firewalls:
-            with dry_run.report_missing_field("AWS", "firewalls", group):
+            with dry_run.convert_not_found_to_refusal("AWS", "firewalls", group):
                 await self._ask("DescribeSecurityGroups", {"GroupId.1": group})
-        await self._check_zone(order)
+        await self._require_type_offered_in_zone(order)
         try:
-            await self._ask("RunInstances", {**await self._make_run_parameters(order, image), "DryRun": "true"})
+            await self._ask(
+                "RunInstances", {**await self._make_run_instances_parameters(order, image), "DryRun": "true"}
+            )
         except CloudRefusal as error:
             if "DryRunOperation" not in str(error):
                 raise
@@ -222,7 +228,7 @@ class Ec2:
             id=_get_child_text(item, "allocationId"), address=address, host_id=host_id, is_exclusive=True
         )
 
-    async def list_hosts(self, address: ProviderAddress) -> list[Host]:
+    async def list_hosts(self, address: ProviderAddress) -> list[CandidateHost]:
         answer = await self._ask("DescribeAddresses", {})
         elastic = {
             (_get_child_text(item, "networkInterfaceId"), _get_child_text(item, "privateIpAddress")): _get_child_text(
@@ -232,15 +238,19 @@ class Ec2:
         }
         asked = {"MaxResults": "1000", **_encode_filters({"instance-state-name": [*_STATES]})}
         pages = await self._fetch_pages("DescribeInstances", asked)
-        return [_make_host(item, address, elastic) for page in pages for item in page.iterfind(".//instancesSet/item")]
+        return [
+            _make_floating_ip_host(item, address, elastic)
+            for page in pages
+            for item in page.iterfind(".//instancesSet/item")
+        ]
 
-    async def assign_address(self, address: ProviderAddress, host: Host) -> None:
+    async def assign_address(self, address: ProviderAddress, host: CandidateHost) -> None:
         asked = {"AllocationId": address.id, "NetworkInterfaceId": host.interface_id, "AllowReassociation": "true"}
         await self._ask("AssociateAddress", asked)
 
     # -- requests
 
-    async def _make_run_parameters(self, order: InstanceRequest, image: Element) -> dict[str, str]:
+    async def _make_run_instances_parameters(self, order: InstanceRequest, image: Element) -> dict[str, str]:
         if len(order.ssh_keys) > 1:
             raise CloudRefusal("ssh_keys: AWS takes one key for a machine")
         asked = {
@@ -258,7 +268,7 @@ class Ec2:
             "MetadataOptions.HttpPutResponseHopLimit": "1",
             "MetadataOptions.HttpEndpoint": "enabled",
         }
-        disks = _list_image_disks(image)
+        disks = _map_image_disk_sizes_gb(image)
         if order.disk_size_gb:
             disks[_get_child_text(image, "rootDeviceName")] = order.disk_size_gb
         # Always delete disks on termination. An image may be set to keep them, and AWS would keep charging for them.
@@ -287,13 +297,15 @@ class Ec2:
     async def _find_instance_type(self, order: InstanceRequest) -> InstanceType:
         answer = await self._ask("DescribeInstanceTypes", {"InstanceType.1": order.instance_type})
         unknown = f"instance_type: AWS has no {order.instance_type!r} in {self._region}"
-        return _parse_instance_type(_require_element(answer, ".//instanceTypeSet/item", unknown))
+        return _parse_instance_type(_require_xml_element(answer, ".//instanceTypeSet/item", unknown))
 
     async def _find_image(self, order: InstanceRequest) -> Element:
         """Return the requested image, or else the newest Debian image for the instance type's architecture."""
         if order.image:
             answer = await self._ask("DescribeImages", {"ImageId.1": order.image})
-            return _require_element(answer, ".//imagesSet/item", f"image: AWS has no {order.image!r} in {self._region}")
+            return _require_xml_element(
+                answer, ".//imagesSet/item", f"image: AWS has no {order.image!r} in {self._region}"
+            )
         architecture = (await self._find_instance_type(order)).architecture
         filters = {"name": [f"debian-*-{architecture}-*"], "state": ["available"]}
         pages = await self._fetch_pages("DescribeImages", {"Owner.1": _DEBIAN_OWNER_ID, **_encode_filters(filters)})
@@ -302,11 +314,13 @@ class Ec2:
         }
         # The groups are the Debian release, the build date and the build number.
         pattern = rf"debian-(\d+)-{architecture}-(\d+)-(\d+)"
-        return offered[images.choose_newest(offered, pattern, provider="AWS", instance_type=order.instance_type)]
+        return offered[
+            default_os_image.choose_newest_image(offered, pattern, provider="AWS", instance_type=order.instance_type)
+        ]
 
     async def _find_subnet(self, subnet_id: str) -> Element:
         answer = await self._ask("DescribeSubnets", {"SubnetId.1": subnet_id})
-        return _require_element(answer, ".//subnetSet/item", f"network: AWS has no {subnet_id!r} in {self._region}")
+        return _require_xml_element(answer, ".//subnetSet/item", f"network: AWS has no {subnet_id!r} in {self._region}")
 
     async def _needs_public_address(self, subnet_id: str) -> bool:
         """Return whether the subnet's default route is an internet gateway, which works only with a public address."""
@@ -323,11 +337,11 @@ class Ec2:
                 )
         return False
 
-    async def _check_zone(self, order: InstanceRequest) -> None:
+    async def _require_type_offered_in_zone(self, order: InstanceRequest) -> None:
         """Raise CloudRefusal unless the instance type is offered in the requested zone, or in the subnet's zone."""
         zone, field = order.zone, "zone"
         if order.network:
-            with dry_run.report_missing_field("AWS", "network", order.network):
+            with dry_run.convert_not_found_to_refusal("AWS", "network", order.network):
                 zone, field = _get_child_text(await self._find_subnet(order.network), "availabilityZone"), "network"
             if order.zone not in ("", zone):
                 raise CloudRefusal(f"zone: expected {zone!r}, where {order.network} is, got {order.zone!r}")
@@ -378,8 +392,10 @@ class Ec2:
         )
 
 
-def _make_host(item: Element, address: ProviderAddress, elastic: Mapping[tuple[str, str], str]) -> Host:
-    """Convert an EC2 instance to a `Host`, a possible target for the floating address.
+def _make_floating_ip_host(
+    item: Element, address: ProviderAddress, elastic: Mapping[tuple[str, str], str]
+) -> CandidateHost:
+    """Convert an EC2 instance to a `CandidateHost`, a possible target for the floating address.
 
     `elastic` maps (interface ID, private address) to the account's Elastic IPs.
     """
@@ -394,7 +410,7 @@ def _make_host(item: Element, address: ProviderAddress, elastic: Mapping[tuple[s
     ) != address.address:
         obstacle = obstacle or f"its instance has the Elastic IP {other}, which it would lose"
     own = "" if public == address.address else public
-    return Host(
+    return CandidateHost(
         id=_get_child_text(item, "instanceId"),
         name=_parse_tags(item).get("Name", ""),
         is_stopped=_get_child_text(item, "instanceState/name") == "stopped",
@@ -432,7 +448,7 @@ def _parse_instance_type(item: Element) -> InstanceType:
     )
 
 
-def _list_image_disks(image: Element) -> dict[str, int]:
+def _map_image_disk_sizes_gb(image: Element) -> dict[str, int]:
     """Return the sizes in GB of an image's EBS volumes, by device."""
     return {
         _get_child_text(disk, "deviceName"): int(_get_child_text(disk, "ebs/volumeSize") or 0)
@@ -454,7 +470,7 @@ def _get_child_text(element: Element, path: str) -> str:
     return (element.findtext(path) or "").strip()
 
 
-def _require_element(answer: Any, path: str, otherwise: str = "AWS: the response has no machine") -> Element:
+def _require_xml_element(answer: Any, path: str, otherwise: str = "AWS: the response has no machine") -> Element:
     found = answer.find(path)
     if not isinstance(found, Element):
         raise CloudRefusal(otherwise)

@@ -12,8 +12,8 @@ import msgspec
 import trio
 from msgspec import Struct, field
 
-from hivemind.cloud.prices import Price, Prices, add_price
-from hivemind.cloud.requests import ProviderFault, ProviderHttpClient, parse_json_object
+from hivemind.cloud.http_client import ProviderErrorResponse, ProviderHttpClient, parse_json_object
+from hivemind.cloud.prices import Price, Prices, add_highest_price
 
 _LINUX_ON_DEMAND = {
     "operatingSystem": "Linux",
@@ -71,14 +71,14 @@ def choose_pricing_region(region: str) -> str:
     return "ap-south-1" if region.startswith("ap-") else "us-east-1"
 
 
-def parse_fault(answer: httpx2.Response) -> ProviderFault:
+def parse_error_response(answer: httpx2.Response) -> ProviderErrorResponse:
     error = parse_json_object(answer)
     code = str(error.get("__type", "")).rpartition("#")[2]
     words = error.get("message") or error.get("Message") or ""
-    return ProviderFault(f"{code}: {words}" if code else answer.text, throttled=code == "ThrottlingException")
+    return ProviderErrorResponse(f"{code}: {words}" if code else answer.text, throttled=code == "ThrottlingException")
 
 
-class Ec2Prices:
+class Ec2PriceFetcher:
     """Fetches the on-demand Linux prices of one EC2 region. `url` is the Price List API's endpoint."""
 
     def __init__(self, region: str, url: str, api: ProviderHttpClient) -> None:
@@ -121,5 +121,5 @@ def _parse_price_page(answer: bytes, found: dict[str, Price]) -> str | None:
             for dimension in term.price_dimensions.values():
                 if dimension.unit == "Hrs":
                     for currency, price in dimension.price_per_unit.items():
-                        add_price(found, offer.product.attributes.instance_type, Price(float(price), currency))
+                        add_highest_price(found, offer.product.attributes.instance_type, Price(float(price), currency))
     return page.next_token

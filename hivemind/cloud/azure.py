@@ -14,18 +14,17 @@ import httpx2
 import structlog
 import trio
 
-from api.interfaces.cloud_instance import (
-    CloudNetwork,
-    CloudRefusal,
-    Instance,
-    InstanceState,
-    InstanceType,
-    SshKey,
-)
+from api.interfaces.cloud_types import CloudNetwork, CloudRefusal, Instance, InstanceState, InstanceType, SshKey
 from consensus.model.cloud_provider import CloudProvider
-from hivemind.cloud import dry_run, images
-from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, BrokenMachine, InstanceRequest, treat_errors_as_uncertain
-from hivemind.cloud.requests import ProviderFault, ProviderHttpClient, parse_json_object
+from hivemind.cloud import default_os_image, dry_run
+from hivemind.cloud.driver import (
+    CLUSTER_TAG,
+    OPERATION_TAG,
+    BrokenMachine,
+    InstanceRequest,
+    mark_creation_unknown_on_error,
+)
+from hivemind.cloud.http_client import ProviderErrorResponse, ProviderHttpClient, parse_json_object
 
 log = structlog.get_logger()
 _COMPUTE_API_VERSION, _NETWORK_API_VERSION, _SKUS_API_VERSION, _GALLERIES_API_VERSION = (
@@ -49,11 +48,11 @@ _POLL_INTERVAL_S = 5.0
 _CREATE_TIMEOUT_S = 300.0
 
 
-def parse_fault(answer: httpx2.Response) -> ProviderFault:
+def parse_fault(answer: httpx2.Response) -> ProviderErrorResponse:
     error = parse_json_object(answer).get("error") or {}
     if isinstance(error, str):
-        return ProviderFault(f"{parse_json_object(answer).get('error_description', '')} ({error})")
-    return ProviderFault(f"{error.get('message', answer.text)} ({error.get('code', answer.status_code)})")
+        return ProviderErrorResponse(f"{parse_json_object(answer).get('error_description', '')} ({error})")
+    return ProviderErrorResponse(f"{error.get('message', answer.text)} ({error.get('code', answer.status_code)})")
 
 
 class Azure:
@@ -71,13 +70,16 @@ class Azure:
         self._subscription = subscription
 
     async def check(self) -> None:
-        await self._get(await self._group(), version="2021-04-01")
+        await self._fetch_resource(await self._make_resource_group_path(), version="2021-04-01")
         if len(self._provider.firewalls) > 1:
             raise CloudRefusal("firewalls: Azure takes one network security group for a machine")
         await self._list_vm_sizes()
 
     async def instances(self, operation: str = "") -> list[Instance]:
-        compute, network = await self._group("Microsoft.Compute"), await self._group("Microsoft.Network")
+        compute, network = (
+            await self._make_resource_group_path("Microsoft.Compute"),
+            await self._make_resource_group_path("Microsoft.Network"),
+        )
         machines = [
             machine
             for machine in await self._fetch_all_pages(f"{compute}/virtualMachines", _COMPUTE_API_VERSION)
@@ -106,7 +108,7 @@ class Azure:
             "PUT", url, params={"api-version": _COMPUTE_API_VERSION}, body=body, headers=headers, repeat=False
         )
         deadline = trio.current_time() + _CREATE_TIMEOUT_S
-        with treat_errors_as_uncertain():
+        with mark_creation_unknown_on_error():
             while machine["properties"]["provisioningState"] == "Creating" and trio.current_time() < deadline:
                 await trio.sleep(_POLL_INTERVAL_S)
                 machine = await self._api.json(
@@ -115,20 +117,20 @@ class Azure:
         instance = self._parse_instance(machine, {machine["id"].lower(): _get_power_state(machine)}, {})
         if machine["properties"]["provisioningState"] == "Failed":
             # Azure accepts a machine before it checks capacity, and keeps machines that failed.
-            raise BrokenMachine(f"Azure: {_describe_failure(machine)}", instance)
+            raise BrokenMachine(f"Azure: {_describe_vm_failure(machine)}", instance)
         return instance
 
     async def perform_dry_run(self, order: InstanceRequest) -> None:
         """Simulate a dry run by looking up the resources that `order` names. Azure has dry runs only for templates."""
         size = await self._find_vm_size(order)
-        zones = _list_zones(size)
+        zones = _list_vm_size_zones(size)
         if order.zone and order.zone not in zones:
             raise CloudRefusal(
                 f"zone: {order.zone} has no {order.instance_type!r}; it is in: {', '.join(zones) or 'no zone'}"
             )
         image = await self._choose_image(order, size)
         await self._make_create_body(order, image)
-        await self._check_image(order, image)
+        await self._require_image_exists(order, image)
         if order.network:
             await self._check_resource_exists("network", order.network, _NETWORK_API_VERSION)
         for firewall in order.firewalls[:1]:
@@ -156,7 +158,7 @@ class Azure:
     async def types(self) -> list[InstanceType]:
         found = []
         for size in await self._list_vm_sizes():
-            able = _read_capabilities(size)
+            able = _read_vm_size_capabilities(size)
             found.append(
                 InstanceType(
                     name=size["name"],
@@ -168,13 +170,13 @@ class Azure:
         return found
 
     async def ssh_keys(self) -> list[SshKey]:
-        path = f"{await self._group('Microsoft.Compute')}/sshPublicKeys"
+        path = f"{await self._make_resource_group_path('Microsoft.Compute')}/sshPublicKeys"
         return [
             SshKey(id=key["name"], name=key["name"]) for key in await self._fetch_all_pages(path, _COMPUTE_API_VERSION)
         ]
 
     async def networks(self) -> list[CloudNetwork]:
-        path = f"{await self._group('Microsoft.Network')}/virtualNetworks"
+        path = f"{await self._make_resource_group_path('Microsoft.Network')}/virtualNetworks"
         return [
             CloudNetwork(
                 id=subnet["id"],
@@ -192,7 +194,7 @@ class Azure:
         """Return the subscription ID: from `project` if that is ``SUBSCRIPTION/GROUP``, else from the credentials."""
         return self._provider.project.rpartition("/")[0] or await self._subscription()
 
-    async def _group(self, kind: str = "") -> str:
+    async def _make_resource_group_path(self, kind: str = "") -> str:
         """Return the API path of the resource group, or of its resources of `kind`, such as ``Microsoft.Compute``."""
         group = self._provider.project.rpartition("/")[2]
         path = f"/subscriptions/{await self._resolve_subscription()}/resourceGroups/{group}"
@@ -203,12 +205,12 @@ class Azure:
         return f"/subscriptions/{await self._resolve_subscription()}/providers/Microsoft.Compute/{path}"
 
     async def _make_machine_url(self, name: str) -> str:
-        return self._make_api_url(f"{await self._group('Microsoft.Compute')}/virtualMachines/{name}")
+        return self._make_api_url(f"{await self._make_resource_group_path('Microsoft.Compute')}/virtualMachines/{name}")
 
     def _make_api_url(self, path: str) -> str:
         return (self._provider.endpoint or "https://management.azure.com").rstrip("/") + path
 
-    async def _get(self, path: str, *, version: str) -> Any:
+    async def _fetch_resource(self, path: str, *, version: str) -> Any:
         return await self._api.json("GET", self._make_api_url(path), params={"api-version": version})
 
     async def _fetch_all_pages(self, path: str, version: str, **asked: str) -> list[Any]:
@@ -256,26 +258,26 @@ class Azure:
                 return size
         raise CloudRefusal(f"instance_type: {order.instance_type!r} is not available in {self._region}")
 
-    async def _list_marketplace(self, publisher: str, path: str) -> list[str]:
+    async def _list_marketplace_names(self, publisher: str, path: str) -> list[str]:
         """Return the names of a publisher's offers, of an offer's SKUs, or of a SKU's versions."""
         whole = await self._make_compute_path(
             f"locations/{self._region}/publishers/{publisher}/artifacttypes/vmimage/{path}"
         )
-        return [item["name"] for item in await self._get(whole, version=_COMPUTE_API_VERSION)]
+        return [item["name"] for item in await self._fetch_resource(whole, version=_COMPUTE_API_VERSION)]
 
     async def _check_resource_exists(self, field: str, resource_id: str, version: str) -> None:
         if _ID.fullmatch(resource_id) is None:
             raise CloudRefusal(f"{field}: expected an id that begins with /subscriptions/, got {resource_id!r}")
-        with dry_run.report_missing_field("Azure", field, resource_id):
-            await self._get(resource_id, version=version)
+        with dry_run.convert_not_found_to_refusal("Azure", field, resource_id):
+            await self._fetch_resource(resource_id, version=version)
 
-    async def _check_image(self, order: InstanceRequest, image: Mapping[str, str]) -> None:
+    async def _require_image_exists(self, order: InstanceRequest, image: Mapping[str, str]) -> None:
         """Raise CloudRefusal if the image does not exist. Images in community and shared galleries are not checked."""
         if "id" not in image:
             name = ":".join(image.values())
-            with dry_run.report_missing_field("Azure", "image", name):
+            with dry_run.convert_not_found_to_refusal("Azure", "image", name):
                 path = f"offers/{image['offer']}/skus/{image['sku']}/versions"
-                versions = await self._list_marketplace(image["publisher"], path)
+                versions = await self._list_marketplace_names(image["publisher"], path)
             if not versions or image["version"] not in ("latest", *versions):
                 raise CloudRefusal(f"image: Azure has no {name!r}")
         elif _ID.fullmatch(order.image):
@@ -350,16 +352,18 @@ class Azure:
 
     async def _find_debian_image(self, order: InstanceRequest, size: Mapping[str, Any]) -> list[str]:
         """Return the publisher, offer, SKU and version of the newest Debian image that the VM size can boot."""
-        able = _read_capabilities(size)
+        able = _read_vm_size_capabilities(size)
         if able.get("CpuArchitectureType") == "Arm64":
             suffix = "-arm64"
         else:
             suffix = "-gen2" if "V2" in able.get("HyperVGenerations", "V2") else ""
-        for offer in images.sort_releases(await self._list_marketplace("Debian", "offers"), r"debian-(\d+)"):
+        for offer in default_os_image.list_release_images_newest_first(
+            await self._list_marketplace_names("Debian", "offers"), r"debian-(\d+)"
+        ):
             sku = offer.removeprefix("debian-") + suffix
-            if sku in await self._list_marketplace("Debian", f"offers/{offer}/skus"):
+            if sku in await self._list_marketplace_names("Debian", f"offers/{offer}/skus"):
                 return ["Debian", offer, sku, "latest"]
-        raise images.make_no_debian_error("Azure", order.instance_type)
+        raise default_os_image.make_no_debian_error("Azure", order.instance_type)
 
     async def _resolve_ssh_public_keys(self, order: InstanceRequest) -> list[dict[str, str]]:
         """Return the SSH public keys for a new machine.
@@ -370,11 +374,11 @@ class Azure:
         for name in order.ssh_keys:
             key = name
             if " " not in name:
-                path = f"{await self._group('Microsoft.Compute')}/sshPublicKeys/{name}"
-                with dry_run.report_missing_field("Azure", "ssh_keys", name):
-                    key = (await self._get(path, version=_COMPUTE_API_VERSION))["properties"]["publicKey"]
+                path = f"{await self._make_resource_group_path('Microsoft.Compute')}/sshPublicKeys/{name}"
+                with dry_run.convert_not_found_to_refusal("Azure", "ssh_keys", name):
+                    key = (await self._fetch_resource(path, version=_COMPUTE_API_VERSION))["properties"]["publicKey"]
             keys.append(key)
-        keys = keys or [await trio.to_thread.run_sync(_generate_throwaway_key)]
+        keys = keys or [await trio.to_thread.run_sync(_generate_throwaway_ssh_key)]
         return [{"path": f"/home/{_USER}/.ssh/authorized_keys", "keyData": key.strip()} for key in keys]
 
     def _parse_instance(
@@ -404,11 +408,11 @@ class Azure:
         )
 
 
-def _read_capabilities(size: Mapping[str, Any]) -> dict[str, str]:
+def _read_vm_size_capabilities(size: Mapping[str, Any]) -> dict[str, str]:
     return {each["name"]: each["value"] for each in size.get("capabilities") or ()}
 
 
-def _list_zones(size: Mapping[str, Any]) -> list[str]:
+def _list_vm_size_zones(size: Mapping[str, Any]) -> list[str]:
     """Return the zones in which the subscription may use a VM size."""
     offered = {zone for place in size.get("locationInfo") or () for zone in place.get("zones") or ()}
     limits = (limit.get("restrictionInfo") or {} for limit in size.get("restrictions") or ())
@@ -425,7 +429,7 @@ def _get_power_state(machine: Mapping[str, Any]) -> InstanceState:
     )
 
 
-def _describe_failure(machine: Mapping[str, Any]) -> str:
+def _describe_vm_failure(machine: Mapping[str, Any]) -> str:
     """Return Azure's error message for a failed machine, with its code, such as ``AllocationFailed``."""
     failed = (status for status in _get_vm_statuses(machine) if status["code"].startswith("ProvisioningState/failed"))
     words = (f"{status.get('message', '')} ({status['code'].rpartition('/')[2]})" for status in failed)
@@ -440,7 +444,7 @@ def _get_interface_addresses(interface: Mapping[str, Any], addresses: Mapping[st
     return place.get("privateIPAddress", ""), addresses.get(public, "")
 
 
-def _generate_throwaway_key() -> str:
+def _generate_throwaway_ssh_key() -> str:
     from cryptography.hazmat.primitives.asymmetric.rsa import generate_private_key
     from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 

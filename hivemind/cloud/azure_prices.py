@@ -12,8 +12,8 @@ import msgspec
 import trio
 from msgspec import Struct
 
-from hivemind.cloud.prices import Price, Prices, add_price
-from hivemind.cloud.requests import ProviderFault, ProviderHttpClient, parse_json_object
+from hivemind.cloud.http_client import ProviderErrorResponse, ProviderHttpClient, parse_json_object
+from hivemind.cloud.prices import Price, Prices, add_highest_price
 
 _EXCLUDED_PRODUCTS = re.compile(r"Windows|Cloud ?Services| Spot$| Low Priority$", re.IGNORECASE)
 """Matches prices that are not for on-demand Linux machines. Only the product and SKU names reveal this."""
@@ -35,12 +35,12 @@ class _RetailPricePage(Struct, frozen=True, rename="pascal"):
     next_page_link: str | None = None
 
 
-def parse_fault(answer: httpx2.Response) -> ProviderFault:
+def parse_error_response(answer: httpx2.Response) -> ProviderErrorResponse:
     error = parse_json_object(answer).get("Error") or {}
-    return ProviderFault(str(error.get("Message", answer.text)))
+    return ProviderErrorResponse(str(error.get("Message", answer.text)))
 
 
-class AzurePrices:
+class AzurePriceFetcher:
     """Fetches the on-demand Linux prices of one Azure region. `url` is the Retail Prices API's endpoint."""
 
     def __init__(self, region: str, url: str, api: ProviderHttpClient) -> None:
@@ -67,5 +67,5 @@ def _parse_price_page(answer: bytes, found: dict[str, Price]) -> str | None:
     for item in page.items:
         is_other = _EXCLUDED_PRODUCTS.search(item.product_name) or _EXCLUDED_PRODUCTS.search(item.sku_name)
         if item.arm_sku_name and item.unit_of_measure == "1 Hour" and not is_other:
-            add_price(found, item.arm_sku_name.strip(), Price(item.retail_price, item.currency_code))
+            add_highest_price(found, item.arm_sku_name.strip(), Price(item.retail_price, item.currency_code))
     return page.next_page_link

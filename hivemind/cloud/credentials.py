@@ -14,10 +14,10 @@ import msgspec
 import trio
 from msgspec import Struct
 
-from api.interfaces.cloud_instance import CloudAway, CloudRefusal
+from api.interfaces.cloud_types import CloudAway, CloudRefusal
 from consensus.encoding.timestamp import parse_deadline
 from hivemind.cloud.aws import AwsKey
-from hivemind.cloud.requests import Authorise, parse_json_object
+from hivemind.cloud.http_client import Authorise, parse_json_object
 from runtime.request_errors import REQUEST_ERRORS, describe_error
 
 T = TypeVar("T")
@@ -53,7 +53,7 @@ def make_bearer_auth(token: Callable[[], Awaitable[str]]) -> Authorise:
     return authorise
 
 
-class GoogleKey(Struct, frozen=True):
+class GoogleServiceAccountKey(Struct, frozen=True):
     """The JSON key file of a Google Cloud service account."""
 
     client_email: str
@@ -63,7 +63,7 @@ class GoogleKey(Struct, frozen=True):
     private_key_id: str = ""
 
 
-async def google_token(client: httpx2.AsyncClient, key: GoogleKey) -> tuple[str, float]:
+async def fetch_google_token(client: httpx2.AsyncClient, key: GoogleServiceAccountKey) -> tuple[str, float]:
     """Exchange a service account key for an access token (RFC 7523).
 
     Return the token and its lifetime in seconds.
@@ -84,10 +84,10 @@ async def google_token(client: httpx2.AsyncClient, key: GoogleKey) -> tuple[str,
     except (ValueError, TypeError, jwt.PyJWTError) as error:
         raise CloudRefusal(f"the secret's private_key is invalid: {error}") from error
     form = {"grant_type": "urn:ietf:params:oauth:grant-type:jwt-bearer", "assertion": signed}
-    return await _fetch_token(client, key.token_uri, form)
+    return await _fetch_oauth_token(client, key.token_uri, form)
 
 
-class AzureKey(Struct, frozen=True, kw_only=True):
+class AzureServicePrincipal(Struct, frozen=True, kw_only=True):
     """The credentials of an Azure service principal. `authority` is the URL of the login server."""
 
     tenant: str
@@ -97,17 +97,17 @@ class AzureKey(Struct, frozen=True, kw_only=True):
     authority: str
 
 
-async def azure_token(client: httpx2.AsyncClient, key: AzureKey, resource: str) -> tuple[str, float]:
+async def fetch_azure_token(client: httpx2.AsyncClient, key: AzureServicePrincipal, resource: str) -> tuple[str, float]:
     form = {
         "grant_type": "client_credentials",
         "client_id": key.client_id,
         "client_secret": key.client_secret,
         "scope": f"{resource.rstrip('/')}/.default",
     }
-    return await _fetch_token(client, f"{key.authority.rstrip('/')}/{key.tenant}/oauth2/v2.0/token", form)
+    return await _fetch_oauth_token(client, f"{key.authority.rstrip('/')}/{key.tenant}/oauth2/v2.0/token", form)
 
 
-async def _fetch_token(client: httpx2.AsyncClient, url: str, form: Mapping[str, str]) -> tuple[str, float]:
+async def _fetch_oauth_token(client: httpx2.AsyncClient, url: str, form: Mapping[str, str]) -> tuple[str, float]:
     try:
         answer = await client.post(url, data=dict(form))
     except REQUEST_ERRORS as error:
@@ -140,14 +140,14 @@ class InstanceRoleClient:
         lifetime_s = parse_deadline(found["Expiration"]) - time.time()
         return AwsKey(found["AccessKeyId"], found["SecretAccessKey"], found["Token"]), lifetime_s
 
-    async def google_token(self) -> tuple[str, float]:
+    async def fetch_google_token(self) -> tuple[str, float]:
         found = self._json(await self._request_google_metadata("instance/service-accounts/default/token"))
         return found["access_token"], float(found["expires_in"])
 
     async def fetch_google_project(self) -> str:
         return (await self._request_google_metadata("project/project-id")).text.strip()
 
-    async def azure_token(self, resource: str) -> tuple[str, float]:
+    async def fetch_azure_token(self, resource: str) -> tuple[str, float]:
         params = {"api-version": "2018-02-01", "resource": resource}
         found = self._json(
             await self._request_metadata("GET", "/metadata/identity/oauth2/token", {"Metadata": "true"}, params)

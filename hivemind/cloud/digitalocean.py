@@ -16,7 +16,7 @@ import httpx2
 import structlog
 import trio
 
-from api.interfaces.cloud_instance import (
+from api.interfaces.cloud_types import (
     CloudMissing,
     CloudNetwork,
     CloudRefusal,
@@ -26,21 +26,21 @@ from api.interfaces.cloud_instance import (
     SshKey,
 )
 from consensus.model.cloud_provider import CloudProvider
-from hivemind.cloud import dry_run, images
-from hivemind.cloud.addresses.driver import Host, ProviderAddress
+from hivemind.cloud import default_os_image, dry_run
+from hivemind.cloud.addresses.driver import CandidateHost, ProviderAddress
 from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, InstanceRequest
-from hivemind.cloud.requests import ProviderFault, ProviderHttpClient, parse_json_object
+from hivemind.cloud.http_client import ProviderErrorResponse, ProviderHttpClient, parse_json_object
 
 log = structlog.get_logger()
 _STATES: Mapping[str, InstanceState] = {"new": "pending", "active": "running", "off": "stopped", "archive": "stopped"}
 _TAG = re.compile(r"[A-Za-z0-9:_-]{1,255}")
 
 
-def parse_fault(answer: httpx2.Response) -> ProviderFault:
+def parse_fault(answer: httpx2.Response) -> ProviderErrorResponse:
     error = parse_json_object(answer)
     # The Unix time at which the oldest request of the last hour stops counting towards the rate limit.
     reset = answer.headers.get("ratelimit-reset", "")
-    return ProviderFault(
+    return ProviderErrorResponse(
         f"{error.get('message', answer.text)} ({error.get('id', answer.status_code)})",
         # A droplet or an address allows only one action at a time.
         throttled=answer.status_code == 422 and "pending event" in answer.text,
@@ -85,7 +85,7 @@ class DigitalOcean:
         sizes = [
             size for size in await self._fetch_all_pages("sizes", "sizes", {}) if size["slug"] == order.instance_type
         ]
-        dry_run.check(
+        dry_run.check_type_and_keys(
             "DigitalOcean",
             self._region,
             order,
@@ -96,7 +96,7 @@ class DigitalOcean:
         image = await self._find_image(order)
         if not self._is_image_available(image):
             raise CloudRefusal(f"image: {order.image!r} is not available in {self._region}")
-        dry_run.check_disk(order, image_gb=image.get("min_disk_size") or 0, type_gb=sizes[0]["disk"])
+        dry_run.check_image_fits_disk(order, image_gb=image.get("min_disk_size") or 0, type_gb=sizes[0]["disk"])
         if order.network and all(network.id != order.network for network in await self.networks()):
             raise CloudRefusal(f"network: DigitalOcean has no {order.network!r} in {self._region}")
 
@@ -145,7 +145,7 @@ class DigitalOcean:
 
     async def find_address(self, address: str) -> ProviderAddress:
         try:
-            answer = await self._api.json("GET", self._make_address_url(address))
+            answer = await self._api.json("GET", self._make_reserved_ip_url(address))
         except CloudMissing as error:
             raise CloudMissing(f"the team at DigitalOcean has no reserved IP {address}; reserve one first") from error
         found = answer["reserved_ipv6" if ":" in address else "reserved_ip"]
@@ -158,17 +158,17 @@ class DigitalOcean:
             is_exclusive=True,
         )
 
-    async def list_hosts(self, address: ProviderAddress) -> list[Host]:
+    async def list_hosts(self, address: ProviderAddress) -> list[CandidateHost]:
         path, key = ("reserved_ipv6", "reserved_ipv6s") if ":" in address.address else ("reserved_ips",) * 2
         reserved: dict[int, set[str]] = {}
         for each in await self._fetch_all_pages(path, key, {}):
             reserved.setdefault((each.get("droplet") or {}).get("id", 0), set()).add(_normalize_ip_address(each["ip"]))
         droplets = await self._fetch_all_pages("droplets", "droplets", {})
         droplets += await self._fetch_all_pages("droplets", "droplets", {"type": "gpus"})
-        return [_make_host(droplet, address, reserved.get(droplet["id"], set())) for droplet in droplets]
+        return [_make_floating_ip_host(droplet, address, reserved.get(droplet["id"], set())) for droplet in droplets]
 
-    async def assign_address(self, address: ProviderAddress, host: Host) -> None:
-        url = f"{self._make_address_url(address.address)}/actions"
+    async def assign_address(self, address: ProviderAddress, host: CandidateHost) -> None:
+        url = f"{self._make_reserved_ip_url(address.address)}/actions"
         if ":" in address.address and address.host_id:
             # DigitalOcean guarantees one-step reassignment only for IPv4.
             await self._api.json("POST", url, body={"type": "unassign"})
@@ -176,18 +176,20 @@ class DigitalOcean:
                 await trio.sleep(1.0)
         await self._api.json("POST", url, body={"type": "assign", "droplet_id": int(host.id)})
 
-    def _make_address_url(self, address: str) -> str:
+    def _make_reserved_ip_url(self, address: str) -> str:
         return f"{self._url}/{'reserved_ipv6' if ':' in address else 'reserved_ips'}/{address}"
 
     async def _find_image(self, order: InstanceRequest) -> Any:
         """Return the requested image, or else the region's newest Debian. All droplet types are x86-64."""
         if order.image:
-            with dry_run.report_missing_field("DigitalOcean", "image", order.image):
+            with dry_run.convert_not_found_to_refusal("DigitalOcean", "image", order.image):
                 return (await self._api.json("GET", f"{self._url}/images/{quote(order.image, safe='')}"))["image"]
         found = await self._fetch_all_pages("images", "images", {"type": "distribution"})
         offered = {image["slug"] or "": image for image in found if self._is_image_available(image)}
         pattern = r"debian-(\d+)-x64"
-        slug = images.choose_newest(offered, pattern, provider="DigitalOcean", instance_type=order.instance_type)
+        slug = default_os_image.choose_newest_image(
+            offered, pattern, provider="DigitalOcean", instance_type=order.instance_type
+        )
         return offered[slug]
 
     def _is_image_available(self, image: Mapping[str, Any]) -> bool:
@@ -231,8 +233,10 @@ def _normalize_ip_address(address: str) -> str:
     return str(ipaddress.ip_address(address))
 
 
-def _make_host(droplet: Mapping[str, Any], address: ProviderAddress, reserved: Collection[str]) -> Host:
-    """Convert a droplet to a `Host`, a possible target for the floating address.
+def _make_floating_ip_host(
+    droplet: Mapping[str, Any], address: ProviderAddress, reserved: Collection[str]
+) -> CandidateHost:
+    """Convert a droplet to a `CandidateHost`, a possible target for the floating address.
 
     `reserved` contains the droplet's reserved IPs of the same IP version as `address`. The API lists them among the
     droplet's public addresses.
@@ -247,7 +251,7 @@ def _make_host(droplet: Mapping[str, Any], address: ProviderAddress, reserved: C
         obstacle = f"its droplet has the reserved IP {others[0]}, and can have only one"
     elif ":" in address.address and not networks.get("v6"):
         obstacle = "its droplet has no IPv6"
-    return Host(
+    return CandidateHost(
         id=str(droplet["id"]),
         name=droplet["name"],
         is_stopped=_STATES.get(droplet["status"]) == "stopped",

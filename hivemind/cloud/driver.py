@@ -11,15 +11,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from api.interfaces.cloud_instance import (
-    CloudAway,
-    CloudError,
-    CloudNetwork,
-    CloudRefusal,
-    Instance,
-    InstanceType,
-    SshKey,
-)
+from api.interfaces.cloud_types import CloudAway, CloudError, CloudNetwork, CloudRefusal, Instance, InstanceType, SshKey
 
 CLUSTER_TAG = "hivemind-cluster"
 OPERATION_TAG = "hivemind-operation"
@@ -64,7 +56,7 @@ class BrokenMachine(CloudRefusal):
 
 
 @contextmanager
-def treat_errors_as_uncertain() -> Iterator[None]:
+def mark_creation_unknown_on_error() -> Iterator[None]:
     """Convert cloud errors in the block to a CloudAway error, meaning that the machine may or may not exist.
 
     Use this after the provider has accepted a create request. The new error does not have `refused` set. Otherwise, a

@@ -14,21 +14,21 @@ from typing import Any
 import httpx2
 import msgspec
 
-from api.interfaces.cloud_instance import CloudRefusal
+from api.interfaces.cloud_types import CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import aws, aws_prices, azure, azure_prices, digitalocean, gcp, hetzner
 from hivemind.cloud.credentials import (
-    AzureKey,
+    AzureServicePrincipal,
     ExpiringCache,
-    GoogleKey,
+    GoogleServiceAccountKey,
     InstanceRoleClient,
-    azure_token,
-    google_token,
+    fetch_azure_token,
+    fetch_google_token,
     make_bearer_auth,
 )
 from hivemind.cloud.driver import Driver
+from hivemind.cloud.http_client import Authorise, ProviderErrorResponse, ProviderHttpClient
 from hivemind.cloud.prices import Prices
-from hivemind.cloud.requests import Authorise, ProviderFault, ProviderHttpClient
 
 _AUTHORITY = "https://login.microsoftonline.com"
 _MANAGEMENT = "https://management.azure.com"
@@ -57,7 +57,7 @@ class DriverFactory:
         """
 
         def api(
-            name: str, authorise: Authorise, fault: Callable[[httpx2.Response], ProviderFault]
+            name: str, authorise: Authorise, fault: Callable[[httpx2.Response], ProviderErrorResponse]
         ) -> ProviderHttpClient:
             return ProviderHttpClient(name, client, authorise, fault, rng=self._rng)
 
@@ -66,24 +66,26 @@ class DriverFactory:
                 key = (
                     _make_constant_getter(_parse_aws_secret(secret))
                     if secret
-                    else ExpiringCache(self._open_machine_role().fetch_aws_key)
+                    else ExpiringCache(self._open_instance_role_client().fetch_aws_key)
                 )
                 region = aws_prices.choose_pricing_region(provider.region)
-                priced = api("AWS", aws.make_signer(region, key, "pricing"), aws_prices.parse_fault)
-                prices = aws_prices.Ec2Prices(provider.region, aws.endpoint(provider, "api.pricing", region), priced)
-                return aws.Ec2(
-                    provider, api("AWS", aws.make_signer(provider.region, key), aws.parse_fault)
+                priced = api("AWS", aws.make_sigv4_signer(region, key, "pricing"), aws_prices.parse_error_response)
+                prices = aws_prices.Ec2PriceFetcher(
+                    provider.region, aws.make_endpoint_url(provider, "api.pricing", region), priced
+                )
+                return aws.Ec2Driver(
+                    provider, api("AWS", aws.make_sigv4_signer(provider.region, key), aws.parse_error_response)
                 ), prices.fetch
             case "gcp":
                 token, project = self._make_google_credentials(secret, client)
-                return gcp.Gcp(provider, api("Google", make_bearer_auth(token), gcp.parse_fault), project), None
+                return gcp.GcpDriver(provider, api("Google", make_bearer_auth(token), gcp.parse_fault), project), None
             case "azure":
                 token, subscription = self._make_azure_credentials(provider, secret, client)
                 url = f"{(provider.endpoint or _AZURE_PRICES).rstrip('/')}/api/retail/prices"
-                public = api("Azure", _skip_authorization, azure_prices.parse_fault)
+                public = api("Azure", _skip_authorization, azure_prices.parse_error_response)
                 return (
                     azure.Azure(provider, api("Azure", make_bearer_auth(token), azure.parse_fault), subscription),
-                    azure_prices.AzurePrices(provider.region.lower(), url, public).fetch,
+                    azure_prices.AzurePriceFetcher(provider.region.lower(), url, public).fetch,
                 )
             case "hetzner":
                 return hetzner.Hetzner(
@@ -98,27 +100,29 @@ class DriverFactory:
     ) -> tuple[Callable[[], Awaitable[str]], Callable[[], Awaitable[str]]]:
         """Return the functions that fetch the access token and the project."""
         if not secret:
-            role = self._open_machine_role()
-            return ExpiringCache(role.google_token), ExpiringCache(lambda: _without_expiry(role.fetch_google_project()))
+            role = self._open_instance_role_client()
+            return ExpiringCache(role.fetch_google_token), ExpiringCache(
+                lambda: _with_infinite_lifetime(role.fetch_google_project())
+            )
         try:
-            key = msgspec.convert(_parse_json_secret(secret), GoogleKey)
+            key = msgspec.convert(_parse_json_secret(secret), GoogleServiceAccountKey)
         except msgspec.ValidationError as error:
             raise CloudRefusal(f"secret: expected the JSON key of a service account: {error}") from error
-        return ExpiringCache(lambda: google_token(client, key)), _make_constant_getter(key.project_id)
+        return ExpiringCache(lambda: fetch_google_token(client, key)), _make_constant_getter(key.project_id)
 
     def _make_azure_credentials(
         self, provider: CloudProvider, secret: str, client: httpx2.AsyncClient
     ) -> tuple[Callable[[], Awaitable[str]], Callable[[], Awaitable[str]]]:
         """Return the functions that fetch the access token and the subscription."""
         if not secret:
-            role = self._open_machine_role()
+            role = self._open_instance_role_client()
             return (
-                ExpiringCache(lambda: role.azure_token(f"{_MANAGEMENT}/")),
-                ExpiringCache(lambda: _without_expiry(role.fetch_azure_subscription())),
+                ExpiringCache(lambda: role.fetch_azure_token(f"{_MANAGEMENT}/")),
+                ExpiringCache(lambda: _with_infinite_lifetime(role.fetch_azure_subscription())),
             )
         # Accept the output of `az ad sp create-for-rbac`, with and without --json-auth.
         fields = _parse_json_secret(secret)
-        key = AzureKey(
+        key = AzureServicePrincipal(
             tenant=_require_secret_field(fields, "tenantId", "tenant"),
             client_id=_require_secret_field(fields, "clientId", "appId"),
             client_secret=_require_secret_field(fields, "clientSecret", "password"),
@@ -129,9 +133,9 @@ class DriverFactory:
         if not key.subscription and "/" not in provider.project:
             raise CloudRefusal("project: expected SUBSCRIPTION/GROUP, because the secret has no subscriptionId")
         resource = str(fields.get("resourceManagerEndpointUrl") or _MANAGEMENT)
-        return ExpiringCache(lambda: azure_token(client, key, resource)), _make_constant_getter(key.subscription)
+        return ExpiringCache(lambda: fetch_azure_token(client, key, resource)), _make_constant_getter(key.subscription)
 
-    def _open_machine_role(self) -> InstanceRoleClient:
+    def _open_instance_role_client(self) -> InstanceRoleClient:
         if self._metadata_url is None:
             raise CloudRefusal("secret: required, because the nodes of this cluster are not cloud machines")
         # A separate client, because the metadata server's address is forbidden for URLs that users supply.
@@ -151,7 +155,7 @@ async def _skip_authorization(request: httpx2.Request) -> None:
     """Leave the request unchanged, for a public API."""
 
 
-async def _without_expiry(value: Awaitable[str]) -> tuple[str, float]:
+async def _with_infinite_lifetime(value: Awaitable[str]) -> tuple[str, float]:
     return await value, float("inf")
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 
-from api.interfaces.cloud_instance import CloudMissing, CloudRefusal
+from api.interfaces.cloud_types import CloudMissing, CloudRefusal
 from hivemind.cloud.driver import InstanceRequest
 
 
-def check(
+def check_type_and_keys(
     provider: str, region: str, order: InstanceRequest, *, disk_gb: int | None, here: bool, ssh_keys: Collection[str]
 ) -> None:
     """Raise CloudRefusal if the requested instance type, disk size or SSH keys are not available.
@@ -32,7 +32,7 @@ def check(
 
 
 @contextmanager
-def report_missing_field(provider: str, field: str, value: str) -> Iterator[None]:
+def convert_not_found_to_refusal(provider: str, field: str, value: str) -> Iterator[None]:
     """Convert CloudMissing in the block to a CloudRefusal that names the request field and its unknown value."""
     try:
         yield
@@ -40,7 +40,7 @@ def report_missing_field(provider: str, field: str, value: str) -> Iterator[None
         raise CloudRefusal(f"{field}: {provider} has no {value!r}") from error
 
 
-def check_architecture(order: InstanceRequest, *, of_image: str, of_type: str) -> None:
+def check_image_matches_architecture(order: InstanceRequest, *, of_image: str, of_type: str) -> None:
     """Raise CloudRefusal if the image and the instance type have different architectures.
 
     `of_image` is "" if the provider does not report the image's architecture.
@@ -49,7 +49,7 @@ def check_architecture(order: InstanceRequest, *, of_image: str, of_type: str) -
         raise CloudRefusal(f"image: {order.image!r} is for {of_image}, but {order.instance_type!r} has {of_type}")
 
 
-def check_disk(order: InstanceRequest, *, image_gb: float, type_gb: int = 0) -> None:
+def check_image_fits_disk(order: InstanceRequest, *, image_gb: float, type_gb: int = 0) -> None:
     """Raise CloudRefusal if the image does not fit on the disk.
 
     `type_gb` is the disk size if the type fixes it.

@@ -8,8 +8,8 @@ from typing import TypeVar
 import structlog
 import trio
 
-from api.interfaces.cloud_instance import CloudAway, CloudNetwork, Instance, InstanceType, SshKey
-from hivemind.cloud.addresses.driver import AddressDriver, Host, ProviderAddress
+from api.interfaces.cloud_types import CloudAway, CloudNetwork, Instance, InstanceType, SshKey
+from hivemind.cloud.addresses.driver import AddressDriver, CandidateHost, ProviderAddress
 from hivemind.cloud.driver import Driver, InstanceRequest
 
 T = TypeVar("T")
@@ -55,36 +55,36 @@ class ErrorTranslatingDriver:
         self._driver = driver
 
     async def check(self) -> None:
-        await self._read(self._driver.check())
+        await self._await_response(self._driver.check())
 
     async def instances(self, operation: str = "") -> list[Instance]:
-        return await self._read(self._driver.instances(operation))
+        return await self._await_response(self._driver.instances(operation))
 
     async def create(self, order: InstanceRequest) -> Instance:
-        return await self._read(self._driver.create(order), within_s=float("inf"))
+        return await self._await_response(self._driver.create(order), within_s=float("inf"))
 
     async def perform_dry_run(self, order: InstanceRequest) -> None:
-        await self._read(self._driver.perform_dry_run(order))
+        await self._await_response(self._driver.perform_dry_run(order))
 
     async def delete(self, instance: Instance) -> None:
-        await self._read(self._driver.delete(instance))
+        await self._await_response(self._driver.delete(instance))
 
     async def start(self, instance: Instance) -> None:
-        await self._read(self._driver.start(instance))
+        await self._await_response(self._driver.start(instance))
 
     async def stop(self, instance: Instance) -> None:
-        await self._read(self._driver.stop(instance))
+        await self._await_response(self._driver.stop(instance))
 
     async def types(self) -> list[InstanceType]:
-        return await self._read(self._driver.types())
+        return await self._await_response(self._driver.types())
 
     async def ssh_keys(self) -> list[SshKey]:
-        return await self._read(self._driver.ssh_keys())
+        return await self._await_response(self._driver.ssh_keys())
 
     async def networks(self) -> list[CloudNetwork]:
-        return await self._read(self._driver.networks())
+        return await self._await_response(self._driver.networks())
 
-    async def _read(self, answer: Awaitable[T], *, within_s: float = RESPONSE_TIMEOUT_S) -> T:
+    async def _await_response(self, answer: Awaitable[T], *, within_s: float = RESPONSE_TIMEOUT_S) -> T:
         return await await_provider_response(self._provider, answer, within_s=within_s)
 
 
@@ -96,13 +96,13 @@ class ErrorTranslatingAddressDriver:
         self._driver = driver
 
     async def find_address(self, address: str) -> ProviderAddress:
-        return await self._read(self._driver.find_address(address))
+        return await self._await_response(self._driver.find_address(address))
 
-    async def list_hosts(self, address: ProviderAddress) -> list[Host]:
-        return await self._read(self._driver.list_hosts(address))
+    async def list_hosts(self, address: ProviderAddress) -> list[CandidateHost]:
+        return await self._await_response(self._driver.list_hosts(address))
 
-    async def assign_address(self, address: ProviderAddress, host: Host) -> None:
-        await self._read(self._driver.assign_address(address, host))
+    async def assign_address(self, address: ProviderAddress, host: CandidateHost) -> None:
+        await self._await_response(self._driver.assign_address(address, host))
 
-    async def _read(self, answer: Awaitable[T]) -> T:
+    async def _await_response(self, answer: Awaitable[T]) -> T:
         return await await_provider_response(self._provider, answer, within_s=ADDRESS_RESPONSE_TIMEOUT_S)

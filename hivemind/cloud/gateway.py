@@ -13,7 +13,7 @@ import msgspec
 import trio
 from msgspec import Struct
 
-from api.interfaces.cloud_instance import (
+from api.interfaces.cloud_types import (
     CloudAway,
     CloudError,
     CloudMissing,
@@ -25,16 +25,16 @@ from api.interfaces.cloud_instance import (
     ProviderProblem,
     SshKey,
 )
-from consensus.model.address import FloatingAddress
 from consensus.model.cloud_machine import CloudMachine, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
+from consensus.model.floating_address import FloatingAddress
 from consensus.replica.state_machine import StateMachine
-from hivemind.cloud.drivers import DriverCache
-from hivemind.cloud.machines import make_instance_request
+from hivemind.cloud.driver_cache import DriverCache
+from hivemind.cloud.machine_controller import make_instance_request
 from hivemind.cloud.prices import PRICE_WAIT_S, REQUIRED_PRICE_WAIT_S
 from runtime.container_access import NodeUnreachable
-from runtime.peers.nodes import Nodes, Service
-from runtime.peers.responses import ErrorFamily
+from runtime.peers.responses import ErrorCodeMapping
+from runtime.peers.rpc import NodeRpc, Service
 
 T = TypeVar("T")
 
@@ -75,7 +75,7 @@ class _CheckAddress(Struct, frozen=True, tag=True):
 _ProviderRequest = _Check | _CheckAddress | _Instances | _Rehearse | _Power | _Types | _Offers
 
 
-_ERRORS = ErrorFamily(
+_ERRORS = ErrorCodeMapping(
     CloudError, NodeUnreachable, {"missing": CloudMissing, "refusal": CloudRefusal, "away": CloudAway}
 )
 ASK: Service[_ProviderRequest, Any] = Service(
@@ -87,7 +87,7 @@ Its timeout is longer than the drivers' own.
 """
 
 
-class CloudProviders:
+class CloudProviderGateway:
     """Forwards cloud provider requests to the leader, and executes them if this node is the leader.
 
     Args:
@@ -97,7 +97,7 @@ class CloudProviders:
 
     def __init__(
         self,
-        nodes: Nodes,
+        nodes: NodeRpc,
         fsm: StateMachine,
         drivers: DriverCache,
         *,
@@ -109,7 +109,7 @@ class CloudProviders:
         self._drivers = drivers
         self._leader = leader
         self._check_address = check_address
-        nodes.serve(ASK, self._handle_request)
+        nodes.serve(ASK, self._execute_provider_request)
 
     # -- called by this node's API
 
@@ -122,7 +122,7 @@ class CloudProviders:
     async def instances(self, provider: str = "") -> FoundInstances:
         return await self._call_leader(_Instances(provider), FoundInstances)
 
-    async def perform_dry_run(self, name: str, spec: MachineSpec) -> None:
+    async def dry_run_machine_creation(self, name: str, spec: MachineSpec) -> None:
         await self._call_leader(_Rehearse(name, spec), None)
 
     async def change_power(self, provider: str, instance_id: str, change: Literal["start", "stop"]) -> None:
@@ -146,10 +146,10 @@ class CloudProviders:
 
     # -- on the leader
 
-    async def _handle_request(self, question: _ProviderRequest) -> Any:
+    async def _execute_provider_request(self, question: _ProviderRequest) -> Any:
         match question:
             case _Check(provider):
-                return await (await self._drivers.of(provider)).check()
+                return await (await self._drivers.get_driver(provider)).check()
             case _CheckAddress(address):
                 return await self._check_address(address)
             case _Instances(name):
@@ -159,9 +159,9 @@ class CloudProviders:
                 row = CloudMachine(name=name, spec=spec, operation=str(uuid4()), created_at_s=0.0)
                 cluster = self._fsm.state.cluster
                 order = make_instance_request(row, provider, "" if cluster is None else cluster.id, "")
-                return await (await self._drivers.of(provider)).perform_dry_run(order)
+                return await (await self._drivers.get_driver(provider)).perform_dry_run(order)
             case _Power(name, instance_id, change):
-                driver = await self._drivers.of(self._require_provider(name))
+                driver = await self._drivers.get_driver(self._require_provider(name))
                 instance = next((each for each in await driver.instances() if each.id == instance_id), None)
                 if instance is None:
                     raise CloudMissing(f"provider {name!r} has no instance {instance_id!r}")
@@ -170,7 +170,7 @@ class CloudProviders:
                 patience_s = REQUIRED_PRICE_WAIT_S if needs_prices else PRICE_WAIT_S
                 return await self._drivers.types(self._require_provider(name), patience_s=patience_s)
             case _Offers(name, kind):
-                driver = await self._drivers.of(self._require_provider(name))
+                driver = await self._drivers.get_driver(self._require_provider(name))
                 return await (driver.ssh_keys() if kind == "ssh_keys" else driver.networks())
 
     def _require_provider(self, name: str) -> CloudProvider:
@@ -186,13 +186,15 @@ class CloudProviders:
         providers' instances.
         """
         if name:
-            return FoundInstances({name: await (await self._drivers.of(self._require_provider(name))).instances()}, [])
+            return FoundInstances(
+                {name: await (await self._drivers.get_driver(self._require_provider(name))).instances()}, []
+            )
         found: dict[str, list[Instance]] = {}
         troubles: list[ProviderProblem] = []
 
         async def look(provider: CloudProvider) -> None:
             try:
-                found[provider.name] = await (await self._drivers.of(provider)).instances()
+                found[provider.name] = await (await self._drivers.get_driver(provider)).instances()
             except CloudError as error:
                 troubles.append(ProviderProblem(provider.name, str(error)))
 

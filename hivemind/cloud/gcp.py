@@ -13,7 +13,7 @@ from uuid import UUID
 import httpx2
 import trio
 
-from api.interfaces.cloud_instance import (
+from api.interfaces.cloud_types import (
     CloudAway,
     CloudMissing,
     CloudNetwork,
@@ -24,9 +24,9 @@ from api.interfaces.cloud_instance import (
     SshKey,
 )
 from consensus.model.cloud_provider import CloudProvider
-from hivemind.cloud import dry_run, images
-from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, InstanceRequest, treat_errors_as_uncertain
-from hivemind.cloud.requests import ProviderFault, ProviderHttpClient, parse_json_object
+from hivemind.cloud import default_os_image, dry_run
+from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, InstanceRequest, mark_creation_unknown_on_error
+from hivemind.cloud.http_client import ProviderErrorResponse, ProviderHttpClient, parse_json_object
 
 _DEBIAN_PROJECT = "debian-cloud"
 """The project that publishes Debian's images."""
@@ -54,14 +54,14 @@ _POLL_INTERVAL_S = 2.0
 _CREATE_TIMEOUT_S = 300.0
 
 
-def parse_fault(answer: httpx2.Response) -> ProviderFault:
+def parse_fault(answer: httpx2.Response) -> ProviderErrorResponse:
     error = parse_json_object(answer).get("error") or {}
     reasons = {each.get("reason", "") for each in error.get("errors", ())}
     throttled = bool(reasons & {"rateLimitExceeded", "userRateLimitExceeded"})
-    return ProviderFault(str(error.get("message", answer.text)), throttled=throttled)
+    return ProviderErrorResponse(str(error.get("message", answer.text)), throttled=throttled)
 
 
-class Gcp:
+class GcpDriver:
     """The Google Compute Engine implementation of `Driver`.
 
     `project` is a function that returns the project ID of the credentials.
@@ -94,7 +94,7 @@ class Gcp:
         operation = await self._api.json(
             "POST", await self._make_project_url(path), params=asked, body=body, repeat=False
         )
-        with treat_errors_as_uncertain():
+        with mark_creation_unknown_on_error():
             failure = await self._await_operation(operation, zone)
             if not failure:
                 return self._parse_instance(
@@ -110,15 +110,15 @@ class Gcp:
         named = _IMAGE.fullmatch(source)
         if named is None:
             raise CloudRefusal(f"image: expected projects/PROJECT/global/images/[family/]NAME, got {source!r}")
-        with dry_run.report_missing_field("Google", "image", source):
+        with dry_run.convert_not_found_to_refusal("Google", "image", source):
             image = await self._api.json("GET", await self._make_project_url(named["path"], named["project"] or ""))
-        if _is_retired(image):
+        if _is_type_or_image_retired(image):
             raise CloudRefusal(f"image: Google has retired {source!r}")
         of_image = _ARCHITECTURES.get(image.get("architecture", ""), "")
-        dry_run.check_architecture(order, of_image=of_image, of_type=_get_type_architecture(kind))
-        dry_run.check_disk(order, image_gb=int(image.get("diskSizeGb", 0)))
+        dry_run.check_image_matches_architecture(order, of_image=of_image, of_type=_get_machine_type_architecture(kind))
+        dry_run.check_image_fits_disk(order, image_gb=int(image.get("diskSizeGb", 0)))
         network = f"regions/{self._region}/subnetworks/{order.network}" if order.network else "global/networks/default"
-        with dry_run.report_missing_field("Google", "network", order.network or "default"):
+        with dry_run.convert_not_found_to_refusal("Google", "network", order.network or "default"):
             await self._api.json("GET", await self._make_project_url(network))
 
     async def delete(self, instance: Instance) -> None:
@@ -140,13 +140,13 @@ class Gcp:
         for zone in await self._list_zones():
             for page in await self._fetch_pages(f"zones/{zone}/machineTypes", {}):
                 for item in page.get("items", ()):
-                    if _is_retired(item):
+                    if _is_type_or_image_retired(item):
                         continue
                     found[item["name"]] = InstanceType(
                         name=item["name"],
                         cpu_cores=float(item["guestCpus"]),
                         memory_bytes=item["memoryMb"] << 20,
-                        architecture=_get_type_architecture(item),
+                        architecture=_get_machine_type_architecture(item),
                     )
         return list(found.values())
 
@@ -213,7 +213,7 @@ class Gcp:
                 )
             except CloudMissing:
                 continue
-            if not _is_retired(kind):
+            if not _is_type_or_image_retired(kind):
                 kinds[zone] = kind
         if not kinds:
             raise CloudRefusal(f"instance_type: {order.instance_type!r} is not available in {self._region}")
@@ -227,9 +227,16 @@ class Gcp:
     async def _find_debian_image(self, order: InstanceRequest, kind: Mapping[str, Any]) -> str:
         """Return the path of the newest Debian image family for the machine type's architecture."""
         pages = await self._fetch_pages("global/images", {"filter": "deprecated.state != DEPRECATED"}, _DEBIAN_PROJECT)
-        families = {item.get("family", "") for page in pages for item in page.get("items", ()) if not _is_retired(item)}
-        pattern = _FAMILIES[_get_type_architecture(kind)]
-        family = images.choose_newest(families, pattern, provider="Google", instance_type=order.instance_type)
+        families = {
+            item.get("family", "")
+            for page in pages
+            for item in page.get("items", ())
+            if not _is_type_or_image_retired(item)
+        }
+        pattern = _FAMILIES[_get_machine_type_architecture(kind)]
+        family = default_os_image.choose_newest_image(
+            families, pattern, provider="Google", instance_type=order.instance_type
+        )
         return f"projects/{_DEBIAN_PROJECT}/global/images/family/{family}"
 
     def _make_create_body(self, order: InstanceRequest, zone: str, image: str) -> dict[str, Any]:
@@ -281,11 +288,11 @@ class Gcp:
         )
 
 
-def _get_type_architecture(kind: Mapping[str, Any]) -> str:
+def _get_machine_type_architecture(kind: Mapping[str, Any]) -> str:
     return _ARCHITECTURES.get(kind.get("architecture", ""), "amd64")
 
 
-def _is_retired(item: Mapping[str, Any]) -> bool:
+def _is_type_or_image_retired(item: Mapping[str, Any]) -> bool:
     """Return whether a listed machine type or image can no longer be used. DEPRECATED only causes a warning."""
     return (item.get("deprecated") or {}).get("state") in ("OBSOLETE", "DELETED")
 

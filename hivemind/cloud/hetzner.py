@@ -13,7 +13,7 @@ from typing import Any
 import httpx2
 import trio
 
-from api.interfaces.cloud_instance import (
+from api.interfaces.cloud_types import (
     CloudMissing,
     CloudNetwork,
     CloudRefusal,
@@ -23,10 +23,16 @@ from api.interfaces.cloud_instance import (
     SshKey,
 )
 from consensus.model.cloud_provider import CloudProvider
-from hivemind.cloud import dry_run, images
-from hivemind.cloud.addresses.driver import Host, ProviderAddress
-from hivemind.cloud.driver import CLUSTER_TAG, OPERATION_TAG, BrokenMachine, InstanceRequest, treat_errors_as_uncertain
-from hivemind.cloud.requests import ProviderFault, ProviderHttpClient, parse_json_object
+from hivemind.cloud import default_os_image, dry_run
+from hivemind.cloud.addresses.driver import CandidateHost, ProviderAddress
+from hivemind.cloud.driver import (
+    CLUSTER_TAG,
+    OPERATION_TAG,
+    BrokenMachine,
+    InstanceRequest,
+    mark_creation_unknown_on_error,
+)
+from hivemind.cloud.http_client import ProviderErrorResponse, ProviderHttpClient, parse_json_object
 
 _POLL_INTERVAL_S = 3.0
 _CREATE_TIMEOUT_S = 300.0
@@ -46,10 +52,10 @@ _THROTTLED = frozenset({"rate_limit_exceeded", "conflict", "locked"})
 """
 
 
-def parse_fault(answer: httpx2.Response) -> ProviderFault:
+def parse_fault(answer: httpx2.Response) -> ProviderErrorResponse:
     error = parse_json_object(answer).get("error") or {}
     code = error.get("code", "")
-    return ProviderFault(f"{error.get('message', answer.text)} ({code})", throttled=code in _THROTTLED)
+    return ProviderErrorResponse(f"{error.get('message', answer.text)} ({code})", throttled=code in _THROTTLED)
 
 
 class Hetzner:
@@ -82,7 +88,7 @@ class Hetzner:
         answer = await self._api.json("POST", f"{self._url}/servers", body=body, repeat=False)
         instance = _parse_instance(answer["server"])
         # The response is preliminary: creating the server, attaching the network and starting may each still fail.
-        with treat_errors_as_uncertain():
+        with mark_creation_unknown_on_error():
             failure = await self._await_actions([answer["action"], *answer["next_actions"]])
         if failure:
             raise BrokenMachine(f"Hetzner: {failure}", instance)
@@ -91,7 +97,7 @@ class Hetzner:
     async def perform_dry_run(self, order: InstanceRequest) -> None:
         self._make_create_body(order)
         kind = await self._find_server_type(order)
-        dry_run.check(
+        dry_run.check_type_and_keys(
             "Hetzner",
             self._region,
             order,
@@ -100,13 +106,13 @@ class Hetzner:
             ssh_keys={text for key in await self.ssh_keys() for text in (key.id, key.name)},
         )
         image = await self._find_image(order, kind)
-        dry_run.check_architecture(order, of_image=image["architecture"], of_type=kind["architecture"])
-        dry_run.check_disk(order, image_gb=image["disk_size"], type_gb=kind["disk"])
+        dry_run.check_image_matches_architecture(order, of_image=image["architecture"], of_type=kind["architecture"])
+        dry_run.check_image_fits_disk(order, image_gb=image["disk_size"], type_gb=kind["disk"])
         if order.network:
-            with dry_run.report_missing_field("Hetzner", "network", order.network):
+            with dry_run.convert_not_found_to_refusal("Hetzner", "network", order.network):
                 await self._api.json("GET", f"{self._url}/networks/{order.network}")
         for firewall in order.firewalls:
-            with dry_run.report_missing_field("Hetzner", "firewalls", firewall):
+            with dry_run.convert_not_found_to_refusal("Hetzner", "firewalls", firewall):
                 await self._api.json("GET", f"{self._url}/firewalls/{firewall}")
 
     async def delete(self, instance: Instance) -> None:
@@ -165,10 +171,10 @@ class Hetzner:
                 )
         raise CloudMissing(f"the project at Hetzner has no floating IP {address}; create one there first")
 
-    async def list_hosts(self, address: ProviderAddress) -> list[Host]:
-        return [_make_host(server, address) for server in await self._fetch_all_pages("servers", {})]
+    async def list_hosts(self, address: ProviderAddress) -> list[CandidateHost]:
+        return [_make_floating_ip_host(server, address) for server in await self._fetch_all_pages("servers", {})]
 
-    async def assign_address(self, address: ProviderAddress, host: Host) -> None:
+    async def assign_address(self, address: ProviderAddress, host: CandidateHost) -> None:
         url = f"{self._url}/floating_ips/{address.id}/actions/assign"
         answer = await self._api.json("POST", url, body={"server": int(host.id)})
         if failure := await self._await_actions([answer["action"]], within_s=_ASSIGN_TIMEOUT_S, look_s=1.0):
@@ -228,7 +234,7 @@ class Hetzner:
         Images for different architectures share the same name.
         """
         if order.image.isdecimal():
-            with dry_run.report_missing_field("Hetzner", "image", order.image):
+            with dry_run.convert_not_found_to_refusal("Hetzner", "image", order.image):
                 return (await self._api.json("GET", f"{self._url}/images/{order.image}"))["image"]
         fitting = {"architecture": kind["architecture"]}
         if order.image:
@@ -241,7 +247,9 @@ class Hetzner:
         systems = await self._fetch_all_pages("images", {**fitting, "type": "system", "status": "available"})
         offered = {image["name"]: image for image in systems}
         return offered[
-            images.choose_newest(offered, r"debian-(\d+)", provider="Hetzner", instance_type=order.instance_type)
+            default_os_image.choose_newest_image(
+                offered, r"debian-(\d+)", provider="Hetzner", instance_type=order.instance_type
+            )
         ]
 
     def _make_create_body(self, order: InstanceRequest) -> dict[str, Any]:
@@ -268,13 +276,13 @@ def _parse_numeric_id(field: str, text: str) -> int:
     return int(text)
 
 
-def _make_host(server: Mapping[str, Any], address: ProviderAddress) -> Host:
+def _make_floating_ip_host(server: Mapping[str, Any], address: ProviderAddress) -> CandidateHost:
     public = {version: ((server.get("public_net") or {}).get(f"ipv{version}") or {}).get("ip") for version in (4, 6)}
     version, zone = ipaddress.ip_address(address.address).version, server["location"]["network_zone"]
     obstacle = "" if public[version] else f"its server has no primary IPv{version} address, which a floating one needs"
     if zone != address.area:
         obstacle = f"its server is in the network zone {zone}, and the address in {address.area}"
-    return Host(
+    return CandidateHost(
         id=str(server["id"]),
         name=server["name"],
         is_stopped=server["status"] == "off",

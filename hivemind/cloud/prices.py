@@ -9,7 +9,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.interfaces.cloud_instance import CloudAway, CloudError, InstanceType, OfferedTypes
+from api.interfaces.cloud_types import CloudAway, CloudError, InstanceType, OfferedTypes
 from hivemind.cloud.error_translation import await_provider_response
 
 log = structlog.get_logger()
@@ -37,7 +37,7 @@ Prices = Mapping[str, Price]
 """Maps instance type names to their prices."""
 
 
-def add_price(prices: dict[str, Price], instance_type: str, price: Price) -> None:
+def add_highest_price(prices: dict[str, Price], instance_type: str, price: Price) -> None:
     """Add an instance type's price to `prices`. If it has several, keep the highest, so that cost limits hold.
 
     Raises ValueError if there are too many types.
@@ -72,7 +72,7 @@ class PriceList:
         self._begun_s = 0.0
         self._done = trio.Event()
 
-    def refresh(self) -> None:
+    def start_refresh_if_due(self) -> None:
         """Start fetching the prices in the background, if a refresh or retry is due."""
         if trio.current_time() >= self._next_s:
             self._next_s = float("inf")
@@ -80,13 +80,13 @@ class PriceList:
             self._done = trio.Event()
             self._start(self._fetch_and_cache)
 
-    async def wait(self, patience_s: float) -> None:
+    async def wait_for_first_prices(self, patience_s: float) -> None:
         """If no prices are cached yet, wait for the fetch, until at most `patience_s` after it started."""
         if not self._prices:
             with trio.move_on_at(self._begun_s + patience_s):
                 await self._done.wait()
 
-    def add_to(self, types: Iterable[InstanceType]) -> OfferedTypes:
+    def add_prices_to_types(self, types: Iterable[InstanceType]) -> OfferedTypes:
         """Return `types` with the known prices filled in."""
         priced = [
             replace(each, hourly_price=price.hourly, currency=price.currency)

@@ -28,7 +28,7 @@ _TIMEOUT_S = 20.0
 _LINES, _CHARACTERS = 4, 600
 
 
-def report(server: str, token: str, stage: str, text: str = "") -> tuple[str, str]:
+def report_install_stage(server: str, token: str, stage: str, text: str = "") -> tuple[str, str]:
     """Report an installation stage to a node, and return this machine's address as each side sees it.
 
     The result is the local address of the connection, and the source address that the node saw. The second is "" if the
@@ -59,7 +59,7 @@ def choose_advertise_address(*, own: str, seen: str, default: str) -> str:
     """Return the address at which the cluster can reach this machine, or "" if the daemon's default is right.
 
     Args:
-        own, seen: the two addresses that `report` returns.
+        own, seen: the two addresses that `report_install_stage` returns.
         default: this machine's address on its default route.
     """
     try:
@@ -81,7 +81,9 @@ def _find_default_address() -> str:
 def main(server: str, stage: str, log: str = "") -> None:
     lines = Path(log).read_text(errors="replace").strip().splitlines() if log else []
     try:
-        own, seen = report(server, os.environ["HIVEMIND_JOIN_TOKEN"], stage, " ".join(lines[-_LINES:])[-_CHARACTERS:])
+        own, seen = report_install_stage(
+            server, os.environ["HIVEMIND_JOIN_TOKEN"], stage, " ".join(lines[-_LINES:])[-_CHARACTERS:]
+        )
     except (OSError, http.client.HTTPException) as error:
         sys.exit(f"{server} does not respond: {error}")
     if stage == "started":

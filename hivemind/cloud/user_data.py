@@ -13,7 +13,7 @@ import re
 from functools import cache
 from importlib.resources import files
 
-from hivemind.installation.script import fill, quote, script
+from hivemind.installation.script import fill_placeholders, quote_shell_word, script
 
 _PATH = "/root/hivemind-join.sh"
 _SCRIPT = """#!/bin/sh
@@ -58,19 +58,19 @@ def make_join_script(*, token: str, servers: tuple[str, ...], members: tuple[str
         within_s: how long the script keeps trying.
     """
     values = {
-        "'@TOKEN@'": quote(token),
+        "'@TOKEN@'": quote_shell_word(token),
         "@SECONDS@": str(int(within_s)),
-        "@SERVERS@": " ".join(map(quote, servers)),
-        "'@MEMBERS@'": quote(",".join(members)),
+        "@SERVERS@": " ".join(map(quote_shell_word, servers)),
+        "'@MEMBERS@'": quote_shell_word(",".join(members)),
         # Strip comments, because EC2 limits user data to 16 KiB.
         "@INSTALL@": re.sub(r"(?m)^ *# .*\n", "", script()),
-        "@PROGRESS@": _read_progress_module(),
+        "@PROGRESS@": _read_progress_script_source(),
     }
-    return fill(_SCRIPT, values)
+    return fill_placeholders(_SCRIPT, values)
 
 
 @cache
-def _read_progress_module() -> str:
+def _read_progress_script_source() -> str:
     return files(__package__).joinpath("progress.py").read_text()
 
 

@@ -10,15 +10,15 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from consensus.clock import SETTLED_S, Clock, Reading
-from consensus.log.features import COMPARED_AGES
+from consensus.clock import SETTLED_S, Clock, ClockReading
+from consensus.log.feature_levels import COMPARED_AGES
 from consensus.model.alert import AlertKind, Severity
-from consensus.model.quantity import format_duration
-from consensus.queries.alerts import Problem, reconcile_alert
+from consensus.model.sizes_and_durations import format_duration
+from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert
 from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from runtime.node.time_service import is_synchronised
+from runtime.node.time_service import is_clock_synchronised
 from runtime.peers.channel import PeerChannel
 from runtime.peers.errors import PeerError
 
@@ -53,10 +53,10 @@ class ClockWatch:
         self._fsm = fsm
         self._proposer = proposer
         self._list_peers = list_peers
-        self._was_synchronised = is_synchronised()
-        channel.serve(SERVICE, self._serve)
+        self._was_synchronised = is_clock_synchronised()
+        channel.serve(SERVICE, self._serve_clock_reading)
 
-    async def _serve(self, peer: str, body: Any) -> Any:
+    async def _serve_clock_reading(self, peer: str, body: Any) -> Any:
         return msgspec.to_builtins(self._clock.read())
 
     async def run(self) -> None:
@@ -70,29 +70,29 @@ class ClockWatch:
                 now_s = trio.current_time()
                 is_new = not self._clock.is_confirmed and now_s < began_s + SETTLED_S
                 if is_new or self._clock.error_s or now_s >= compared_s + PERIOD_S:
-                    await self.compare()
+                    await self.compare_with_peer_clocks()
                     compared_s = now_s
 
-    async def compare(self) -> None:
+    async def compare_with_peer_clocks(self) -> None:
         """Compare the clock with other nodes' clocks once. Takes at most two seconds."""
-        if not self._was_synchronised and is_synchronised():
+        if not self._was_synchronised and is_clock_synchronised():
             self._was_synchronised = True
             self._clock.adopt_system_time()
         peers = [each for each in dict.fromkeys(self._list_peers()) if each != self._node_id][:_MAX_PEERS]
         # Ask a single peer first, so that hundreds of nodes do not connect to all voters twice a minute.
-        if self._clock.is_confirmed and any(map(self._clock.confirm, await self._ask(peers[:1]))):
+        if self._clock.is_confirmed and any(map(self._clock.confirm_with_leader, await self._ask(peers[:1]))):
             return
         readings = await self._ask(peers)
         self._clock.compare(readings, absent=len(peers) - len(readings))
 
-    async def _ask(self, peers: Sequence[str]) -> list[Reading]:
-        answers: list[tuple[float, Reading]] = []
+    async def _ask(self, peers: Sequence[str]) -> list[ClockReading]:
+        answers: list[tuple[float, ClockReading]] = []
 
         async def ask(node_id: str) -> None:
             asked_s = trio.current_time()
             try:
                 reading = msgspec.convert(
-                    await self._channel.call(node_id, SERVICE, None, timeout_s=_TIMEOUT_S), Reading
+                    await self._channel.call(node_id, SERVICE, None, timeout_s=_TIMEOUT_S), ClockReading
                 )
             except (PeerError, msgspec.ValidationError) as error:
                 log.debug("clock_not_read", node=node_id, reason=str(error))
@@ -119,14 +119,14 @@ class ClockWatch:
                 logged = not logged
                 log.warning("clock_wrong" if logged else "clock_right_again", ahead_s=round(error_s))
             if state.feature_level >= COMPARED_AGES and self._node_id in state.nodes:
-                problem = describe_clock_error(self._node_id, self._clock.read()) if error_s else None
+                problem = make_wrong_clock_alert(self._node_id, self._clock.read()) if error_s else None
                 alert = reconcile_alert(
                     state, AlertKind.CLOCK_WRONG, self._node_id, problem, self._clock.now_s(), refresh=False
                 )
                 await try_propose_all(self._proposer, alert)
 
 
-def describe_clock_error(node_id: str, reading: Reading) -> Problem:
+def make_wrong_clock_alert(node_id: str, reading: ClockReading) -> ObservedProblem:
     """Return the alert for a system clock that is so wrong that the daemon does not follow it."""
     error_s = reading.machine_s - reading.agreed_s
     way = "ahead" if error_s > 0 else "behind"
@@ -137,4 +137,4 @@ def describe_clock_error(node_id: str, reading: Reading) -> Problem:
         " clock, and enable time synchronization there, for example with `timedatectl set-ntp true`. If you have just"
         f" corrected all clocks, the daemons follow them within {format_duration(SETTLED_S)}"
     )
-    return Problem(Severity.WARNING, f"node/{node_id}", message, headline)
+    return ObservedProblem(Severity.WARNING, f"node/{node_id}", message, headline)

@@ -26,7 +26,7 @@ class GossipExchange:
         return answer
 
 
-def serve_exchanges(channel: PeerChannel, membership: Membership) -> None:
+def register_exchange_handlers(channel: PeerChannel, membership: Membership) -> None:
     """Register the handlers for all kinds of gossip exchange on the peer channel."""
 
     async def serve(kind: str, peer: str, payload: Any) -> bytes:

@@ -13,7 +13,7 @@ import msgspec
 import structlog
 import trio
 
-from consensus import durable
+from consensus import atomic_files
 from consensus.replica.state_machine import StateMachine
 
 log = structlog.get_logger()
@@ -65,6 +65,6 @@ class KnownPeersWriter:
         if not peers:
             return
         try:
-            await trio.to_thread.run_sync(durable.write, self._path, msgspec.msgpack.encode(peers))
+            await trio.to_thread.run_sync(atomic_files.write, self._path, msgspec.msgpack.encode(peers))
         except OSError as error:
             log.warning("known_peers_not_kept", reason=str(error))

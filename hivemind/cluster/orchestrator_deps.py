@@ -14,17 +14,17 @@ from consensus.model.task import Task
 from consensus.raft import RaftNode
 from hivemind.cluster import gossip_meta
 from hivemind.cluster.gossip_meta import DaemonIntent
-from hivemind.orchestrator.members import MemberState, MemberView
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.membership_view import MemberState, MemberView
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from hivemind.peer.channel import PeerChannel
 from membership import Membership
 from runtime.container_access import GatewayError
 from runtime.container_gateway.client import ContainerGateway
-from runtime.container_gateway.local import CPU_TIMES
+from runtime.container_gateway.local_handlers import CPU_TIMES
 from runtime.engine.base import CpuTime
 from runtime.engine.errors import EngineError
 from runtime.node.resource_sampler import unpack
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
 
 log = structlog.get_logger()
 
@@ -42,7 +42,7 @@ class RaftViewAdapter:
     def voters(self) -> tuple[str, ...]:
         return self._raft.voters
 
-    async def leads(self) -> int:
+    async def wait_until_leader(self) -> int:
         seen = self._raft.leadership
         while not seen.is_leader:
             seen = await self._raft.wait_leadership_change(seen)
@@ -86,7 +86,7 @@ class GossipMembers:
                 self._change.set()
                 self._change = trio.Event()
 
-    def views(self) -> Mapping[str, MemberView]:
+    def get_member_views(self) -> Mapping[str, MemberView]:
         views = {}
         for name, member in self._membership.members.items():
             meta = gossip_meta.unpack(member.meta)
@@ -98,14 +98,14 @@ class GossipMembers:
             )
         return views
 
-    def node_metrics(self) -> NodeMetrics:
-        return node_metrics_of(self._membership)
+    def node_metrics(self) -> NodeLoadAndCoordinates:
+        return read_load_and_coordinates(self._membership)
 
     async def changed(self) -> None:
         await self._change.wait()
 
 
-def node_metrics_of(membership: Membership) -> NodeMetrics:
+def read_load_and_coordinates(membership: Membership) -> NodeLoadAndCoordinates:
     """Return the members' load and network coordinates, as known from gossip."""
     busy = {}
     for name, packed in membership.vitals.items():
@@ -114,19 +114,19 @@ def node_metrics_of(membership: Membership) -> NodeMetrics:
             percent = max(vitals.cpu_percent, vitals.memory_percent)
             # In tenths, so that small differences do not decide where a task is placed.
             busy[name] = min(1.0, round(percent / 10) / 10)
-    return NodeMetrics(busy=busy, coordinates=membership.coordinates())
+    return NodeLoadAndCoordinates(busy=busy, coordinates=membership.coordinates())
 
 
-def cpu_use_of(membership: Membership) -> dict[str, float]:
+def read_member_cpu_usage(membership: Membership) -> dict[str, float]:
     """Return each member's CPU utilization from 0 to 1, as known from gossip."""
     found = {name: unpack(packed) for name, packed in membership.vitals.items()}
     return {name: vitals.cpu_percent / 100 for name, vitals in found.items() if vitals is not None}
 
 
-class CpuCounters:
+class CpuCounterReader:
     """Reads tasks' CPU counters from the node that runs them. Implements `Deps.cpu_times`."""
 
-    def __init__(self, nodes: Nodes) -> None:
+    def __init__(self, nodes: NodeRpc) -> None:
         self._nodes = nodes
 
     async def __call__(self, node_id: str, task_ids: Sequence[str]) -> Mapping[str, CpuTime]:
@@ -152,7 +152,7 @@ class LogTailReader:
             return []
 
 
-class Ping:
+class PeerPinger:
     """A callable that pings a node over the peer channel. It raises `PeerError` if the node does not respond."""
 
     def __init__(self, channel: PeerChannel) -> None:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from consensus import clock
 from consensus.apply.draft import Draft
 from consensus.log.entry import CommandId
-from consensus.log.features import PARTIAL_PARTITIONS
+from consensus.log.feature_levels import PARTIAL_PARTITIONS
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.node import ConditionKind, NodeCondition, NodeStatus
 from consensus.queries.nodes.reboots import find_running_reboot
@@ -23,7 +23,7 @@ from consensus.raft import RaftNode
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.cluster.slow_disk_watch import SLOW_S
-from hivemind.orchestrator.members import MemberSource, MemberState
+from hivemind.orchestrator.membership_view import MemberSource, MemberState
 
 log = structlog.get_logger()
 
@@ -85,13 +85,13 @@ class QuorumWatch:
             began_s = trio.current_time()
             try:
                 while seen.leader_id is None:
-                    self._publish(self._detect_quorum_loss(trio.current_time() - began_s))
+                    self._set_quorum_loss(self._detect_quorum_loss(trio.current_time() - began_s))
                     with trio.move_on_after(_POLL_S):
                         seen = await self._raft.wait_leadership_change(seen)
             finally:
-                self._publish(None)
+                self._set_quorum_loss(None)
 
-    def explain(self) -> str:
+    def explain_missing_voters(self) -> str:
         """Return which voters are missing and what to do, or "" if this node has a leader or reaches a majority."""
         missing = self._raft.list_unreachable_voters()
         if self._raft.leader_id is not None or not self._lacks_majority(missing):
@@ -100,7 +100,7 @@ class QuorumWatch:
             self._raft.node_id, missing, len(self._raft.voters)
         )
 
-    def add_observations(self, state: State) -> State:
+    def add_quorum_loss_to_state(self, state: State) -> State:
         """Return `state` as users should see it.
 
         While quorum is lost, the alert is added, and the nodes that gossip does not consider alive are marked
@@ -123,11 +123,11 @@ class QuorumWatch:
         able = (node.id for node in nodes.values() if node.facts.feature_level >= PARTIAL_PARTITIONS)
         return self._raft.node_id == min((each for each in able if each not in loss.silent), default=None)
 
-    async def wait_polled(self) -> None:
+    async def wait_for_next_poll(self) -> None:
         """Wait for the next poll while quorum is lost, or for quorum to return."""
         await self._polled.wait()
 
-    def _publish(self, loss: _QuorumLoss | None) -> None:
+    def _set_quorum_loss(self, loss: _QuorumLoss | None) -> None:
         if loss is None and self._loss is None:
             return
         if loss is None:
@@ -162,7 +162,7 @@ class QuorumWatch:
             created_at_s=clock.now_s() if before is None else before.alert.created_at_s,
             kind=kind,
         )
-        alive = {name for name, view in self._members.views().items() if view.state is MemberState.ALIVE}
+        alive = {name for name, view in self._members.get_member_views().items() if view.state is MemberState.ALIVE}
         silent = frozenset(state.nodes.keys() - alive - {raft.node_id})
         return _QuorumLoss(alert, silent, trio.current_time() if before is None else before.since_s)
 
@@ -175,7 +175,7 @@ class QuorumWatch:
         run = find_running_reboot(state)
         if run is not None and (run.step.node_id, run.step.stage) == (node_id, "rebooting"):
             return run.timeout_s
-        node, view = state.nodes.get(node_id), self._members.views().get(node_id)
+        node, view = state.nodes.get(node_id), self._members.get_member_views().get(node_id)
         # A sole voter may stop before the others have learned of its new status.
         restarts = node is not None and node.status is NodeStatus.RESTARTING
         is_lost = node is not None and node.status is NodeStatus.LOST
@@ -186,7 +186,7 @@ class QuorumWatch:
         return cause and f"node {self._raft.node_id} has no leader, and {cause}"
 
     def _describe_failed_elections(self) -> str:
-        is_slow = self._raft.flush_s >= SLOW_S
+        is_slow = self._raft.flush_duration_s >= SLOW_S
         return (
             f"node {self._raft.node_id} reaches a majority of the voters, but has no leader, so it cannot accept"
             f" changes{', and its own disk is slow' * is_slow}. Check that {', '.join(self._raft.voters)} and this"
@@ -217,6 +217,6 @@ def _add_quorum_loss_to_state(state: State, loss: _QuorumLoss, node_id: str) -> 
         kind=ConditionKind.UNREACHABLE, message=f"node {node_id} cannot reach it", since_s=loss.alert.created_at_s
     )
     for node in filter(None, map(state.nodes.get, loss.silent)):
-        if node.has_live_tasks:
+        if node.tasks_count_as_alive:
             draft.put_node(replace(node, conditions=(condition,)))
     return draft.state

@@ -50,7 +50,7 @@ class SilentNodes:
         self._silent_boots: dict[str, str] = {}
         """The boot ID of the daemon that went silent, by node id."""
 
-    def find(self) -> frozenset[str]:
+    def find_silent_node_ids(self) -> frozenset[str]:
         """Return the ids of the nodes that are silent now."""
         now_s, members = trio.current_time(), self._members()
         away = {
@@ -71,9 +71,9 @@ class SilentNodes:
     def _is_rejoining(self, node_id: str, member: Member) -> bool:
         """Return whether the node's new daemon has not reached a leader yet."""
         node = self._fsm.state.nodes.get(node_id)
-        return node is not None and node.has_live_tasks and node.boot_id != _read_boot_id(member)
+        return node is not None and node.tasks_count_as_alive and node.boot_id != _read_boot_id(member)
 
-    async def wait_any(self) -> None:
+    async def wait_for_silent_node(self) -> None:
         """Wait until at least one node is silent."""
         while (first_s := min(self._map_silent_since().values(), default=math.inf)) > trio.current_time():
             with trio.move_on_at(first_s):
@@ -84,7 +84,7 @@ class SilentNodes:
         state, times = self._fsm.state, {}
         for node_id, member in self._members().items() if state.addresses else ():
             node = state.nodes.get(node_id)
-            if member.state is MemberState.ALIVE or node is None or not node.has_live_tasks:
+            if member.state is MemberState.ALIVE or node is None or not node.tasks_count_as_alive:
                 continue
             meta = gossip_meta.unpack(member.meta)
             restarts = node.status is NodeStatus.RESTARTING or (

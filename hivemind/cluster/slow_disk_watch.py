@@ -15,9 +15,9 @@ import structlog
 import trio
 
 from consensus import clock
-from consensus.log.features import PARTIAL_PARTITIONS
+from consensus.log.feature_levels import PARTIAL_PARTITIONS
 from consensus.model.alert import AlertKind, Severity
-from consensus.queries.alerts import Problem, reconcile_alert
+from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert
 from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -85,17 +85,17 @@ class SlowDiskWatch:
             if state.feature_level < PARTIAL_PARTITIONS or self._node_id not in state.nodes:
                 continue
             if _KIND.get_lifecycle_id(self._node_id) in state.alerts:
-                if await self._probe_series(slow=False) is not None:
+                if await self._run_fsync_probe_series(slow=False) is not None:
                     await self._update_alert(None)
             elif flush_s < SLOW_S:
                 judged_s = 0.0
             elif flush_s != judged_s:
-                if (fastest_s := await self._probe_series(slow=True)) is None:
+                if (fastest_s := await self._run_fsync_probe_series(slow=True)) is None:
                     judged_s = flush_s
                 else:
-                    await self._update_alert(describe_slow_disk(self._node_id, fastest_s))
+                    await self._update_alert(make_slow_disk_alert(self._node_id, fastest_s))
 
-    async def _probe_series(self, *, slow: bool) -> float | None:
+    async def _run_fsync_probe_series(self, *, slow: bool) -> float | None:
         """Probe for `PROBE_SERIES_S`, and return the shortest probe duration.
 
         All probes must be slow if `slow` is set, and fast otherwise. Return None as soon as one is not.
@@ -108,16 +108,16 @@ class SlowDiskWatch:
             await trio.sleep(_POLL_S)
         return min(times_s)
 
-    async def _update_alert(self, problem: Problem | None) -> None:
+    async def _update_alert(self, problem: ObservedProblem | None) -> None:
         await try_propose_all(
             self._proposer, reconcile_alert(self._fsm.state, _KIND, self._node_id, problem, clock.now_s())
         )
 
 
-def describe_slow_disk(node_id: str, sync_s: float) -> Problem:
+def make_slow_disk_alert(node_id: str, sync_s: float) -> ObservedProblem:
     message = (
         f"the disk with the data directory of node {node_id} takes at least {sync_s:.1f} s for each fsync, which delays"
         " changes, elections and failovers. Reduce the load on that disk, check it for errors and throttling, or"
         " move the node to faster storage"
     )
-    return Problem(Severity.WARNING, f"node/{node_id}", message)
+    return ObservedProblem(Severity.WARNING, f"node/{node_id}", message)

@@ -74,7 +74,7 @@ def find_diverged_nodes(fingerprints: Mapping[str, bytes], voters: Sequence[str]
     return {node: sources[0] for node, fingerprint in fingerprints.items() if fingerprint != right}
 
 
-class StateCheck:
+class StateDivergenceChecker:
     """Compares this node's state with the other nodes' states, and replaces it if it differs.
 
     Args:
@@ -103,7 +103,7 @@ class StateCheck:
         self._replace = trio.Event()
 
     @property
-    def unfit(self) -> str | None:
+    def state_unusable_reason(self) -> str | None:
         """The reason why this node's state must not be used to serve requests now, or None if it may be."""
         if self._wrong is None:
             return None
@@ -112,12 +112,12 @@ class StateCheck:
             " it is being replaced"
         )
 
-    def report_damage(self, reason: str) -> None:
+    def replace_damaged_state(self, reason: str) -> None:
         """Log that this node has found its own state damaged, and start replacing the state."""
         log.critical("state_damaged", node=self._raft.node_id, reason=reason)
-        self._start_replacing(_DivergenceNotice(self._fsm.index, None))
+        self._start_state_replacement(_DivergenceNotice(self._fsm.index, None))
 
-    def _start_replacing(self, wrong: _DivergenceNotice) -> None:
+    def _start_state_replacement(self, wrong: _DivergenceNotice) -> None:
         if self._wrong is None:
             self._wrong = wrong
             self._replace.set()
@@ -125,7 +125,7 @@ class StateCheck:
     async def run(self) -> None:
         """Compare the nodes' states while this node leads, and replace this node's state whenever it is wrong."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._replace_when_wrong)
+            nursery.start_soon(self._replace_state_when_diverged)
             while True:
                 await trio.sleep(self._period_s)
                 if self._raft.is_leader and self._wrong is None:
@@ -145,7 +145,7 @@ class StateCheck:
         for node_id, source in find_diverged_nodes(fingerprints, self._raft.voters, self._raft.node_id).items():
             log.critical("state_differs", node=node_id, index=index, source=source)
             if node_id == self._raft.node_id:
-                self._start_replacing(_DivergenceNotice(index, source))
+                self._start_state_replacement(_DivergenceNotice(index, source))
             else:
                 await self._notify_diverged_node(node_id, _DivergenceNotice(index, source))
 
@@ -165,7 +165,7 @@ class StateCheck:
         except PeerError as error:
             log.warning("doubt_not_told", node=node_id, reason=str(error))
 
-    async def serve_checkpoint(self, peer: str, body: Any) -> bytes | None:
+    async def serve_fingerprint_at_index(self, peer: str, body: Any) -> bytes | None:
         """Return this node's fingerprint at the log index in `body`, after applying it, or None if there is none."""
         if not isinstance(body, int):
             raise PeerRefusal("invalid", "expected an index")
@@ -174,14 +174,14 @@ class StateCheck:
         # A state that is about to be replaced must not have a vote.
         return None if self._wrong is not None else self._fsm.checkpoints.get(body)
 
-    async def serve_wrong_state(self, peer: str, body: Any) -> None:
+    async def serve_divergence_notice(self, peer: str, body: Any) -> None:
         """Handle the leader's notice that this node's state is wrong."""
         await trio.lowlevel.checkpoint()
         wrong = msgspec.convert(body, _DivergenceNotice)
         log.critical("state_differs", node=self._raft.node_id, index=wrong.index, told_by=peer, source=wrong.source)
-        self._start_replacing(wrong)
+        self._start_state_replacement(wrong)
 
-    async def serve_state(self, peer: str, request: Any, stream: PeerStream) -> None:
+    async def serve_state_snapshot(self, peer: str, request: Any, stream: PeerStream) -> None:
         """Stream this node's state to a peer as a snapshot file."""
         wanted = msgspec.convert(request, _StateRequest)
         if self._wrong is not None:
@@ -199,13 +199,13 @@ class StateCheck:
         finally:
             path.unlink(missing_ok=True)
 
-    async def _replace_when_wrong(self) -> None:
+    async def _replace_state_when_diverged(self) -> None:
         while True:
             await self._replace.wait()
             attempt = 0
             while self._wrong is not None:
                 for source in self._list_state_sources(self._wrong):
-                    if await self._replace_from(source):
+                    if await self._replace_state_from(source):
                         break
                 else:
                     attempt += 1
@@ -219,7 +219,7 @@ class StateCheck:
         own = self._raft.node_id
         return list(dict.fromkeys(node for node in first if node is not None and node != own))
 
-    async def _replace_from(self, source: str) -> bool:
+    async def _replace_state_from(self, source: str) -> bool:
         try:
             if self._raft.is_leader:
                 await self._raft.transfer_leadership(timeout_s=_TRANSFER_TIMEOUT_S)

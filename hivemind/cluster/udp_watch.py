@@ -11,10 +11,10 @@ from collections.abc import Callable
 import trio
 
 from consensus import clock
-from consensus.log.features import UDP_ALERTS
+from consensus.log.feature_levels import UDP_ALERTS
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import Node
-from consensus.queries.alerts import Problem, reconcile_alert
+from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert
 from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -25,7 +25,9 @@ _POLL_S = 5.0
 _MIN_FALLBACKS = 5
 
 
-async def watch_udp(node_id: str, fsm: StateMachine, proposer: Proposer, read_health: Callable[[], Health]) -> None:
+async def alert_while_udp_blocked(
+    node_id: str, fsm: StateMachine, proposer: Proposer, read_health: Callable[[], Health]
+) -> None:
     """Raise and resolve the blocked-UDP alert until cancelled. `read_health` returns gossip's counters."""
     working, since_s = read_health(), trio.current_time()
     while True:
@@ -47,9 +49,9 @@ async def watch_udp(node_id: str, fsm: StateMachine, proposer: Proposer, read_he
         )
 
 
-def _describe_blocked_udp(node: Node) -> Problem:
+def _describe_blocked_udp(node: Node) -> ObservedProblem:
     message = (
         f"node {node.id} reaches the other nodes over TCP, but not over UDP, so failure detection is slower and load"
         f" metrics are stale. Check that firewalls allow UDP port {node.facts.peer_port} in both directions"
     )
-    return Problem(Severity.WARNING, f"node/{node.id}", message)
+    return ObservedProblem(Severity.WARNING, f"node/{node.id}", message)

@@ -32,7 +32,7 @@ CALLER_TIMEOUT_S = 2.0
 _CATCH_UP_PAUSE_S = 0.1
 
 
-async def _ask_newest_leader(ask: Callable[[], Awaitable[int]]) -> int:
+async def _ask_current_leader_for_index(ask: Callable[[], Awaitable[int]]) -> int:
     """Ask the leader for a log index, and ask again if the leader changes before it responds."""
     while True:
         with suppress(LeaderReplaced):
@@ -131,11 +131,11 @@ class ClusterView:
     def members(self) -> Mapping[str, MemberView]:
         return _MemberViews(self._membership)
 
-    def add_observations(self, state: State) -> State:
-        return self._quorum.add_observations(state)
+    def add_uncommitted_observations(self, state: State) -> State:
+        return self._quorum.add_quorum_loss_to_state(state)
 
     def explain_quorum_loss(self) -> str:
-        return self._quorum.explain()
+        return self._quorum.explain_missing_voters()
 
     async def read_barrier(self) -> None:
         """Wait until the local state is current enough for a linearizable read. Raises `Unavailable`.
@@ -145,13 +145,13 @@ class ClusterView:
         """
         try:
             with trio.fail_after(BARRIER_TIMEOUT_S):
-                await self._raft.wait_applied(await _ask_newest_leader(self._confirm_index))
+                await self._raft.wait_applied(await _ask_current_leader_for_index(self._fetch_confirmed_index))
         except trio.TooSlowError as error:
             raise Unavailable(f"no leader confirmed a consistent read within {BARRIER_TIMEOUT_S:g} s") from error
         except (RaftError, PeerError) as error:
             raise Unavailable(f"no leader confirmed a consistent read: {error}") from error
 
-    async def _confirm_index(self) -> int:
+    async def _fetch_confirmed_index(self) -> int:
         if self._raft.is_leader or (leader_id := self._raft.leader_id) is None:
             # Without a leader this fails, and the error says whether this node's full disk is the cause.
             return await self._raft.read_barrier(timeout_s=BARRIER_TIMEOUT_S)
@@ -173,15 +173,15 @@ class ClusterView:
         With `confirmed`, the leader first confirms its leadership, which takes one more round trip. Unlike
         `read_barrier`, this has no timeout for applying the entries.
         """
-        ask = self._confirm_index if confirmed else self._fetch_index
+        ask = self._fetch_confirmed_index if confirmed else self._fetch_leader_read_index
         try:
-            await self._raft.wait_applied(await _ask_newest_leader(ask))
+            await self._raft.wait_applied(await _ask_current_leader_for_index(ask))
         except LogStorageFull as error:
             raise StorageFull(f"nothing can be written now: {error}") from error
         except (RaftError, PeerError) as error:
             raise Unavailable(f"the cluster has no leader now: {error}") from error
 
-    async def _fetch_index(self) -> int:
+    async def _fetch_leader_read_index(self) -> int:
         if self._raft.is_leader:
             return self._raft.get_read_index()
         if (leader_id := self._raft.leader_id) is None:
@@ -194,7 +194,7 @@ class ClusterView:
         # The leader runs a version below feature level 4.
         return int(await self._calls.call(leader_id, BARRIER_SERVICE, None, timeout_s=BARRIER_TIMEOUT_S))
 
-    async def serve_index(self, peer: str, body: object) -> int:
+    async def serve_read_index(self, peer: str, body: object) -> int:
         """Return the leader's read index for another node's `catch_up`. Registered as `INDEX_SERVICE`.
 
         Raises `PeerRefusal` if this node is not the leader.
@@ -212,7 +212,7 @@ class ClusterView:
             with trio.move_on_after(CALLER_TIMEOUT_S):
                 await self._fsm.watch.wait_for(index)
 
-    def why_removed(self, node_id: str) -> str | None:
+    def explain_node_removal(self, node_id: str) -> str | None:
         """Return the rejection message for a node that was removed from the cluster but still has a certificate.
 
         Return None for a member, and for a node that this node does not know yet.
@@ -232,13 +232,13 @@ class ClusterView:
             else:
                 return
 
-    async def voteless(self, node_id: str) -> None:
+    async def wait_until_non_voter(self, node_id: str) -> None:
         """Wait until the node is not a voter in the Raft configuration that this node knows."""
         seen = self._raft.leadership
         while node_id in seen.voters:
             seen = await self._raft.wait_leadership_change(seen)
 
-    async def serve_barrier(self, peer: str, body: object) -> int:
+    async def serve_read_barrier(self, peer: str, body: object) -> int:
         """Handle another node's `read_barrier` on the leader. Registered as `BARRIER_SERVICE`.
 
         Raises `PeerRefusal` if this node cannot confirm its leadership.

@@ -16,13 +16,13 @@ from msgspec.structs import replace
 
 from api.deps import KeyRoundRefused
 from consensus.commands import StepCaRotation
-from consensus.log.features import COMMANDS_SINCE
+from consensus.log.feature_levels import COMMANDS_SINCE
 from consensus.model.cluster import CaLink, CaRotation, Cluster, NextCa
 from consensus.outcomes import Refusal, refuse_feature_level
-from consensus.replica.proposer import UserProposer
+from consensus.replica.proposer import UserCommandProposer
 from consensus.replica.state_machine import StateMachine
+from hivemind.credentials.certificate_renewal import reissue_certificate
 from hivemind.credentials.identity_store import IdentityStore
-from hivemind.credentials.renewal import reissue_certificate
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.token_keys import derive_fingerprint_key
 from hivemind.peer.ca import ClusterCA, fingerprint, load_certificate
@@ -45,16 +45,16 @@ def plan_rotation_step(cluster: Cluster, keys: MemberKeys, ready: list[str], now
 
     Raises CertificateInvalid.
     """
-    ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *keys.all)
+    ca = ClusterCA.load_with_encrypted_key(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *keys.all)
     lasting = derive_fingerprint_key(ca.key_pem.encode())
     rotation = cluster.ca_rotation or CaRotation(step=0, lasting_key_sealed=keys.seal(lasting))
     certificate_pem, key_sealed = cluster.ca_certificate_pem, cluster.ca_key_sealed
     if rotation.is_done:
-        new = ClusterCA.make(cluster.id, now_s=now_s, any_clock=True)
+        new = ClusterCA.generate(cluster.id, now_s=now_s, any_clock=True)
         coming = NextCa(
             certificate_pem=new.certificate_pem.encode(),
             key_sealed=keys.seal(new.key_pem.encode()),
-            cross_pem=ca.certify(new).encode(),
+            cross_pem=ca.cross_sign(new).encode(),
         )
         rotation = replace(rotation, next=coming)
     elif rotation.next is not None:
@@ -88,7 +88,7 @@ class CaRotator:
         self,
         keeper: IdentityStore,
         fsm: StateMachine,
-        proposer: UserProposer,
+        proposer: UserCommandProposer,
         channel: PeerChannel,
         keys: MemberKeys,
         now_s: Callable[[], float],
@@ -101,7 +101,7 @@ class CaRotator:
         self._keys = keys
         self._now_s = now_s
         self._changing = trio.Lock()
-        channel.serve(SERVICE, self._serve)
+        channel.serve(SERVICE, self._handle_apply_step_request)
 
     async def rotate(self) -> str:
         """Rotate the CA, and return the new CA's fingerprint once all nodes reject the old CA.
@@ -149,12 +149,12 @@ class CaRotator:
             )
         return nodes
 
-    async def _serve(self, peer: str, body: Any) -> dict[str, str]:
+    async def _handle_apply_step_request(self, peer: str, body: Any) -> dict[str, str]:
         try:
             index = msgspec.convert(body, dict[str, int])["index"]
         except (msgspec.ValidationError, KeyError) as error:
             raise PeerRefusal("invalid", f"expected an index: {error}") from error
-        await self._fsm.watch.wait_past(index - 1)
+        await self._fsm.watch.wait_past_index(index - 1)
         try:
             await self._apply_current_step()
         except (CertificateInvalid, OSError) as error:

@@ -18,7 +18,7 @@ from hivemind.credentials.sealing import MemberKeys
 _ID_BYTES = 8
 
 
-class DataKeys:
+class DataKeyCipher:
     """Encrypts and decrypts values with the cluster's data keys.
 
     Args:
@@ -46,7 +46,7 @@ class DataKeys:
             raise CryptoError("there is no such key")
         return Aead(self._keys.unseal(found.key_sealed)).decrypt(sealed, bound_to)
 
-    def has(self, state: State, data_key: str) -> bool:
+    def can_decrypt(self, state: State, data_key: str) -> bool:
         """Return whether this node can decrypt values that were encrypted with `data_key`."""
         found = state.data_keys.get(data_key)
         try:

@@ -27,11 +27,11 @@ class GossipKeys:
         self._removed = removed
         self._membership = membership
 
-    async def list(self) -> deps.KeyRound:
+    async def list(self) -> deps.MemberKeyrings:
         report = await self._membership.change_keys(
             KeyOperation.LIST, timeout_s=ROUND_TIMEOUT_S, without=self._removed()
         )
-        return deps.KeyRound(rings=report.rings, failed=report.failed)
+        return deps.MemberKeyrings(rings=report.rings, failed=report.failed)
 
     async def install(self, key: bytes) -> str:
         keys = self._membership.keyring.keys
@@ -47,7 +47,7 @@ class GossipKeys:
         await self._change_on_all_members(KeyOperation.REMOVE, self._find_key_by_fingerprint(fingerprint))
 
     async def rotate(self) -> str:
-        await self._prepare_rotation()
+        await self._check_members_and_free_key_slot()
         new = secrets.token_bytes(KEY_BYTES)
         old = self._membership.keyring.keys
         # Finish even if the client disconnects, so that no old key is left installed. Each round has its own timeout.
@@ -58,7 +58,7 @@ class GossipKeys:
                 await self._change_on_all_members(KeyOperation.REMOVE, key)
         return fingerprint(new)
 
-    async def _prepare_rotation(self) -> None:
+    async def _check_members_and_free_key_slot(self) -> None:
         """Check that all members respond, and if the keyring is full, remove an unused key.
 
         Raises KeyRoundIncomplete.
@@ -86,10 +86,10 @@ class GossipKeys:
             report = await self._membership.change_keys(operation, key, timeout_s=ROUND_TIMEOUT_S, without=removed)
         if not report.complete:
             error = deps.KeyRoundIncomplete if report.begun else deps.KeyRoundRefused
-            raise error(_describe_failed_round(operation, key, report))
+            raise error(_describe_failed_key_change(operation, key, report))
 
 
-def _describe_failed_round(operation: KeyOperation, key: bytes, report: KeyReport) -> str:
+def _describe_failed_key_change(operation: KeyOperation, key: bytes, report: KeyReport) -> str:
     failed = "; ".join(f"{name}: {reason}" for name, reason in report.failed.items())
     done = f", done at {', '.join(report.rings)}" if report.rings else ""
     return f"{operation.name.lower()} of gossip key {fingerprint(key)} failed at {failed}{done}"

@@ -21,11 +21,11 @@ from nacl.secret import Aead, SecretBox
 
 from api.deps import KeyRoundRefused
 from consensus.commands import RotateMemberKey
-from consensus.log.features import COMMANDS_SINCE
+from consensus.log.feature_levels import COMMANDS_SINCE
 from consensus.model.node import NodeStatus
 from consensus.outcomes import Refusal, refuse_feature_level
-from consensus.queries.security import sealed
-from consensus.replica.proposer import UserProposer
+from consensus.queries.security import encrypted_values
+from consensus.replica.proposer import UserCommandProposer
 from consensus.replica.state_machine import StateMachine, WrittenRows
 from hivemind.credentials.data_keys import new_data_key
 from hivemind.credentials.identity_store import IdentityStore
@@ -46,7 +46,7 @@ class _MemberKeysMessage(Struct, frozen=True):
     keys: tuple[bytes, ...]
 
 
-class MemberKeyRotation:
+class MemberKeyRotator:
     """Coordinates member key rotations, and keeps this node's member keys up to date.
 
     It serves the peer services `ADD_SERVICE` and `FETCH_SERVICE`. `run` keeps this node's keys in sync with the
@@ -60,7 +60,7 @@ class MemberKeyRotation:
         self,
         keeper: IdentityStore,
         fsm: StateMachine,
-        proposer: UserProposer,
+        proposer: UserCommandProposer,
         channel: PeerChannel,
         now_s: Callable[[], float],
     ) -> None:
@@ -91,7 +91,9 @@ class MemberKeyRotation:
         state, old = self._fsm.state, self._keeper.identity.member_keys
         successors = {}
         for value in [
-            value for row in sealed.list_rows_with_encryption(state) for value in sealed.list_encrypted_values(row)
+            value
+            for row in encrypted_values.list_rows_with_encryption(state)
+            for value in encrypted_values.list_encrypted_values(row)
         ]:
             try:
                 successors[value] = seal(unseal(value, *old), key)
@@ -134,13 +136,13 @@ class MemberKeyRotation:
             keys = msgspec.convert(body, _MemberKeysMessage).keys
         except msgspec.ValidationError as error:
             raise PeerRefusal("invalid", str(error)) from error
-        await self._add(keys)
+        await self._store_member_keys(keys)
         return {}
 
     async def _handle_fetch_keys(self, peer: str, body: Any) -> dict[str, Any]:
         return {"keys": list(self._keeper.identity.member_keys)}
 
-    async def _add(self, keys: Sequence[bytes]) -> None:
+    async def _store_member_keys(self, keys: Sequence[bytes]) -> None:
         async with self._changing:
             identity = self._keeper.identity
             others = dict.fromkeys((*keys, *identity.other_member_keys))
@@ -172,21 +174,21 @@ class MemberKeyRotation:
         Returns False if no reachable member has it.
         """
         cluster = self._fsm.state.cluster
-        if cluster is None or await self._activate_key_for(cluster.ca_key_sealed):
+        if cluster is None or await self._activate_key_that_decrypts(cluster.ca_key_sealed):
             return True
         for node_id in sorted(self._fsm.state.nodes):
             if node_id == self._keeper.identity.node_id:
                 continue
             try:
                 answer = await self._channel.call(node_id, FETCH_SERVICE, {}, timeout_s=_TIMEOUT_S)
-                await self._add(msgspec.convert(answer, _MemberKeysMessage).keys)
+                await self._store_member_keys(msgspec.convert(answer, _MemberKeysMessage).keys)
             except (PeerError, msgspec.ValidationError) as error:
                 log.info("member_key_not_fetched", node=node_id, reason=str(error))
-            if await self._activate_key_for(cluster.ca_key_sealed):
+            if await self._activate_key_that_decrypts(cluster.ca_key_sealed):
                 return True
         return False
 
-    async def _activate_key_for(self, value: bytes) -> bool:
+    async def _activate_key_that_decrypts(self, value: bytes) -> bool:
         """Make the key that decrypts `value` the active key. Return False if this node does not have it."""
         async with self._changing:
             keys = self._keeper.identity.member_keys

@@ -18,13 +18,13 @@ from msgspec import Struct
 from consensus.apply.user import plan_password_change
 from consensus.commands import Batch, RemoveSecondFactor
 from consensus.log.errors import ConsensusError, Unavailable
-from consensus.model.origin import Origin
+from consensus.model.request_origin import Origin
 from consensus.model.user import Role
 from consensus.outcomes import Refusal
 from consensus.queries.security.two_factor import find_second_factor
-from consensus.replica.proposer import UserProposer
+from consensus.replica.proposer import UserCommandProposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.cluster.own_daemon import call_own_daemon
+from hivemind.cluster.local_daemon_calls import call_own_daemon
 from runtime.peers.errors import PeerRefusal
 
 SERVICE = "user.reset_password"
@@ -36,7 +36,7 @@ class _PasswordResetRequest(Struct, frozen=True):
     password: str
 
 
-class PasswordReset:
+class PasswordResetHandler:
     """The daemon's handler for the password reset peer service, `SERVICE`.
 
     `catch_up` waits until this node's state has caught up with the leader's. It raises Unavailable.
@@ -45,7 +45,7 @@ class PasswordReset:
     def __init__(
         self,
         fsm: StateMachine,
-        proposer: UserProposer,
+        proposer: UserCommandProposer,
         *,
         hash_password: Callable[[str], Awaitable[str]],
         catch_up: Callable[[], Awaitable[None]],

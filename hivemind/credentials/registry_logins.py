@@ -14,15 +14,15 @@ import trio
 from msgspec import Struct
 
 from consensus.model.secret import Secret, SecretUnavailable
-from consensus.queries.stacks.previews import find_registry_login_stack
-from consensus.store import lookups
+from consensus.queries.stacks.previews import find_registry_credentials_stack
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 from runtime import oom_scores
 from runtime.engine.errors import LoginUnavailable
 from runtime.engine.registry_login import (
     RegistryLogin,
     default_username,
-    find_longest_prefix,
+    find_longest_registry_prefix,
     normalize_registry_prefix,
 )
 
@@ -66,17 +66,17 @@ class RegistryCredentialResolver:
 
     async def login_for(self, image: str, namespace: str) -> RegistryLogin | None:
         state = self._state()
-        for home in filter(None, (namespace, find_registry_login_stack(state, namespace))):
-            logins = map(state.secrets.__getitem__, state.find(lookups.REGISTRY_LOGINS, home))
+        for home in filter(None, (namespace, find_registry_credentials_stack(state, namespace))):
+            logins = map(state.secrets.__getitem__, state.find(secondary_indexes.REGISTRY_LOGINS, home))
             # If several secrets cover the same registry prefix, the newest wins.
             secrets = {
                 normalize_registry_prefix(secret.host): secret
                 for secret in sorted(logins, key=lambda secret: secret.updated_at_s)
                 if secret.host is not None
             }
-            if (place := find_longest_prefix(image, secrets)) is not None:
+            if (place := find_longest_registry_prefix(image, secrets)) is not None:
                 return self._read_secret_login(state, place, secrets[place])
-        place = find_longest_prefix(image, self._helpers)
+        place = find_longest_registry_prefix(image, self._helpers)
         return None if place is None else await _run_credential_helper(place, self._helpers[place])
 
     def _read_secret_login(self, state: State, place: str, secret: Secret) -> RegistryLogin:

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from nacl.exceptions import CryptoError
 
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.secret import SealedValue, SecretUnavailable
-from consensus.model.versions import version_id
+from consensus.model.secret_and_config_versions import make_version_row_key
 from consensus.store.state import State
-from hivemind.credentials.data_keys import DataKeys
+from hivemind.credentials.data_keys import DataKeyCipher
 
 
-class SecretValues:
-    def __init__(self, keys: DataKeys) -> None:
+class SecretValueCipher:
+    def __init__(self, keys: DataKeyCipher) -> None:
         self._keys = keys
 
     def seal(self, value: bytes, namespace: str, name: str, version: int) -> SealedValue:
@@ -25,12 +25,12 @@ class SecretValues:
         Raises:
             SecretUnavailable: there is no such secret or version, or its key is missing on this node.
         """
-        secret, found = state.secrets.get(name), state.secret_versions.get(version_id(name, version))
+        secret, found = state.secrets.get(name), state.secret_versions.get(make_version_row_key(name, version))
         if secret is None:
             raise SecretUnavailable(f"there is no secret {name!r}")
         if found is None:
             raise SecretUnavailable(f"secret {name!r} has no version {version}")
-        bound_to = _make_associated_data(secret.namespace, short(name), version)
+        bound_to = _make_associated_data(secret.namespace, strip_namespace(name), version)
         try:
             return self._keys.open(state, found.sealed, found.data_key, bound_to)
         except CryptoError as error:

@@ -19,7 +19,7 @@ from consensus.commands import RotateTokenKey
 from consensus.log.errors import Unavailable
 from consensus.model.cluster import Cluster
 from consensus.replica.background_proposals import try_propose
-from consensus.replica.proposer import UserProposer
+from consensus.replica.proposer import UserCommandProposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.sealing import MemberKeys
 
@@ -28,7 +28,7 @@ log = structlog.get_logger()
 POLL_INTERVAL_S = 600.0
 
 
-class TokenKeys:
+class TokenSigningKeys:
     """Provides the decrypted token keys.
 
     The `cluster` callback, and therefore every method, raises Unavailable until this node has loaded its cluster's
@@ -79,7 +79,7 @@ def is_due(cluster: Cluster, now_s: float, lifetime_s: float) -> bool:
     return now_s - (cluster.token_key_since_s or cluster.created_at_s) >= lifetime_s
 
 
-class TokenKeyRotation:
+class TokenKeyRotator:
     """A background task that rotates the token key when it gets old, while `leads` returns True.
 
     If two nodes rotate it at the same time, the second proposal is rejected.
@@ -88,7 +88,7 @@ class TokenKeyRotation:
     def __init__(
         self,
         fsm: StateMachine,
-        proposer: UserProposer,
+        proposer: UserCommandProposer,
         *,
         leads: Callable[[], bool],
         member_keys: MemberKeys,

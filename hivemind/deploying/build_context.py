@@ -22,10 +22,10 @@ from api.formats.detection.recipe import DEFAULT_DOCKERIGNORE
 from consensus.model.path_patterns import PatternError
 from hivemind.deploying.errors import InvalidInput
 from runtime.builds.added_dockerfile import add_dockerfile
-from runtime.builds.base_images import list_context_sources
-from runtime.builds.ignore_rules import IGNORE_FILE, IgnoreRules
-from runtime.folders import read_entries
-from runtime.portable_files import make_relative, translate_mode
+from runtime.builds.dockerfile_parser import list_context_sources
+from runtime.builds.dockerignore import IGNORE_FILE, IgnoreRules
+from runtime.directory_listing import read_entries
+from runtime.portable_files import make_relative, to_portable_file_mode
 
 CHUNK_BYTES = 256 * 1024
 
@@ -62,7 +62,7 @@ class BuildContext(Struct, frozen=True, kw_only=True):
 
         def refuse(error: OSError) -> None:
             name = make_relative(Path(error.filename), self.folder)
-            is_ignored = self.ignored.ignores(name) and not self.ignored.has_exception_in(name)
+            is_ignored = self.ignored.ignores(name) and not self.ignored.has_negated_pattern_in(name)
             is_unwanted = is_ignored or not _is_used_by_dockerfile(name, sources)
             is_harmless = isinstance(error, FileNotFoundError) or (isinstance(error, PermissionError) and is_unwanted)
             if name == "." or not is_harmless:
@@ -71,7 +71,7 @@ class BuildContext(Struct, frozen=True, kw_only=True):
         for place, folders, names in os.walk(self.folder, onerror=refuse):
             inside = Path(place).relative_to(self.folder).as_posix()
             prefix = "" if inside == "." else f"{inside}/"
-            folders[:] = sorted(name for name in folders if not self.ignored.skips(prefix + name))
+            folders[:] = sorted(name for name in folders if not self.ignored.can_skip_folder(prefix + name))
             withheld.update(prefix + name for name in folders if self.ignored.ignores(prefix + name))
             for name in sorted([*folders, *names]):
                 path, name = Path(place, name), prefix + name
@@ -86,7 +86,9 @@ class BuildContext(Struct, frozen=True, kw_only=True):
     def fingerprint(self) -> str:
         """Return a digest of the files' contents, names and permissions. Timestamps are ignored. Raises OSError."""
         total = hashlib.sha256(self.dockerfile.encode() + b"\0" + (self.added or b""))
-        for (name, _), (mode, content) in read_entries(self.list_files(), lambda file: _digest_file(file[1])):
+        for (name, _), (mode, content) in read_entries(
+            self.list_files(), lambda file: _read_file_mode_and_digest(file[1])
+        ):
             total.update(f"\0{name}\0{mode:o}\0".encode(errors="surrogateescape") + content)
         return total.hexdigest()
 
@@ -106,7 +108,7 @@ class BuildContext(Struct, frozen=True, kw_only=True):
                     _add_tar_entry(tar, name, path)
 
     @asynccontextmanager
-    async def open_archive(self) -> AsyncIterator[AsyncIterator[bytes]]:
+    async def stream_tar_archive(self) -> AsyncIterator[AsyncIterator[bytes]]:
         """Yield an iterator over the archive's chunks. A worker thread packs the archive while it is being read."""
         # Imported lazily, to keep other commands fast.
         import trio
@@ -151,7 +153,7 @@ def _is_unreadable(path: Path) -> bool:
         return isinstance(error, PermissionError)
 
 
-def _digest_file(path: Path) -> tuple[int, bytes]:
+def _read_file_mode_and_digest(path: Path) -> tuple[int, bytes]:
     """Return a file's mode, and either its content digest or, for a symlink, its target."""
     mode = path.lstat().st_mode
     if stat.S_ISREG(mode):
@@ -176,7 +178,7 @@ def _add_tar_entry(tar: tarfile.TarFile, name: str, path: Path) -> None:
             return
         # As with Docker, files in the image belong to root, regardless of who builds it.
         entry.uid = entry.gid = 0
-        entry.mode, entry.linkname = translate_mode(entry.mode), entry.linkname.replace(os.sep, "/")
+        entry.mode, entry.linkname = to_portable_file_mode(entry.mode), entry.linkname.replace(os.sep, "/")
         entry.mtime = int(entry.mtime)
         entry.uname = entry.gname = ""
         tar.addfile(entry, file if entry.isreg() else None)

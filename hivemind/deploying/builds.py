@@ -16,14 +16,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.formats.compose.loader.built_images import get_service_image_name, is_remote_context
-from api.formats.compose.loader.references import has_reference
+from api.formats.compose.loader.secret_references import has_secret_reference
 from consensus.model.cluster_image import CONTEXT_LABEL, tagged
-from consensus.model.stack_build import SECRETS_ARGUMENT
+from consensus.model.stack_build_settings import SECRETS_ARGUMENT
 from hivemind.deploying.build_context import BuildContext, read_build_context
-from hivemind.deploying.build_keys import (
+from hivemind.deploying.compose_build_options import (
     list_ignored_key_warnings,
     parse_build_options,
-    read_credentials,
+    read_build_credentials,
     reject_unsupported_build_keys,
 )
 from hivemind.deploying.connection import Connection, fetch_all_rows
@@ -31,11 +31,11 @@ from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.events import BuildStarted, DeployWarning, Report
 from hivemind.deploying.git_contexts import GitClones
 from hivemind.deploying.image_build import run_build
-from hivemind.deploying.services import list_with_dependencies
-from runtime.builds.base_images import (
+from hivemind.deploying.service_selection import list_services_with_dependencies
+from runtime.builds.dockerfile_parser import (
     list_args_without_default,
     list_context_sources,
-    list_needed_images,
+    list_images_needed_by_stage,
     replace_images,
 )
 
@@ -112,14 +112,15 @@ def list_builds(
         build = _read_service_build(project, name, clones, report, build_args)
         if build is not None and builds.setdefault(build.names[0], build) is build:
             waiting += [builders[base] for base in build.bases if base in builders]
-    return _sort_builds(list(builds.values()), defined)
+    return _sort_builds_by_dependency(list(builds.values()), defined)
 
 
-def _sort_builds(builds: Sequence[ServiceBuild], services: Mapping[str, Any]) -> list[ServiceBuild]:
+def _sort_builds_by_dependency(builds: Sequence[ServiceBuild], services: Mapping[str, Any]) -> list[ServiceBuild]:
     """Order builds by base image, then by `depends_on`, then by file order. Raises InvalidInput for a cycle."""
     left, done = list(builds), list[ServiceBuild]()
     needs = {
-        build.service: set(list_with_dependencies(services, [build.service])) - {build.service} for build in builds
+        build.service: set(list_services_with_dependencies(services, [build.service])) - {build.service}
+        for build in builds
     }
     while left:
         missing, later = {name for build in left for name in build.names}, {build.service for build in left}
@@ -154,7 +155,7 @@ def _read_service_build(
         _parse_named_contexts(place, given, project),
     )
     if is_remote_context(address):
-        context, commit = clones.read_context(place, given)
+        context, commit = clones.clone_build_context(place, given)
     else:
         context = read_build_context(Path(address), given.get("dockerfile"), inline=given.get("dockerfile_inline"))
     dockerfile, args = context.read_dockerfile(), options.get("args", {})
@@ -166,7 +167,7 @@ def _read_service_build(
         added = dockerfile.encode(errors="surrogateescape")
         context = replace(context, dockerfile=f"{context.dockerfile}.contexts", added=added)
     tags = given.get("tags") or []
-    needed = list_needed_images(dockerfile, args, options.get("target", ""))
+    needed = list_images_needed_by_stage(dockerfile, args, options.get("target", ""))
     # Exclude the image's own names. Otherwise an image named nginx with `FROM nginx` would be outdated by its own
     # build.
     bases = {tagged(base) for base in needed if "@" not in base} - {tagged(each) for each in (image, *tags, *folders)}
@@ -191,9 +192,9 @@ def _read_service_build(
         # builder's cache keeps this fast.
         always=service.get("pull_policy") == "build"
         or SECRETS_ARGUMENT in args
-        or has_reference(json.dumps([image, tags, options])),
+        or has_secret_reference(json.dumps([image, tags, options])),
         named=contexts,
-        read_credentials=partial(read_credentials, place, given, project, report),
+        read_credentials=partial(read_build_credentials, place, given, project, report),
         advice=project.build_advice,
     )
 
@@ -229,13 +230,13 @@ def _read_named_context(place: str, address: str, sources: Sequence[str], clones
     """
     inline = f"FROM scratch\nCOPY {json.dumps([*sources, '/'])}\n"
     if is_remote_context(address):
-        return clones.read_context(place, {"context": address, "dockerfile_inline": inline})[0]
+        return clones.clone_build_context(place, {"context": address, "dockerfile_inline": inline})[0]
     if not Path(address).is_dir():
         raise InvalidInput(f"{place}: there is no directory {address}")
     return read_build_context(Path(address), inline=inline)
 
 
-def find_outdated(
+def find_outdated_builds(
     connection: Connection, builds: Collection[ServiceBuild], *, again: bool = False
 ) -> Iterator[ServiceBuild]:
     """Yield the builds whose image is on no reachable node, or whose files, options or base images changed.
@@ -296,7 +297,7 @@ def replace_builds_with_images(project: Project, pending: Collection[ServiceBuil
     return replace(project, document={**project.document, "services": services})
 
 
-def mark_unbuilt_images(plan: Mapping[str, Any]) -> None:
+def label_unbuilt_images_in_plan(plan: Mapping[str, Any]) -> None:
     """Replace the placeholder digests in a dry-run response with "(to be built)", in place.
 
     The placeholders come from `replace_builds_with_images`.

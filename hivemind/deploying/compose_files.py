@@ -49,15 +49,15 @@ def resolve_stack_name(name: str) -> str:
     return derive_stack_name(Path.cwd())
 
 
-def has_project() -> bool:
+def has_project_in_working_dir() -> bool:
     """Return whether the current directory has a project, so that ``.`` can be used as a stack name."""
     return bool(find_default_compose_files(os.environ)) or is_application_folder(Path.cwd())
 
 
 def derive_stack_name(folder: Path) -> str:
     """Derive a stack name from a folder that has no compose file. Raises InvalidInput."""
-    from api.formats.compose.loader.loading import derive_project_name
+    from api.formats.compose.loader.loading import derive_project_name_from_folder
 
-    if not (name := derive_project_name(folder)):
+    if not (name := derive_project_name_from_folder(folder)):
         raise InvalidInput(f"the name of the directory {folder} has no letter from a to z or digit; name the stack")
     return name

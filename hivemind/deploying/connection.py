@@ -20,7 +20,7 @@ class Connection(Protocol):
     @property
     def namespace(self) -> str | None: ...
 
-    def in_namespace(self, namespace: str) -> Self:
+    def with_namespace(self, namespace: str) -> Self:
         """Return the same connection for another namespace."""
 
     def ask(self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]]) -> T:
@@ -37,10 +37,10 @@ def fetch_all_rows(
 
     Filters in `query` that are None are omitted. `look` is called with each page.
     """
-    return connection.ask(lambda client: collect_rows(client, path, key, look=look, **query))
+    return connection.ask(lambda client: fetch_all_rows_async(client, path, key, look=look, **query))
 
 
-async def collect_rows(
+async def fetch_all_rows_async(
     client: AsyncRequests, path: str, key: str, *, look: Callable[[Any], None] = lambda page: None, **query: Any
 ) -> list[dict[str, Any]]:
     """Fetch all pages of the list at `path` with an open client, and return the items under `key`."""

@@ -16,7 +16,7 @@ from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import Project
 from consensus.model.secret_references import MIN_SECRET_LENGTH
-from hivemind.deploying.sops import Keyring
+from hivemind.deploying.sops import SopsKeyring
 
 _PATHS_ALLOWING_REFERENCES = re.compile(
     r"x-(?!hivemind)|(secrets|configs)\..+\.content$"
@@ -28,7 +28,7 @@ _VARIABLE = re.compile(r"\$\{?(\w+)")
 
 
 def add_decrypted_variables(
-    project: Project, folder: Path, contents: Mapping[Path, bytes], keyring: Keyring
+    project: Project, folder: Path, contents: Mapping[Path, bytes], keyring: SopsKeyring
 ) -> Project:
     """Return `project` with a list of the values that `keyring` decrypted.
 

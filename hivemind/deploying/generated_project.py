@@ -9,21 +9,21 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import asdict
 
-from consensus.model.stack_build import StackBuild
+from consensus.model.stack_build_settings import StackBuild
 from hivemind.deploying.errors import InvalidInput
-from hivemind.deploying.stack_inputs import StackInputs
+from hivemind.deploying.stack_inputs import StackVariablesResponse
 
 if TYPE_CHECKING:
-    from api.formats.detection.generation import GeneratedProject
+    from api.formats.detection.compose_generation import GeneratedProject
 
 
 def is_application_folder(folder: Path) -> bool:
     """Return whether a folder without a compose file can be built. Raises InvalidInput."""
-    from api.formats.detection.folder import Folder
-    from api.formats.detection.generation import is_application
+    from api.formats.detection.compose_generation import is_buildable_application
+    from api.formats.detection.project_folder import BoundedProjectFolder
 
     try:
-        return is_application(Folder(folder))
+        return is_buildable_application(BoundedProjectFolder(folder))
     except OSError as error:
         raise InvalidInput(f"{error.filename}: {error.strerror}") from None
 
@@ -32,7 +32,7 @@ def generate_compose_project(
     stack: str,
     folder: Path,
     read: Callable[[Path], bytes],
-    inputs: StackInputs,
+    inputs: StackVariablesResponse,
     variables: Mapping[str, str],
     git_secrets: Collection[str] = (),
 ) -> GeneratedProject:
@@ -44,8 +44,8 @@ def generate_compose_project(
     """
     from api.formats.compose.loader.errors import ComposeError
     from api.formats.compose.loader.loading import read_project_variables
-    from api.formats.detection.folder import DetectionError, Folder
-    from api.formats.detection.generation import generate_project
+    from api.formats.detection.compose_generation import generate_project
+    from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
 
     try:
         env_files: list[Path] | None = [] if inputs.build.ignore_env_file else None
@@ -54,7 +54,7 @@ def generate_compose_project(
         own = {name: text for name, text in inputs.variables.items() if name not in git_secrets}
         others = {**of_file, **variables, **inputs.variables}
         return generate_project(
-            Folder(folder, read),
+            BoundedProjectFolder(folder, read),
             inputs.base_images,
             own,
             others,
@@ -71,7 +71,7 @@ def generate_compose_project(
 
 def describe_detected_settings(stack: str, generated: GeneratedProject, settings: StackBuild) -> list[str]:
     """Return lines that show the build settings, whether each was detected or set, and how to correct them."""
-    from api.formats.detection.generation import format_build_settings_command
+    from api.formats.detection.compose_generation import format_build_settings_command
 
     recipe, port = generated.recipe, generated.port
     lines = [f"detected: {recipe.summary}{'' if port is None else f'; service web listens on port {port}'}"]
@@ -87,22 +87,24 @@ def describe_detected_settings(stack: str, generated: GeneratedProject, settings
     ]
 
 
-def advise_failed_build(stack: str, generated: GeneratedProject) -> str:
+def hint_variables_withheld_from_build(stack: str, generated: GeneratedProject) -> str:
     """Return a hint that lists the variables withheld from a failed build, or "" if there are none."""
-    from api.formats.detection.generation import format_build_secret_command
-    from api.formats.detection.recipe import join_names
+    from api.formats.detection.compose_generation import format_build_secret_command
+    from api.formats.detection.recipe import join_names_truncated
 
     advice = f"if it needs one, run `{format_build_secret_command(stack)} NAME`"
-    return f"the build did not get {join_names(generated.withheld, 30)}; {advice}" if generated.withheld else ""
+    return (
+        f"the build did not get {join_names_truncated(generated.withheld, 30)}; {advice}" if generated.withheld else ""
+    )
 
 
-def explain_missing_databases(stack: str, folder: Path, unset: Collection[str]) -> list[str]:
+def warn_of_unset_database_urls(stack: str, folder: Path, unset: Collection[str]) -> list[str]:
     """Return a warning for each `unset` database URL variable that the application's code reads."""
-    from api.formats.detection.database_use import find_database_variables
-    from api.formats.detection.folder import Folder
-    from consensus.model.missing_database import URL_ENGINES, advise_adding_database
+    from api.formats.detection.database_url_variables import find_database_url_variables
+    from api.formats.detection.project_folder import BoundedProjectFolder
+    from consensus.model.database_connection_errors import URL_ENGINES, advise_adding_database
 
-    found = find_database_variables(Folder(folder)) if unset else {}
+    found = find_database_url_variables(BoundedProjectFolder(folder)) if unset else {}
     # Code often accepts several names for one database.
     provided = {URL_ENGINES[name] for name in found if name not in unset}
     return [
@@ -114,11 +116,11 @@ def explain_missing_databases(stack: str, folder: Path, unset: Collection[str]) 
 
 def reject_chart_or_manifests(folder: Path) -> None:
     """Raise InvalidInput if the folder holds a Helm chart or Kubernetes manifests, which need other commands."""
-    from api.formats.detection.folder import DetectionError, Folder
     from api.formats.detection.formats import detect_format
+    from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
 
     try:
-        kind = detect_format(Folder(folder))
+        kind = detect_format(BoundedProjectFolder(folder))
     except (DetectionError, OSError) as error:
         raise InvalidInput(str(error)) from None
     if kind == "helm":
@@ -129,7 +131,7 @@ def reject_chart_or_manifests(folder: Path) -> None:
 
 def list_env_file_warnings(stack: str, values: Mapping[str, str], names: Collection[str]) -> list[str]:
     """Return the warning that lists the variables which a deploy takes from ``.env``."""
-    from api.formats.detection.generation import warn_about_env_file
+    from api.formats.detection.compose_generation import warn_about_env_file
 
     return warn_about_env_file(values, names, stack)
 
@@ -141,12 +143,12 @@ def list_dev_compose_warnings(
 
     `command` is the CLI command that the warnings suggest for deploying the folder's application instead.
     """
-    from api.formats.detection import candidates
-    from api.formats.detection.folder import Folder
+    from api.formats.detection import development_setup_warnings
+    from api.formats.detection.project_folder import BoundedProjectFolder
 
-    unused = candidates.find_unused_application(Folder(folder, read), document)
+    unused = development_setup_warnings.find_undeployed_application(BoundedProjectFolder(folder, read), document)
     return [
-        *candidates.warn_of_unused_application(unused, "the compose file", f"`{command}`"),
-        *candidates.warn_of_development_servers(document),
-        *candidates.warn_of_production_file(Folder(folder, read), files),
+        *development_setup_warnings.warn_of_undeployed_application(unused, "the compose file", f"`{command}`"),
+        *development_setup_warnings.warn_of_development_servers(document),
+        *development_setup_warnings.warn_of_unused_production_file(BoundedProjectFolder(folder, read), files),
     ]

@@ -17,8 +17,8 @@ from urllib.parse import parse_qsl, unquote
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus.model.address_validation import without_credentials
 from consensus.model.pipeline import is_valid_git_ref
-from consensus.model.urls import without_credentials
 from hivemind.deploying.build_context import BuildContext, find_dockerfile, read_build_context
 from hivemind.deploying.errors import DeployError, InvalidInput
 from hivemind.deploying.events import CloneStarted, OutputLine, Report
@@ -83,7 +83,7 @@ class GitClones:
         self._stack = stack
         self._made: dict[GitSource, tuple[Path, str]] = {}
 
-    def read_context(self, place: str, build: Mapping[str, Any]) -> tuple[BuildContext, str]:
+    def clone_build_context(self, place: str, build: Mapping[str, Any]) -> tuple[BuildContext, str]:
         """Clone a service's build context, and return it with a string identifying its commit and clone options.
 
         Raises DeployError.
@@ -97,7 +97,9 @@ class GitClones:
         whole = replace(source, directory="")
         if whole not in self._made:
             scratch = self._stack.enter_context(tempfile.TemporaryDirectory(prefix="hivemind-clone-"))
-            self._made[whole] = _clone(f"{place}.context", whole, Path(scratch).resolve() / "files", self._report)
+            self._made[whole] = _clone_repository(
+                f"{place}.context", whole, Path(scratch).resolve() / "files", self._report
+            )
         root, commit = self._made[whole]
         folder = _resolve_inside_clone(root, root / source.directory.lstrip("/"), f"{place}.context")
         if not folder.is_dir():
@@ -126,13 +128,13 @@ def _resolve_inside_clone(root: Path, path: Path, place: str) -> Path:
     return found
 
 
-def _clone(place: str, source: GitSource, folder: Path, report: Report) -> tuple[Path, str]:
+def _clone_repository(place: str, source: GitSource, folder: Path, report: Report) -> tuple[Path, str]:
     """Clone into the new directory `folder`, and return it with the commit hash. Raises DeployError."""
     # Imported lazily, to keep projects without Git contexts fast.
     import trio
 
     from runtime.pipelines.checkout import CheckoutOptions, ExtraFailed, Repository
-    from runtime.user_urls import UserUrls
+    from runtime.ssrf_protection import UserUrlGuard
 
     async def show(line: str) -> None:
         report(OutputLine(line))
@@ -144,7 +146,7 @@ def _clone(place: str, source: GitSource, folder: Path, report: Report) -> tuple
             found = []  # A proxy or the SSH configuration may still resolve the name.
         # Allow this server, which the user chose. Other servers that the repository names must not be loopback or
         # link-local.
-        urls = UserUrls(ip_network(ip_address(item[4][0])) for item in found)
+        urls = UserUrlGuard(ip_network(ip_address(item[4][0])) for item in found)
         extras = CheckoutOptions(submodules=source.submodules, lfs=source.lfs)
         repository = Repository(source.url, source.login, urls, personal=True)
         return (await repository.check_out_ref(source.ref, folder, show, extras)).hash

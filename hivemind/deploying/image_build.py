@@ -57,7 +57,7 @@ async def run_build(
         try:
             async with AsyncExitStack() as stack:
                 contexts = (context, *named.values())
-                archives = [await stack.enter_async_context(each.open_archive()) for each in contexts]
+                archives = [await stack.enter_async_context(each.stream_tar_archive()) for each in contexts]
                 running: AbstractAsyncContextManager[AsyncIterator[bytes]]
                 if options_in_body:
                     body = _BuildRequestBody(_encode_json_line(wanted) + first, archives)

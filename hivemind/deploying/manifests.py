@@ -15,7 +15,7 @@ from hivemind.deploying.input_files import URL_PREFIXES, download, read
 @contextmanager
 def limit_total_document_size() -> Iterator[None]:
     """Apply one shared size limit to all files that are read inside the block. Raises InvalidInput."""
-    from consensus.model.expansion import TooLarge, limit_document_expansion
+    from consensus.model.expansion_limits import TooLarge, limit_document_expansion
 
     try:
         with limit_document_expansion("aliases and variables"):
@@ -41,12 +41,12 @@ def read_documents(given: str) -> Iterator[Any]:
 
     from api.formats import go_yaml
     from consensus.encoding import bounded_yaml
-    from consensus.model.expansion import TooLarge
+    from consensus.model.expansion_limits import TooLarge
 
     try:
         data = download(given, "--file") if given.startswith(URL_PREFIXES) else read(file)
         text = decode_file(data)
-        bounded_yaml.check_spaces(text)
+        bounded_yaml.refuse_no_break_spaces(text)
         documents = list(go_yaml.load_all(text))
     except OSError as error:
         raise InvalidInput(f"{given}: {error.strerror}") from error

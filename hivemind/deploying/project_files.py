@@ -18,24 +18,24 @@ from hivemind.deploying.connection import Connection, fetch_all_rows
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.events import DeployWarning, Notice, Report
 from hivemind.deploying.generated_project import (
-    advise_failed_build,
     describe_detected_settings,
-    explain_missing_databases,
     generate_compose_project,
+    hint_variables_withheld_from_build,
     list_dev_compose_warnings,
     list_env_file_warnings,
     reject_chart_or_manifests,
+    warn_of_unset_database_urls,
 )
 from hivemind.deploying.input_files import read
-from hivemind.deploying.sops import Keyring
-from hivemind.deploying.stack_inputs import StackInputs, fetch_stack_variables
+from hivemind.deploying.sops import SopsKeyring
+from hivemind.deploying.stack_inputs import StackVariablesResponse, fetch_stack_variables
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
     from hivemind.client._async.requests import AsyncRequests
 
 
-class ApplicationOptions(Struct, frozen=True, kw_only=True):
+class BuildWithoutComposeOptions(Struct, frozen=True, kw_only=True):
     """Options for building the working directory as an application, without a compose file.
 
     Attributes:
@@ -63,11 +63,11 @@ def read_project(
     target: str = "",
     environment: Mapping[str, str] = os.environ,
     read_file: Callable[[Path], bytes] = read,
-    keyring: Keyring | None = None,
+    keyring: SopsKeyring | None = None,
     check: Callable[[Project, Path], Project] = lambda project, folder: project,
     variables: Mapping[str, str] = {},
     secret_values: Mapping[str, str] = {},
-    application: ApplicationOptions = ApplicationOptions(),  # noqa: B008
+    application: BuildWithoutComposeOptions = BuildWithoutComposeOptions(),  # noqa: B008
 ) -> tuple[Project, dict[str, Any]]:
     """Load a compose project. Return it with its local files embedded, and its source files as written.
 
@@ -79,17 +79,17 @@ def read_project(
     treat like stack variables: if there is no ``.env``, they are passed on to the services. For `secret_values`, see
     `load`. Raises InvalidInput.
     """
-    from api.formats.compose.loader.build_secrets import drop_build_secrets, make_secret_readers
+    from api.formats.compose.loader.build_secrets import drop_build_only_secrets, make_build_secret_readers
     from api.formats.compose.loader.errors import ComposeError
     from api.formats.compose.loader.loading import FILE_NAMES, find_project_name, load, read_project_variables
     from api.formats.compose.loader.local_files import embed_local_files
-    from api.formats.compose.loader.mount_layout import list_local_mounts
-    from api.formats.compose.loader.sources import collect_sources
+    from api.formats.compose.loader.mount_layout import list_project_bind_mounts
+    from api.formats.compose.loader.source_files import collect_source_files
     from api.views.stack import FOLDER_LABEL
     from hivemind.deploying.decrypted_variables import add_decrypted_variables
 
     contents: dict[Path, bytes] = {}
-    keyring = keyring or Keyring.from_environment(environment)
+    keyring = keyring or SopsKeyring.from_environment(environment)
     decrypt = keyring.open
 
     def remembered(path: Path) -> bytes:
@@ -107,7 +107,7 @@ def read_project(
     try:
         is_build = application.is_certain or application.is_chosen
         chosen = [] if is_build else list(files) or find_default_compose_files(environment)
-        here, inputs, generated = Path.cwd(), StackInputs(), None
+        here, inputs, generated = Path.cwd(), StackVariablesResponse(), None
         if not chosen:
             name = name or derive_stack_name(here)
         elif connection is not None:
@@ -132,7 +132,7 @@ def read_project(
             chosen = [here / FILE_NAMES[0]]
             generated = generate_compose_project(name, here, read_for_detection, inputs, variables, secret_values)
             if connection is not None and not application.may_replace:
-                _refuse_replacing_stack(connection, name, inputs)
+                _reject_generated_over_own_files(connection, name, inputs)
             contents[chosen[0]] = generated.compose.encode()
             for line in describe_detected_settings(name, generated, inputs.build):
                 report(Notice(line))
@@ -143,7 +143,7 @@ def read_project(
             unset = set(inputs.unset_database_urls).difference(variables, of_file)
             overridden = {*inputs.variables, *(variables if application.is_certain else ())}
             from_env = list_env_file_warnings(name, of_file, of_file.keys() - overridden)
-            for warning in (*generated.warnings, *from_env, *explain_missing_databases(name, here, unset)):
+            for warning in (*generated.warnings, *from_env, *warn_of_unset_database_urls(name, here, unset)):
                 report(DeployWarning(warning))
         passed_on = [each for each in variables if each not in inputs.variables and re.fullmatch(r"[\w.-]+", each)]
         if passed_on and (ignores_env or not os.path.lexists(dot_env)):
@@ -166,7 +166,7 @@ def read_project(
                 report(DeployWarning(warning))
         folder, volumes = Path(os.path.abspath(chosen[0])).parent, []
         project = check(add_decrypted_variables(project, folder, contents, keyring), folder)
-        if connection is not None and any(list_local_mounts(project, folder)):
+        if connection is not None and any(list_project_bind_mounts(project, folder)):
             if ".." in chosen[0].parts and _has_bind_mount_under(connection, project.name, folder):
                 # Older versions treated the folder of `-f ../compose.yaml` as a host path on the nodes, so the data is
                 # there.
@@ -175,14 +175,16 @@ def read_project(
         are_folders = {each["name"]: FOLDER_LABEL in each["labels"] for each in volumes}
         in_place = [each["name"] for each in volumes if each["type"] == "hostpath"]
         embedded = embed_local_files(
-            drop_build_secrets(project), folder, are_folders, in_place=in_place, open_secret=decrypt
+            drop_build_only_secrets(project), folder, are_folders, in_place=in_place, open_secret=decrypt
         )
-        project = replace(embedded, build_secrets=make_secret_readers(project, decrypt))
+        project = replace(embedded, build_secrets=make_build_secret_readers(project, decrypt))
         if generated is not None:
             # Use `build_secrets`, because the stack's variables do not include the URLs of added databases.
             readers = {key: partial(str.encode, text) for key, text in inputs.build_secrets.items()}
-            project = replace(project, build_secrets=readers, build_advice=advise_failed_build(project.name, generated))
-        source = collect_sources(
+            project = replace(
+                project, build_secrets=readers, build_advice=hint_variables_withheld_from_build(project.name, generated)
+            )
+        source = collect_source_files(
             project, chosen, contents, environment=environment, env_files=env_files, profiles=profiles
         )
     except ComposeError as error:
@@ -192,13 +194,13 @@ def read_project(
     return project, source
 
 
-def _refuse_replacing_stack(connection: Connection, stack: str, inputs: StackInputs) -> None:
+def _reject_generated_over_own_files(connection: Connection, stack: str, inputs: StackVariablesResponse) -> None:
     """Raise InvalidInput if a generated project would replace a stack that was deployed from its own files.
 
     This stops a missing compose file from reducing a stack to a single service.
     """
     is_unknown = inputs.has_own_files is None
-    if fetch_all_rows(connection.in_namespace(stack), "/apps", "apps") if is_unknown else inputs.has_own_files:
+    if fetch_all_rows(connection.with_namespace(stack), "/apps", "apps") if is_unknown else inputs.has_own_files:
         raise InvalidInput(
             f"stack {stack} was deployed from files that this folder lacks, so building the folder would replace its"
             " services: bring the files back, or confirm with --prune"
@@ -210,7 +212,7 @@ def _refuse_replacing_stack(connection: Connection, stack: str, inputs: StackInp
 
 def _has_bind_mount_under(connection: Connection, stack: str, folder: Path) -> bool:
     """Return whether a deployed service bind-mounts a host path under `folder`."""
-    own = connection.in_namespace(stack)
+    own = connection.with_namespace(stack)
 
     async def fetch_binds(client: AsyncRequests, names: Sequence[str]) -> list[dict[str, Any]]:
         apps = [await client.get(f"/apps/{path_part(name)}") for name in names]
@@ -222,4 +224,4 @@ def _has_bind_mount_under(connection: Connection, stack: str, folder: Path) -> b
 
 def fetch_volumes(connection: Connection, stack: str) -> list[dict[str, Any]]:
     """Return the volumes of a stack. Raises ClientError."""
-    return fetch_all_rows(connection.in_namespace(stack), "/volumes", "volumes")
+    return fetch_all_rows(connection.with_namespace(stack), "/volumes", "volumes")

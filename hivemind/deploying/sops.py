@@ -36,7 +36,7 @@ class Undecryptable(Exception):
     """A file cannot be decrypted. The message gives the reason, and never includes a value."""
 
 
-class Keyring(Struct, frozen=True):
+class SopsKeyring(Struct, frozen=True):
     """The age keys with which a deploy decrypts SOPS files, and a record of what was decrypted.
 
     Attributes:
@@ -53,7 +53,7 @@ class Keyring(Struct, frozen=True):
     decrypted: dict[Path, list[tuple[str, str]]] = field(default_factory=dict)
 
     @classmethod
-    def from_environment(cls, environment: Mapping[str, str] = os.environ) -> Keyring:
+    def from_environment(cls, environment: Mapping[str, str] = os.environ) -> SopsKeyring:
         """Create a keyring from SOPS_AGE_KEY and SOPS_AGE_KEY_FILE."""
 
         def read_keys() -> str:
@@ -68,7 +68,7 @@ class Keyring(Struct, frozen=True):
         if b"ENC[AES256_GCM," not in data:
             return data
         try:
-            return self._decrypt(path, data)
+            return self._decrypt_if_encrypted(path, data)
         except Undecryptable as error:
             raise InvalidInput(f"{path} is encrypted by SOPS, and {error}") from None
         except BadSecretFile as error:
@@ -76,7 +76,7 @@ class Keyring(Struct, frozen=True):
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
             raise InvalidInput(f"{path} is encrypted by SOPS, and damaged: try `sops decrypt` on it") from None
 
-    def _decrypt(self, path: Path, data: bytes) -> bytes:
+    def _decrypt_if_encrypted(self, path: Path, data: bytes) -> bytes:
         data = data.removeprefix(b"\xef\xbb\xbf").replace(b"\r\n", b"\n") if self._is_sops_encrypted(data) else data
         if _DOTENV.search(data):
             return self._decrypt_dotenv(path, data.decode())
@@ -92,14 +92,14 @@ class Keyring(Struct, frozen=True):
             # This file is not encrypted itself. It only embeds an encrypted file, as a chart's values may.
             return data
         [metadata, *_] = [each.pop("sops") for each in documents]
-        cipher = self._decrypt_data_key(metadata)
+        cipher = self._make_file_decryptor(metadata)
         whole = documents[0].get("data")
         is_whole = is_json and len(documents[0]) == 1 and isinstance(whole, str) and path.suffix != ".json"
         if is_whole:
             plain = cipher.decrypt_string(whole, "data:")
         else:
             plain = (decrypt_json if is_json else decrypt_yaml)(data, cipher.decrypt_scalar)
-        cipher.verify()
+        cipher.verify_checksum()
         self.decrypted[path] = [("" if is_whole else key, text) for key, text in cipher.opened]
         return plain
 
@@ -115,15 +115,15 @@ class Keyring(Struct, frozen=True):
         for name, value in pairs:
             if found := _AGE_KEY.fullmatch(name):
                 recipients.setdefault(found[1], {})[found[2]] = value
-        cipher = self._decrypt_data_key({**metadata, "age": list(recipients.values())})
+        cipher = self._make_file_decryptor({**metadata, "age": list(recipients.values())})
         opened = [
             (name, cipher.decrypt_string(value, f"{name}:")) for name, value in pairs if not name.startswith("sops_")
         ]
-        cipher.verify()
+        cipher.verify_checksum()
         self.decrypted[path] = cipher.opened
         return "".join(name + "=" + value.decode().replace("\n", "\\n") + "\n" for name, value in opened).encode()
 
-    def _decrypt_data_key(self, metadata: Mapping[str, Any]) -> _FileDecryptor:
+    def _make_file_decryptor(self, metadata: Mapping[str, Any]) -> _FileDecryptor:
         import pyrage
 
         if not (entries := metadata.get("age")):
@@ -172,7 +172,7 @@ class _FileDecryptor:
             return None
         if (kind := found[4]) == "comment":
             return kind, b""
-        plain = self._open(value, path)
+        plain = self._decrypt_value(value, path)
         self._sum.update(plain)
         text = plain.decode(errors="replace")
         if kind == "str" or (kind in ("int", "float") and len(text) >= MIN_SECRET_DIGITS):
@@ -185,11 +185,14 @@ class _FileDecryptor:
         opened = self.decrypt_scalar(value, path)
         return value.encode() if opened is None else opened[1]
 
-    def verify(self) -> None:
-        if self._open(self._metadata["mac"], self._metadata["lastmodified"]) != self._sum.hexdigest().upper().encode():
+    def verify_checksum(self) -> None:
+        if (
+            self._decrypt_value(self._metadata["mac"], self._metadata["lastmodified"])
+            != self._sum.hexdigest().upper().encode()
+        ):
             raise Undecryptable("was changed without it, as by a merge: `sops edit --ignore-mac` seals it again")
 
-    def _open(self, value: str, path: str) -> bytes:
+    def _decrypt_value(self, value: str, path: str) -> bytes:
         from cryptography.exceptions import InvalidTag
 
         if (found := _ENCRYPTED_VALUE.fullmatch(value)) is None:

@@ -17,7 +17,7 @@ from typing import Any
 import yaml
 
 from consensus.encoding import bounded_yaml
-from consensus.model.expansion import TooLarge
+from consensus.model.expansion_limits import TooLarge
 
 OpenValue = Callable[[str, str], tuple[str, bytes] | None]
 """A callback that decrypts one scalar, given its text and path.
@@ -54,12 +54,12 @@ def decrypt_json(data: bytes, open_value: OpenValue) -> bytes:
             return ends[0] + ",".join(inner + each for each in items) + indent + ends[1] if items else ends
         if type(value) is not str:
             literal = value if isinstance(value, _RawJsonNumber) else json.dumps(value)
-            open_value(_spell_for_checksum(literal), path)
+            open_value(_normalize_scalar_for_checksum(literal), path)
             return literal
         kind, plain = open_value(value, path) or ("str", value.encode())
         text = plain.decode(errors="replace")
         if kind == "float":
-            return _format_float(text, range(-6, 21), "+d")
+            return _format_float_like_go(text, range(-6, 21), "+d")
         return {"comment": "", "int": text, "bool": text.lower()}.get(kind, _quote_json_string(text))
 
     pairs = json.loads(data, object_pairs_hook=tuple, parse_int=_RawJsonNumber, parse_float=_RawJsonNumber)
@@ -88,11 +88,11 @@ def decrypt_yaml(data: bytes, open_value: OpenValue) -> bytes:
             return yaml.MappingNode(node.tag, [(key, convert(item, f"{path}{key.value}:")) for key, item in pairs])
         if isinstance(node, yaml.SequenceNode):
             return yaml.SequenceNode(node.tag, [each for item in node.value if (each := convert(item, path))])
-        text = node.value if node.style else _spell_for_checksum(node.value)
+        text = node.value if node.style else _normalize_scalar_for_checksum(node.value)
         if node.tag == f"{_TAG}binary":
             text = base64.b64decode(node.value).decode(errors="surrogateescape")
         opened = open_value(text, path)
-        return node if opened is None else _make_scalar(*opened)
+        return node if opened is None else _make_yaml_scalar_node(*opened)
 
     documents = []
     with bounded_yaml.open_loader(data, _Loader) as loader:
@@ -104,7 +104,7 @@ def decrypt_yaml(data: bytes, open_value: OpenValue) -> bytes:
     return written.encode()
 
 
-def _make_scalar(kind: str, plain: bytes) -> yaml.ScalarNode | None:
+def _make_yaml_scalar_node(kind: str, plain: bytes) -> yaml.ScalarNode | None:
     """Return the YAML node for a decrypted value, or None for a comment."""
     if kind == "comment":
         return None
@@ -114,7 +114,9 @@ def _make_scalar(kind: str, plain: bytes) -> yaml.ScalarNode | None:
         return yaml.ScalarNode(f"{_TAG}binary", base64.b64encode(plain).decode())
     style = None
     if kind in ("bool", "float"):
-        text = _YAML_SPELLINGS.get(text) or (text if kind == "bool" else _format_float(text, range(-4, 6), "+03d"))
+        text = _YAML_SPELLINGS.get(text) or (
+            text if kind == "bool" else _format_float_like_go(text, range(-4, 6), "+03d")
+        )
     elif kind not in ("int", "time"):
         if not text.replace("\n", "").isprintable():
             style = '"'
@@ -127,14 +129,14 @@ def _quote_json_string(text: str) -> str:
     return json.dumps(text, ensure_ascii=False).translate(_JSON_ESCAPES)
 
 
-def _spell_for_checksum(literal: str) -> str:
+def _normalize_scalar_for_checksum(literal: str) -> str:
     """Return an unquoted scalar in the spelling that SOPS uses for its checksum."""
     if _FLOAT.fullmatch(literal):
         return format(Decimal(repr(float(literal))).normalize(), "f")
     return _GO_SPELLINGS.get(literal, literal)
 
 
-def _format_float(text: str, plain_exponents: range, exponent_format: str) -> str:
+def _format_float_like_go(text: str, plain_exponents: range, exponent_format: str) -> str:
     """Return a decimal number as Go writes it: in scientific notation unless its exponent is in `plain_exponents`."""
     mantissa, _, exponent = format(Decimal(repr(float(text))).normalize(), "e").partition("e")
     return text if int(exponent) in plain_exponents else f"{mantissa}e{int(exponent):{exponent_format}}"

@@ -7,13 +7,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.build_settings import BuildSettings
-from consensus.model.stack_build import StackBuild
+from consensus.model.stack_build_settings import StackBuild
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.deploying.connection import Connection
 
 
-class StackInputs(Struct, frozen=True):
+class StackVariablesResponse(Struct, frozen=True):
     """The response of ``GET /stacks/NAME/variables``.
 
     `has_own_files` says whether the stack was deployed from the user's files rather than from a generated compose file.
@@ -28,7 +28,7 @@ class StackInputs(Struct, frozen=True):
     build_secrets: dict[str, str] = {}
 
 
-def fetch_stack_variables(connection: Connection, stack: str) -> StackInputs:
+def fetch_stack_variables(connection: Connection, stack: str) -> StackVariablesResponse:
     """Fetch a stack's variables and build settings. Raises ClientError.
 
     The variables include those of the stack's added databases. Secret variables are returned as references.
@@ -38,7 +38,7 @@ def fetch_stack_variables(connection: Connection, stack: str) -> StackInputs:
     except ApiError as error:
         # Older nodes lack the route. The deploy itself reports an invalid name or a missing permission.
         if error.status in (400, 403, 404):
-            return StackInputs()
+            return StackVariablesResponse()
         raise
-    inputs = msgspec.convert(answer, StackInputs)
+    inputs = msgspec.convert(answer, StackVariablesResponse)
     return replace(inputs, variables=answer.get("database_variables", {}) | inputs.variables)

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from hivemind.client.errors import ApiError
 from hivemind.deploying.errors import DeployError
-from hivemind.deploying.older_nodes import is_stack_deploy_unsupported
+from hivemind.deploying.older_node_fallbacks import is_stack_deploy_unsupported
 
 Response = dict[str, Any]
 Send = Callable[[dict[str, Any]], Response]
@@ -56,12 +56,12 @@ class SubmittedDeploy(Struct, frozen=True):
         number: int | None = self.response.get("deploy")
         return number
 
-    def list_irreversible_edits(self) -> list[str]:
+    def warn_of_irreversible_volume_edits(self) -> list[str]:
         """Return a warning for each volume whose edits a rollback would not undo."""
         volumes = (each for each in self.response["objects"] if (each["kind"], each["change"]) == ("volume", "update"))
         return [f"volume {each['name']} keeps the files and settings that this deploy has given it" for each in volumes]
 
-    def merge_deferred(self) -> Response:
+    def merge_deferred_changes(self) -> Response:
         """Return the response with its `deferred` changes merged into `objects`."""
         if not self.response.get("deferred"):
             return self.response
@@ -72,7 +72,7 @@ class SubmittedDeploy(Struct, frozen=True):
         return {**self.response, "objects": list(objects.values()), "deferred": []}
 
 
-def submit(
+def submit_deploy(
     stack: str, send: Send, mode: DeployMode, *, restart: Sequence[str] = (), has_stages: bool = True
 ) -> SubmittedDeploy:
     """Submit a deploy. Raises ClientError, or DeployError if the cluster is too old for `mode`.

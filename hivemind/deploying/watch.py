@@ -11,8 +11,8 @@ import trio
 from hivemind.client.answers import RETRYABLE, Response, typed
 from hivemind.client.continuity import read_index
 from hivemind.client.errors import ApiError, ServerUnreachable, UntrustedServer
+from hivemind.deploying.deploy_status import StackDeploy, make_deploys_api_path
 from hivemind.deploying.events import Notice, Report
-from hivemind.deploying.stack_deploy import StackDeploy, make_deploys_path
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -43,7 +43,7 @@ async def watch_deploy(
     Raises:
         ClientError: the cluster rejects the request, or is unavailable when the timeout expires.
     """
-    path, milestones = make_deploys_path(stack, number), set[tuple[object, ...]]()
+    path, milestones = make_deploys_api_path(stack, number), set[tuple[object, ...]]()
     last: Response | None = None
     deploy: StackDeploy | None = None
     outage: ApiError | ServerUnreachable | None = None
@@ -51,7 +51,7 @@ async def watch_deploy(
     with trio.move_on_after(max(timeout_s, _FIRST_RESPONSE_S)) as waiting:
         while True:
             try:
-                response = await _poll(client, path, last)
+                response = await _long_poll_deploy(client, path, last)
             except (ApiError, ServerUnreachable) as error:
                 if not _is_temporary_error(client, error):
                     raise
@@ -64,7 +64,7 @@ async def watch_deploy(
             if response is not None:
                 last, deploy = response, typed(response.data, StackDeploy)
                 on_change(deploy)
-                if deploy.is_final or deploy.paused:
+                if deploy.is_final or deploy.paused_services:
                     return deploy
                 if not (reached := _list_progress_markers(deploy)) <= milestones:
                     milestones |= reached
@@ -78,7 +78,7 @@ async def watch_deploy(
     return deploy
 
 
-async def _poll(client: Client, path: str, last: Response | None) -> Response | None:
+async def _long_poll_deploy(client: Client, path: str, last: Response | None) -> Response | None:
     """Long-poll for a response that differs from `last`.
 
     Return None if nothing changes within `_LONG_POLL_TIMEOUT_S`.

@@ -14,12 +14,12 @@ import trio
 
 from api.routes.audit import make_audit_item
 from consensus.commands import MarkAuditExport
-from consensus.log.features import EXPORTED_AUDIT
+from consensus.log.feature_levels import EXPORTED_AUDIT
 from consensus.model.audit import AUDIT_EXPORT, AuditRecord, ExportMark
 from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.exports.delivery import Delivery
+from hivemind.exports.delivery import RetryingDelivery
 from hivemind.exports.log_lines import LogChunk, LogOrigin, LogPosition
 from hivemind.exports.log_shipper import LogShipper
 from runtime.container_access import LogLine
@@ -41,16 +41,16 @@ class AuditExport:
         self._proposer = proposer
         self.while_leading = while_leading
 
-    async def send(self, courier: LogShipper, delivery: Delivery, begin_s: float) -> None:
+    async def send(self, courier: LogShipper, delivery: RetryingDelivery, begin_s: float) -> None:
         """Export the records from the Unix time `begin_s` onwards, until cancelled."""
         while self._fsm.state.feature_level < EXPORTED_AUDIT:
-            await self._fsm.watch.wait_past(self._fsm.watch.index)
+            await self._fsm.watch.wait_past_index(self._fsm.watch.index)
         mark = self._fsm.state.export_marks.get(AUDIT_EXPORT)
         last = 0 if mark is None else mark.number
         is_resumed = mark is not None and mark.begin_s == begin_s
         while True:
             while self._fsm.state.next_audit_number <= last + 1:
-                await self._fsm.watch.wait_past(self._fsm.watch.index)
+                await self._fsm.watch.wait_past_index(self._fsm.watch.index)
             state = self._fsm.state
             # The retained records are numbered consecutively.
             first = max(last + 1, state.next_audit_number - len(state.audit))
@@ -58,13 +58,13 @@ class AuditExport:
                 delivery.drop(first - last - 1, "the audit log dropped records before they were sent")
             records = [state.audit[number] for number in range(first, min(first + BATCH_SIZE, state.next_audit_number))]
             if parts := [_make_log_chunk(record) for record in records if record.time_s >= begin_s]:
-                await courier.deliver(parts)
+                await courier.send_splitting_if_too_large(parts)
             last, is_resumed = records[-1].number, True
-            await self._store(ExportMark(name=AUDIT_EXPORT, number=last, begin_s=begin_s))
+            await self._store_export_position(ExportMark(name=AUDIT_EXPORT, number=last, begin_s=begin_s))
             if len(records) < BATCH_SIZE:
                 await trio.sleep(MIN_BATCH_INTERVAL_S)
 
-    async def _store(self, mark: ExportMark) -> None:
+    async def _store_export_position(self, mark: ExportMark) -> None:
         await retry_until_committed(self._proposer, MarkAuditExport(mark))
 
 

@@ -6,10 +6,10 @@ from functools import partial
 
 import trio
 
-from hivemind.exports.log_lines import LogChunk, LogOrigin, LogPosition, ResumeFilter
+from hivemind.exports.log_lines import ExportedLineFilter, LogChunk, LogOrigin, LogPosition
+from hivemind.exports.log_position_store import LogPositionStore
 from hivemind.exports.log_shipper import LogShipper
-from hivemind.exports.positions import Positions
-from runtime.container_gateway.local import NodeContainers
+from runtime.container_gateway.local_handlers import LocalContainerHandlers
 from runtime.container_gateway.logs import LogRequest
 
 BUFFER_WAIT_TIMEOUT_S = 1.0
@@ -21,7 +21,7 @@ _ROUNDING_S = 1e-5
 """A rounding margin: a float holds the engine's nanosecond timestamps only to a quarter of a microsecond."""
 
 
-class ContainerLog:
+class ContainerLogForwarder:
     """Feeds one container's log to the log shipper.
 
     If nothing has been exported for the container yet, lines from before `begin_s` are skipped.
@@ -33,9 +33,9 @@ class ContainerLog:
     def __init__(
         self,
         origin: LogOrigin,
-        containers: NodeContainers,
+        containers: LocalContainerHandlers,
         courier: LogShipper,
-        positions: Positions,
+        positions: LogPositionStore,
         *,
         begin_s: float,
     ) -> None:
@@ -46,7 +46,7 @@ class ContainerLog:
         self._position = positions.get(origin.id) or LogPosition(begin_s, 0)
         self.behind = False
 
-    async def read(self) -> None:
+    async def forward_until_end(self) -> None:
         """Forward the log to the shipper until it ends. Raises GatewayError."""
         while not await self._forward_lines():
             self.behind = True
@@ -55,14 +55,14 @@ class ContainerLog:
 
     async def _forward_lines(self) -> bool:
         """Forward lines from the current position. Return True if the log ended, or False if the buffer was full."""
-        resumed = ResumeFilter(self._position)
+        resumed = ExportedLineFilter(self._position)
         since_s = self._position.time_s - _ROUNDING_S
         async with self._containers.logs(LogRequest(task_id=self._origin.id, since_s=since_s, follow=True)) as batches:
             async for batch in batches:
-                lines = resumed.unread(batch)
+                lines = resumed.skip_exported_lines(batch)
                 if not lines:
                     continue
-                after = self._position.after(lines)
+                after = self._position.advance_past(lines)
                 with trio.move_on_after(BUFFER_WAIT_TIMEOUT_S) as waiting:
                     part = LogChunk(self._origin, self._position, lines)
                     await self._courier.give(part, partial(self._positions.put, self._origin.id, after))

@@ -38,7 +38,7 @@ class _TracedContainer(Struct):
     ends_s: list[float]
 
 
-class ContainerSpans:
+class ContainerStartupTracer:
     """Creates spans for the startup of this node's containers.
 
     Args:
@@ -104,7 +104,7 @@ class ContainerSpans:
             self._containers[task_id] = _TracedContainer(request, task, [self._now_s()])
 
     @catch_and_report("traces of containers")
-    def note(self, task_id: str, status: TaskStatus) -> None:
+    def on_status_change(self, task_id: str, status: TaskStatus) -> None:
         """Record a status change of a container on this node, and emit its spans once it serves or has ended."""
         container = self._containers.get(task_id)
         if container is None:
@@ -118,7 +118,7 @@ class ContainerSpans:
     def _emit_spans(self, container: _TracedContainer, status: TaskStatus, now_s: float) -> None:
         task, request = container.task, container.request.span
         whole = SpanId(request.trace, self._rng.randbytes(8))
-        error = "" if status.serves else status.message or f"the container is {status.state.word}"
+        error = "" if status.serves else status.message or f"the container is {status.state.api_name}"
         about = {"container.name": task.name, "container.id": task.id, "host.name": self._node_id}
         begin_s = min(task.created_at_s, now_s)
         self._keep(

@@ -42,7 +42,7 @@ class RejectedItems(Struct, frozen=True):
     reason: str = ""
 
 
-class Delivery:
+class RetryingDelivery:
     """Retries the requests of one export, and tracks its counters and errors.
 
     Attributes:
@@ -89,7 +89,7 @@ class Delivery:
             except TargetAway as error:
                 self._record_failure(str(error))
                 # Add jitter, so that the cluster's nodes do not all retry at the same moment.
-                await trio.sleep(max(error.retry_after_s, pauses.next_s() * self._rng.uniform(0.5, 1.0)))
+                await trio.sleep(max(error.retry_after_s, pauses.next_delay_s() * self._rng.uniform(0.5, 1.0)))
                 continue
             except TargetRefuses as error:
                 if divisible and isinstance(error, RequestTooLarge):

@@ -7,7 +7,7 @@ from typing import Protocol
 
 from api.interfaces.exports import ExportName, ExportStatus
 from consensus.model.alert_receiver import AlertReceiver
-from runtime.peers.nodes import NOTHING, Nodes, Service
+from runtime.peers.rpc import NOTHING, NodeRpc, Service
 
 STATUS = Service("export.status", NOTHING, list[ExportStatus], timeout_s=5.0, envelope="")
 TEST_RECEIVER = Service("export.test_receiver", AlertReceiver, str, timeout_s=40.0, envelope="")
@@ -21,12 +21,12 @@ class Export(Protocol):
 class PushExport(Export, Protocol):
     """An export that pushes items to a target, as opposed to being scraped."""
 
-    async def test(self) -> str:
+    async def send_test_item(self) -> str:
         """Send a test item now. Return the error message, or "" if the target accepted it."""
         ...
 
 
-class Exports:
+class ExportsGateway:
     """Gives the API access to the exports of all nodes.
 
     Args:
@@ -38,7 +38,7 @@ class Exports:
 
     def __init__(
         self,
-        nodes: Nodes,
+        nodes: NodeRpc,
         listeners: Sequence[Export],
         senders: Mapping[ExportName, PushExport],
         test_receiver: Callable[[AlertReceiver], Awaitable[str]],
@@ -52,7 +52,7 @@ class Exports:
         nodes.serve(STATUS, self._serve_status)
         nodes.serve(TEST_RECEIVER, test_receiver)
 
-    def here(self) -> list[ExportStatus]:
+    def list_local_statuses(self) -> list[ExportStatus]:
         """Return the status of each of this node's exports."""
         return [export.status() for export in self._local]
 
@@ -62,7 +62,7 @@ class Exports:
 
     async def test(self, name: ExportName) -> str:
         """Send a test item from this node. Return the error message, or "" if the target accepted it."""
-        return await self._senders[name].test()
+        return await self._senders[name].send_test_item()
 
     async def test_receiver(self, receiver: AlertReceiver) -> str:
         """Send a test alert from the leader. Return the error message, or "" if the receiver accepted it.
@@ -72,4 +72,4 @@ class Exports:
         return await self._nodes.call(self._leader() or self._nodes.node_id, TEST_RECEIVER, receiver)
 
     async def _serve_status(self, request: None) -> list[ExportStatus]:
-        return self.here()
+        return self.list_local_statuses()

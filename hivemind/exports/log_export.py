@@ -18,23 +18,23 @@ import structlog
 import trio
 
 from api.interfaces.exports import ExportStatus
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.observability_settings import LoggingSettings
 from consensus.model.setting import read_settings_section
 from consensus.model.task import NETWORK_HOLDER, Task, TaskState, TaskStatus
-from consensus.queries.security.owners import explain_stopped_delegate
+from consensus.queries.security.owner_authorization import explain_stopped_delegate
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports.audit_export import AuditExport
-from hivemind.exports.container_log import ContainerLog
-from hivemind.exports.delivery import Delivery, TargetAway, TargetRefuses
+from hivemind.exports.container_log import ContainerLogForwarder
+from hivemind.exports.delivery import RetryingDelivery, TargetAway, TargetRefuses
 from hivemind.exports.log_lines import START, LogChunk, LogOrigin
+from hivemind.exports.log_position_store import LogPositionStore
 from hivemind.exports.log_shipper import LogShipper
 from hivemind.exports.log_targets import open_log_target
-from hivemind.exports.positions import Positions
 from hivemind.exports.reconfiguration import run_export_unless_suspended
 from runtime import labels
 from runtime.container_access import ContainerGone, GatewayError, LogLine
-from runtime.container_gateway.local import NodeContainers
+from runtime.container_gateway.local_handlers import LocalContainerHandlers
 from runtime.supervision.restarts import run_with_restarts
 
 log = structlog.get_logger()
@@ -56,7 +56,7 @@ class DaemonLogBuffer(Protocol):
 
     def close(self) -> None: ...
 
-    def take(self) -> list[tuple[str, LogLine]]:
+    def drain_lines(self) -> list[tuple[str, LogLine]]:
         """Remove and return the captured lines, each with its level."""
         ...
 
@@ -75,7 +75,7 @@ class LogExport:
         self,
         node_id: str,
         fsm: StateMachine,
-        containers: NodeContainers,
+        containers: LocalContainerHandlers,
         daemon: DaemonLogBuffer,
         audit: AuditExport,
         *,
@@ -91,8 +91,8 @@ class LogExport:
         self._audit = audit
         self._login = login
         self._now_s = now_s
-        self._positions = Positions(folder / "log-positions.json")
-        self._delivery = Delivery("logging", rng)
+        self._positions = LogPositionStore(folder / "log-positions.json")
+        self._delivery = RetryingDelivery("logging", rng)
 
     def _get_settings(self) -> LoggingSettings:
         return read_settings_section(self._fsm.state.settings, LoggingSettings)
@@ -106,7 +106,7 @@ class LogExport:
     def _explain_suspension(self) -> str:
         return explain_stopped_delegate(self._fsm.state, "export", "logging", self._now_s())
 
-    async def test(self) -> str:
+    async def send_test_item(self) -> str:
         """Send a test line. Return the error message, or "" if the target accepted it."""
         settings = self._get_settings()
         origin = LogOrigin(node=self._node_id, container=DAEMON, id=f"{DAEMON}-test", level="info")
@@ -121,12 +121,14 @@ class LogExport:
     async def run(self) -> None:
         """Export logs until cancelled."""
         await trio.to_thread.run_sync(self._positions.load)
-        await run_export_unless_suspended(self._fsm, self._get_settings, self._explain_suspension, self._export)
+        await run_export_unless_suspended(
+            self._fsm, self._get_settings, self._explain_suspension, self._export_with_settings
+        )
 
-    async def _export(self, settings: LoggingSettings) -> None:
+    async def _export_with_settings(self, settings: LoggingSettings) -> None:
         endpoint = self._fsm.state.settings.get("logging.endpoint")
         if not settings.endpoint or endpoint is None:  # None: the export was turned off in the meantime.
-            self._positions.forget()
+            self._positions.clear_and_delete_file()
             return
         async with (
             open_log_target(settings, lambda: self._read_credentials_secret(settings)) as target,
@@ -135,12 +137,12 @@ class LogExport:
             courier = LogShipper(target, self._delivery)
             nursery.start_soon(self._positions.run)
             nursery.start_soon(courier.run)
-            nursery.start_soon(self._send_daemon_log, courier, settings.level)
-            audit = partial(self._audit.while_leading, partial(self._send_audit, settings, endpoint.set_at_s))
+            nursery.start_soon(self._export_daemon_log, courier, settings.level)
+            audit = partial(self._audit.while_leading, partial(self._export_audit_log, settings, endpoint.set_at_s))
             nursery.start_soon(run_with_restarts, "the audit log", audit)
             await self._start_log_readers(courier, nursery, endpoint.set_at_s)
 
-    async def _send_audit(self, settings: LoggingSettings, begin_s: float, _term: int) -> None:
+    async def _export_audit_log(self, settings: LoggingSettings, begin_s: float, _term: int) -> None:
         """Export the audit log over a separate connection.
 
         That way, audit records do not queue behind container logs, and sending stops when this node loses leadership.
@@ -148,12 +150,12 @@ class LogExport:
         async with open_log_target(settings, lambda: self._read_credentials_secret(settings)) as target:
             await self._audit.send(LogShipper(target, self._delivery), self._delivery, begin_s)
 
-    async def _send_daemon_log(self, courier: LogShipper, level: str) -> None:
+    async def _export_daemon_log(self, courier: LogShipper, level: str) -> None:
         self._daemon.open(level)
         try:
             while True:
                 await trio.sleep(DAEMON_BATCH_INTERVAL_S)
-                for word, rows in itertools.groupby(self._daemon.take(), key=lambda row: row[0]):
+                for word, rows in itertools.groupby(self._daemon.drain_lines(), key=lambda row: row[0]):
                     origin = LogOrigin(node=self._node_id, container=DAEMON, id=f"{DAEMON}-{self._node_id}", level=word)
                     await courier.give(LogChunk(origin, START, [line for _, line in rows]), lambda: None)
         finally:
@@ -175,12 +177,14 @@ class LogExport:
                     origin = self._make_log_origin(task, name)
                     present.add(origin.id)
                     if origin.id not in known:
-                        log_ = ContainerLog(origin, self._containers, courier, self._positions, begin_s=begin_s)
-                        follow = partial(self._follow, task, name, log_)
+                        log_ = ContainerLogForwarder(
+                            origin, self._containers, courier, self._positions, begin_s=begin_s
+                        )
+                        follow = partial(self._export_container_log, task, name, log_)
                         nursery.start_soon(run_with_restarts, f"container {origin.container}", follow)
             known = present
             self._positions.keep_only(present)
-            await self._fsm.watch.wait_past(index)
+            await self._fsm.watch.wait_past_index(index)
             await trio.sleep(MIN_SCAN_INTERVAL_S)
 
     def _make_log_origin(self, task: Task, name: str) -> LogOrigin:
@@ -188,16 +192,16 @@ class LogExport:
             node=self._node_id,
             container=f"{task.name}/{name}" if name else task.name,
             id=labels.side_container_id(task.id, name) if name else task.id,
-            namespace=self._fsm.state.resolve_spec(task).namespace,
-            app=short(task.app),
+            namespace=self._fsm.state.resolve_task_spec(task).namespace,
+            app=strip_namespace(task.app),
         )
 
-    async def _follow(self, task: Task, name: str, log_: ContainerLog) -> None:
+    async def _export_container_log(self, task: Task, name: str, log_: ContainerLogForwarder) -> None:
         """Export a container's log, and resume after each restart of the container."""
         seen: Task | None = task
         while seen is not None:
             try:
-                await log_.read()
+                await log_.forward_until_end()
             except ContainerGone:
                 if log_.behind:
                     self._delivery.drop(1, f"{task.name} was removed before its log was sent")

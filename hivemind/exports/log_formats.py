@@ -29,7 +29,7 @@ _SEVERITIES = {"debug": (5, 7), "info": (9, 6), "warning": (13, 4), "error": (17
 """Maps a log level to its (OTLP, syslog) severity."""
 
 
-def map_severity(origin: LogOrigin, stream: str) -> tuple[int, int]:
+def get_otlp_and_syslog_severity(origin: LogOrigin, stream: str) -> tuple[int, int]:
     """Return a line's (OTLP, syslog) severity.
 
     A container's stderr output counts only as a notice, because it is often not an error.
@@ -134,7 +134,7 @@ class LokiStream(Struct, frozen=True):
     values: list[tuple[str, str]]
 
 
-def list_loki_streams(parts: Sequence[LogChunk], source: str) -> list[LokiStream]:
+def group_into_loki_streams(parts: Sequence[LogChunk], source: str) -> list[LokiStream]:
     """Group lines into one Loki stream per container and output stream. `source` is added as a label to all."""
     found: dict[tuple[LogOrigin, str], list[tuple[str, str]]] = {}
     for part in parts:
@@ -169,7 +169,7 @@ def encode_loki_push(streams: Sequence[LokiStream]) -> bytes:
 
 def encode_otlp(parts: Sequence[LogChunk], source: str) -> bytes:
     """Encode log lines as an OTLP ExportLogsServiceRequest."""
-    return b"".join(protobuf.data(1, _encode_resource_logs(part, source)) for part in parts)
+    return b"".join(protobuf.encode_length_delimited(1, _encode_resource_logs(part, source)) for part in parts)
 
 
 def _encode_resource_logs(part: LogChunk, source: str) -> bytes:
@@ -182,18 +182,20 @@ def _encode_resource_logs(part: LogChunk, source: str) -> bytes:
         "container.name": origin.container,
     }
     records = b"".join(
-        protobuf.data(
+        protobuf.encode_length_delimited(
             2,
-            protobuf.encode_fixed64(1, time_ns)
-            + protobuf.encode_varint(2, map_severity(origin, line.stream)[0])
-            + (protobuf.data(3, origin.level.encode()) if origin.level else b"")
-            + protobuf.data(5, protobuf.encode_any_value(line.text.decode("utf-8", "replace")))
+            protobuf.encode_fixed64_field(1, time_ns)
+            + protobuf.encode_varint_field(2, get_otlp_and_syslog_severity(origin, line.stream)[0])
+            + (protobuf.encode_length_delimited(3, origin.level.encode()) if origin.level else b"")
+            + protobuf.encode_length_delimited(5, protobuf.encode_any_value(line.text.decode("utf-8", "replace")))
             + protobuf.encode_attributes(6, {"log.iostream": line.stream})
-            + protobuf.encode_fixed64(11, time_ns),
+            + protobuf.encode_fixed64_field(11, time_ns),
         )
         for time_ns, _, line in part.enumerate_lines()
     )
-    return protobuf.data(1, protobuf.encode_attributes(1, resource)) + protobuf.data(2, records)
+    return protobuf.encode_length_delimited(
+        1, protobuf.encode_attributes(1, resource)
+    ) + protobuf.encode_length_delimited(2, records)
 
 
 # -- syslog
@@ -204,14 +206,14 @@ def encode_syslog(parts: Sequence[LogChunk], source: str) -> Iterator[bytes]:
     for part in parts:
         origin = part.origin
         host, app, process = (
-            _sanitize_header_field(text) for text in (origin.node, origin.app or source, origin.container)
+            _sanitize_syslog_header_field(text) for text in (origin.node, origin.app or source, origin.container)
         )
         data = (
             f'[hivemind@{_ENTERPRISE} namespace="{_escape_syslog_param(origin.namespace)}"'
             f' id="{_escape_syslog_param(origin.id)}"]'
         )
         for line in part.lines:
-            priority = 8 + map_severity(origin, line.stream)[1]  # facility 1: user-level messages
+            priority = 8 + get_otlp_and_syslog_severity(origin, line.stream)[1]  # facility 1: user-level messages
             head = (
                 f"<{priority}>1 {_format_rfc3339(to_nanoseconds(line.timestamp_s))} {host} {app[:48]}"
                 f" {process} - {data} "
@@ -234,7 +236,7 @@ def frame_syslog_messages(messages: Iterator[bytes]) -> bytes:
     return b"".join(b"%d %s" % (len(message), message) for message in messages)
 
 
-def _sanitize_header_field(text: str) -> str:
+def _sanitize_syslog_header_field(text: str) -> str:
     """Sanitise `text` for a syslog header field, which allows only printable ASCII without spaces."""
     return "".join(char if "!" <= char <= "~" else "_" for char in text)[:128] or "-"
 

@@ -16,7 +16,7 @@ class LogPosition(Struct, frozen=True, array_like=True):
     time_s: float
     count: int
 
-    def after(self, lines: LogLines) -> LogPosition:
+    def advance_past(self, lines: LogLines) -> LogPosition:
         """Return the position after `lines`, which must directly follow this position."""
         last_s = lines[-1].timestamp_s
         same = 0
@@ -30,7 +30,7 @@ class LogPosition(Struct, frozen=True, array_like=True):
 START = LogPosition(0.0, 0)
 
 
-class ResumeFilter:
+class ExportedLineFilter:
     """Skips the already exported lines when a log is reread from a position's timestamp.
 
     If the lines at the position are no longer in the log, later lines may be missing too. A notice about the gap is
@@ -42,7 +42,7 @@ class ResumeFilter:
         self._left = position.count
         self._found = False
 
-    def unread(self, lines: LogLines) -> LogLines:
+    def skip_exported_lines(self, lines: LogLines) -> LogLines:
         if self._found:
             return lines
         time_s = self._position.time_s
@@ -84,7 +84,7 @@ class LogChunk(Struct, frozen=True):
     def split_in_half(self) -> tuple[LogChunk, LogChunk]:
         """Split into two halves. Requires at least two lines."""
         first, second = self.lines[: len(self.lines) // 2], self.lines[len(self.lines) // 2 :]
-        return LogChunk(self.origin, self.start, first), LogChunk(self.origin, self.start.after(first), second)
+        return LogChunk(self.origin, self.start, first), LogChunk(self.origin, self.start.advance_past(first), second)
 
     def enumerate_lines(self) -> Iterator[tuple[int, int, LogLine]]:
         """Yield (timestamp in nanoseconds, number among lines with that timestamp, line) for each line.
@@ -108,6 +108,6 @@ def to_nanoseconds(time_s: float) -> int:
     return int(seconds) * 10**9 + round(fraction * 1e7) * 100
 
 
-def estimate_size(lines: LogLines) -> int:
+def estimate_memory_bytes(lines: LogLines) -> int:
     """Estimate the memory use of `lines`, in bytes."""
     return sum(len(line.text) for line in lines) + 200 * len(lines)

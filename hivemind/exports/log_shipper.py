@@ -10,8 +10,8 @@ from functools import partial
 import trio
 from msgspec import Struct
 
-from hivemind.exports.delivery import Delivery, RequestTooLarge
-from hivemind.exports.log_lines import LogChunk, estimate_size
+from hivemind.exports.delivery import RequestTooLarge, RetryingDelivery
+from hivemind.exports.log_lines import LogChunk, estimate_memory_bytes
 from hivemind.exports.log_targets import LogTarget
 
 MAX_BUFFERED_BYTES = 16 * 1024 * 1024
@@ -28,7 +28,7 @@ class _BufferedLines(Struct, frozen=True):
 
 
 class LogShipper:
-    def __init__(self, target: LogTarget, delivery: Delivery) -> None:
+    def __init__(self, target: LogTarget, delivery: RetryingDelivery) -> None:
         self._target = target
         self._delivery = delivery
         self._waiting: deque[_BufferedLines] = deque()
@@ -49,7 +49,7 @@ class LogShipper:
         part was not added.
         """
         await self.room()
-        size = estimate_size(part.lines)
+        size = estimate_memory_bytes(part.lines)
         self._waiting.append(_BufferedLines(part, size, taken))
         self._size += size
         self._arrived.set()
@@ -61,19 +61,19 @@ class LogShipper:
             if self._size < BATCH_BYTES:
                 await trio.sleep(BATCH_DELAY_S)
             batch = self._next_batch()
-            await self.deliver([waiting.part for waiting in batch])
+            await self.send_splitting_if_too_large([waiting.part for waiting in batch])
             for waiting in batch:
                 waiting.taken()
             self._size -= sum(waiting.size for waiting in batch)
             self._left.set()
             self._left = trio.Event()
 
-    async def deliver(self, parts: Sequence[LogChunk]) -> None:
+    async def send_splitting_if_too_large(self, parts: Sequence[LogChunk]) -> None:
         """Send `parts`, splitting them into smaller requests if the target rejects their size.
 
         Each request is retried separately, so that earlier requests are not sent again.
         """
-        size, halves = sum(estimate_size(part.lines) for part in parts), _split_in_half(parts)
+        size, halves = sum(estimate_memory_bytes(part.lines) for part in parts), _split_in_half(parts)
         if halves is None or size <= self._most_bytes:
             count = sum(len(part.lines) for part in parts)
             try:
@@ -85,7 +85,7 @@ class LogShipper:
             else:
                 return
         for half in halves or ():
-            await self.deliver(half)
+            await self.send_splitting_if_too_large(half)
 
     def _next_batch(self) -> list[_BufferedLines]:
         batch: list[_BufferedLines] = []

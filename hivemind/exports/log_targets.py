@@ -11,7 +11,7 @@ import msgspec
 import trio
 
 from consensus.model.observability_settings import LoggingSettings
-from hivemind.exports import log_formats, responses
+from hivemind.exports import log_formats, response_classification
 from hivemind.exports.delivery import RejectedItems, RequestTooLarge, TargetAway, TargetRefuses
 from hivemind.exports.http_target import HttpTarget
 from hivemind.exports.log_lines import LogChunk
@@ -37,7 +37,7 @@ async def open_log_target(settings: LoggingSettings, login: Callable[[], bytes |
         url = urlsplit(endpoint)
         port = url.port
     except ValueError as error:
-        yield InvalidTarget(f"{endpoint} is not a valid URL: {error}")
+        yield InvalidEndpointTarget(f"{endpoint} is not a valid URL: {error}")
         return
     if url.scheme.startswith("syslog"):
         target = SyslogTarget(url.scheme, url.hostname or "", port, index)
@@ -48,14 +48,14 @@ async def open_log_target(settings: LoggingSettings, login: Callable[[], bytes |
         return
     async with HttpTarget(endpoint, login, settings.tenant_id) as http:
         if url.path.rstrip("/").endswith(LOKI_PATH):
-            yield Loki(http, index)
+            yield LokiTarget(http, index)
         elif url.path.rstrip("/").endswith(OTLP_PATH):
-            yield OtlpReceiver(http, index)
+            yield OtlpTarget(http, index)
         else:
-            yield Elasticsearch(http, index)
+            yield ElasticsearchTarget(http, index)
 
 
-class InvalidTarget:
+class InvalidEndpointTarget:
     """A placeholder target for an invalid endpoint that an older version stored.
 
     Lines wait until it is corrected.
@@ -69,7 +69,7 @@ class InvalidTarget:
         raise TargetAway(self._reason)
 
 
-class Elasticsearch:
+class ElasticsearchTarget:
     def __init__(self, http: HttpTarget, index: str) -> None:
         self._http = http
         self._url = f"{http.endpoint.rstrip('/')}/_bulk"
@@ -79,18 +79,18 @@ class Elasticsearch:
         body = await trio.to_thread.run_sync(log_formats.encode_elasticsearch_bulk, parts, self._index)
         answer = await self._http.post(self._url, body, "application/x-ndjson")
         # Per-line errors arrive inside a successful response, so an error status is always about the URL or the server.
-        responses.check_export_response(self._http.endpoint, answer, final=())
+        response_classification.raise_unless_items_stored(self._http.endpoint, answer, final=())
         try:
             result = await trio.to_thread.run_sync(log_formats.parse_bulk_response, answer.content)
         except msgspec.DecodeError as error:
             raise TargetAway(f"{self._http.endpoint} is not an Elasticsearch server: {error}") from error
-        reason = f"{self._http.endpoint}: {responses.shorten_to_one_line(result.reason)}"
+        reason = f"{self._http.endpoint}: {response_classification.shorten_to_one_line(result.reason)}"
         if result.repeat:
             raise TargetAway(reason)
         return RejectedItems(result.refused, reason) if result.refused else RejectedItems()
 
 
-class Loki:
+class LokiTarget:
     """A log target for Loki's push API. `source` is added as a label to all lines."""
 
     def __init__(self, http: HttpTarget, source: str) -> None:
@@ -98,7 +98,7 @@ class Loki:
         self._source = source
 
     async def send(self, parts: Sequence[LogChunk]) -> RejectedItems:
-        streams = await trio.to_thread.run_sync(log_formats.list_loki_streams, parts, self._source)
+        streams = await trio.to_thread.run_sync(log_formats.group_into_loki_streams, parts, self._source)
         return await self._push(streams, divisible=sum(len(part.lines) for part in parts) > 1)
 
     async def _push(self, streams: Sequence[log_formats.LokiStream], *, divisible: bool = False) -> RejectedItems:
@@ -110,14 +110,16 @@ class Loki:
         endpoint = self._http.endpoint
         body = await trio.to_thread.run_sync(log_formats.encode_loki_push, streams)
         answer = await self._http.post(endpoint, body, "application/json")
-        if divisible and responses.exceeds_loki_rate(answer):
-            raise RequestTooLarge(responses.explain_response(endpoint, answer))
+        if divisible and response_classification.exceeds_loki_rate_limit(answer):
+            raise RequestTooLarge(response_classification.summarize_error_response(endpoint, answer))
         try:
-            responses.check_export_response(endpoint, answer, responses.PERMANENT_STATUSES)
+            response_classification.raise_unless_items_stored(
+                endpoint, answer, response_classification.PERMANENT_STATUSES
+            )
         except TargetRefuses as error:
             if answer.status_code != 400 or isinstance(error, RequestTooLarge):
                 raise
-            count = responses.count_loki_refusals(answer.text, len(streams))
+            count = response_classification.count_loki_rejected_lines(answer.text, len(streams))
             if count is not None or len(streams) == 1:
                 return RejectedItems(len(streams[0].values) if count is None else count, str(error))
             return RejectedItems(await self._count_rejected_lines(streams), str(error))
@@ -135,7 +137,7 @@ class Loki:
         return count
 
 
-class OtlpReceiver:
+class OtlpTarget:
     """A log target for an OTLP/HTTP receiver. `source` is the service name for the daemon's own lines."""
 
     def __init__(self, http: HttpTarget, source: str) -> None:
@@ -144,6 +146,8 @@ class OtlpReceiver:
 
     async def send(self, parts: Sequence[LogChunk]) -> RejectedItems:
         body = await trio.to_thread.run_sync(log_formats.encode_otlp, parts, self._source)
-        answer = await self._http.post(self._http.endpoint, body, responses.PROTOBUF)
-        responses.check_export_response(self._http.endpoint, answer, responses.OTLP_PERMANENT_STATUSES)
-        return responses.read_partial_success(answer)
+        answer = await self._http.post(self._http.endpoint, body, response_classification.PROTOBUF)
+        response_classification.raise_unless_items_stored(
+            self._http.endpoint, answer, response_classification.OTLP_PERMANENT_STATUSES
+        )
+        return response_classification.parse_otlp_rejected_items(answer)

@@ -25,7 +25,7 @@ RETRY_S = 10.0
 _TEXT = "text/plain; charset=utf-8"
 
 
-class MetricsPort:
+class MetricsServer:
     """Serves this node's metrics on a separate port.
 
     Args:
@@ -51,12 +51,12 @@ class MetricsPort:
 
     async def run(self) -> None:
         """Serve metrics until cancelled. If another program has the port, keep retrying without failing the daemon."""
-        await run_with_current_settings(self._fsm, self._get_settings, self._serve)
+        await run_with_current_settings(self._fsm, self._get_settings, self._serve_if_enabled)
 
     def _get_settings(self) -> MetricsSettings:
         return read_settings_section(self._fsm.state.settings, MetricsSettings)
 
-    async def _serve(self, settings: MetricsSettings) -> None:
+    async def _serve_if_enabled(self, settings: MetricsSettings) -> None:
         if settings.port:
             try:
                 await self._listen(settings)

@@ -10,16 +10,16 @@ from itertools import islice
 from typing import Any
 
 
-def encode_varint(number: int, value: int) -> bytes:
+def encode_varint_field(number: int, value: int) -> bytes:
     """Encode a field of type uint64, enum or bool."""
     return _encode_raw_varint(number << 3) + _encode_raw_varint(value)
 
 
-def encode_fixed64(number: int, value: int) -> bytes:
+def encode_fixed64_field(number: int, value: int) -> bytes:
     return _encode_raw_varint(number << 3 | 1) + value.to_bytes(8, "little")
 
 
-def data(number: int, value: bytes) -> bytes:
+def encode_length_delimited(number: int, value: bytes) -> bytes:
     """Encode a length-delimited field: bytes, a string or a nested message."""
     return _encode_raw_varint(number << 3 | 2) + _encode_raw_varint(len(value)) + value
 
@@ -27,7 +27,9 @@ def data(number: int, value: bytes) -> bytes:
 def encode_attributes(number: int, values: Mapping[str, str | int]) -> bytes:
     """Encode a repeated field of OTLP KeyValue messages, omitting empty strings."""
     return b"".join(
-        data(number, data(1, key.encode()) + data(2, encode_any_value(value)))
+        encode_length_delimited(
+            number, encode_length_delimited(1, key.encode()) + encode_length_delimited(2, encode_any_value(value))
+        )
         for key, value in values.items()
         if value != ""
     )
@@ -35,7 +37,11 @@ def encode_attributes(number: int, values: Mapping[str, str | int]) -> bytes:
 
 def encode_any_value(value: str | int) -> bytes:
     """Encode an OTLP AnyValue."""
-    return encode_varint(3, value) if isinstance(value, int) else data(1, value.encode("utf-8", "replace"))
+    return (
+        encode_varint_field(3, value)
+        if isinstance(value, int)
+        else encode_length_delimited(1, value.encode("utf-8", "replace"))
+    )
 
 
 def _encode_raw_varint(value: int) -> bytes:

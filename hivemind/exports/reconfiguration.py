@@ -8,7 +8,7 @@ from typing import TypeVar
 
 import trio
 
-from consensus.model.tls_settings import TRUSTED_CA
+from consensus.model.trusted_ca_settings import TRUSTED_CA
 from consensus.replica.state_machine import StateMachine
 from runtime.supervision.restarts import run_with_restarts
 

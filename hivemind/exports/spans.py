@@ -46,7 +46,7 @@ class Span(Struct, frozen=True, kw_only=True):
     is_request: bool = False
 
 
-def read_traceparent(header: str | None) -> tuple[SpanId, bool] | None:
+def parse_traceparent(header: str | None) -> tuple[SpanId, bool] | None:
     """Parse a W3C traceparent header into the client's span ID and its sampled flag.
 
     Returns None if the header is missing or invalid.

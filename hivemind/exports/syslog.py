@@ -46,7 +46,7 @@ class SyslogTarget:
     async def send(self, parts: Sequence[LogChunk]) -> RejectedItems:
         try:
             if self._kind:
-                await self._send_framed(parts)
+                await self._send_over_tcp(parts)
             else:
                 with trio.fail_after(TIMEOUT_S):
                     await self._send_datagrams(parts)
@@ -55,7 +55,7 @@ class SyslogTarget:
             raise TargetAway(f"syslog at {self._host}:{self._port}: {_describe_root_cause(error)}") from error
         return RejectedItems()
 
-    async def _send_framed(self, parts: Sequence[LogChunk]) -> None:
+    async def _send_over_tcp(self, parts: Sequence[LogChunk]) -> None:
         data = await trio.to_thread.run_sync(
             log_formats.frame_syslog_messages, log_formats.encode_syslog(parts, self._source)
         )
@@ -66,7 +66,7 @@ class SyslogTarget:
             with trio.fail_after(TIMEOUT_S):
                 tcp = await trio.open_tcp_stream(self._host, self._port)
             self._connection = _Connection(tcp, context, self._host)
-        await self._connection.deliver(data)
+        await self._connection.send_and_await_tcp_ack(data)
 
     async def _send_datagrams(self, parts: Sequence[LogChunk]) -> None:
         found = await trio.socket.getaddrinfo(self._host, self._port, type=socket.SOCK_DGRAM)
@@ -108,20 +108,20 @@ class _Connection:
         poll.register(self._socket.fileno(), select.POLLRDHUP)
         return bool(poll.poll(0))
 
-    async def deliver(self, data: bytes) -> None:
+    async def send_and_await_tcp_ack(self, data: bytes) -> None:
         """Send `data`, and wait until it is acknowledged. Raises OSError, BrokenResourceError and TooSlowError."""
         with trio.fail_after(TIMEOUT_S) as scope:
             for start in range(0, len(data), _CHUNK_BYTES):
                 await self.stream.send_all(data[start : start + _CHUNK_BYTES])
                 scope.deadline = trio.current_time() + TIMEOUT_S
-            left = self._count_unacknowledged()
+            left = self._count_unacknowledged_bytes()
             while left:
                 await trio.sleep(_POLL_S)
-                before, left = left, self._count_unacknowledged()
+                before, left = left, self._count_unacknowledged_bytes()
                 if left < before:
                     scope.deadline = trio.current_time() + TIMEOUT_S
 
-    def _count_unacknowledged(self) -> int:
+    def _count_unacknowledged_bytes(self) -> int:
         """Return the number of bytes that the server has not acknowledged (tcp(7), SIOCOUTQ).
 
         Raises OSError after a connection reset.

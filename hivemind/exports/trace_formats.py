@@ -23,25 +23,29 @@ _FLAG_SAMPLED = 1
 def encode_otlp(spans: Sequence[Span], service: str, node: str) -> bytes:
     """Encode spans as an OTLP ExportTraceServiceRequest."""
     resource = protobuf.encode_attributes(1, {"service.name": service, "host.name": node})
-    scope_spans = b"".join(protobuf.data(2, _encode_otlp_span(span)) for span in spans)
-    return protobuf.data(1, protobuf.data(1, resource) + protobuf.data(2, scope_spans))
+    scope_spans = b"".join(protobuf.encode_length_delimited(2, _encode_otlp_span(span)) for span in spans)
+    return protobuf.encode_length_delimited(
+        1, protobuf.encode_length_delimited(1, resource) + protobuf.encode_length_delimited(2, scope_spans)
+    )
 
 
 def _encode_otlp_span(span: Span) -> bytes:
     fields = [
-        protobuf.data(1, span.id.trace),
-        protobuf.data(2, span.id.span),
-        protobuf.data(5, span.name.encode()),
-        protobuf.encode_varint(6, _SERVER if span.is_request else _INTERNAL),
-        protobuf.encode_fixed64(7, _to_nanoseconds(span.begin_s)),
-        protobuf.encode_fixed64(8, _to_nanoseconds(span.end_s)),
+        protobuf.encode_length_delimited(1, span.id.trace),
+        protobuf.encode_length_delimited(2, span.id.span),
+        protobuf.encode_length_delimited(5, span.name.encode()),
+        protobuf.encode_varint_field(6, _SERVER if span.is_request else _INTERNAL),
+        protobuf.encode_fixed64_field(7, _to_nanoseconds(span.begin_s)),
+        protobuf.encode_fixed64_field(8, _to_nanoseconds(span.end_s)),
         protobuf.encode_attributes(9, span.attributes),
     ]
     if span.parent:
-        fields.append(protobuf.data(4, span.parent))
+        fields.append(protobuf.encode_length_delimited(4, span.parent))
     if span.error:
-        status = protobuf.data(2, span.error.encode("utf-8", "replace")) + protobuf.encode_varint(3, _STATUS_ERROR)
-        fields.append(protobuf.data(15, status))
+        status = protobuf.encode_length_delimited(
+            2, span.error.encode("utf-8", "replace")
+        ) + protobuf.encode_varint_field(3, _STATUS_ERROR)
+        fields.append(protobuf.encode_length_delimited(15, status))
     return b"".join(fields)
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from consensus.model.observability_settings import TracingSettings
-from hivemind.exports.spans import Span, SpanId, read_traceparent
+from hivemind.exports.spans import Span, SpanId, parse_traceparent
 
 
 class RequestTracer:
@@ -32,12 +32,12 @@ class RequestTracer:
         self._now_s = now_s
 
     @contextmanager
-    def request(self, name: str, traceparent: str | None) -> Iterator[str]:
+    def open_request_span(self, name: str, traceparent: str | None) -> Iterator[str]:
         settings = self._settings()
         if not settings.endpoint:
             yield ""
             return
-        client = read_traceparent(traceparent)
+        client = parse_traceparent(traceparent)
         if client is None:
             sampled, trace, parent = self._rng.random() < settings.sample_rate, self._rng.randbytes(16), b""
         else:
@@ -50,7 +50,7 @@ class RequestTracer:
             yield span
 
     @contextmanager
-    def span(self, name: str, parent: str) -> Iterator[str]:
+    def open_child_span(self, name: str, parent: str) -> Iterator[str]:
         if not parent:
             yield ""
             return

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import msgspec
 
-from api.formats.detection.description import InspectionRequest, ProjectDescription
 from api.formats.detection.inspection import describe_checkout
+from api.formats.detection.inspection_types import InspectionRequest, ProjectDescription
 from hivemind.git_deploy_worker import sandbox
-from hivemind.git_deploy_worker.paths import HOME
+from hivemind.git_deploy_worker.checkout_confinement import HOME
 
 _MAX_OUTPUT_BYTES = 4 * 1024**2
 
@@ -36,5 +36,5 @@ def main() -> None:
         output = b""
     # Limit the output's size, because the daemon that reads it has no memory limit.
     if not 0 < len(output) <= _MAX_OUTPUT_BYTES:
-        output = msgspec.msgpack.encode(ProjectDescription(problem=request.describe_limits()))
+        output = msgspec.msgpack.encode(ProjectDescription(problem=request.format_limit_exceeded_message()))
     sys.stdout.buffer.write(output)

@@ -24,12 +24,12 @@ from hivemind.client.plain import PlainClient, finished
 from hivemind.deploying.errors import DeployError
 from hivemind.exception_groups import first_error
 from hivemind.git_deploy_worker import sandbox
-from hivemind.git_deploy_worker.formats import deploy_files
-from hivemind.git_deploy_worker.paths import HOME
+from hivemind.git_deploy_worker.checkout_confinement import HOME
+from hivemind.git_deploy_worker.deploy_by_format import deploy_checkout_and_wait
 from hivemind.interruptible import run_interruptible
-from hivemind.terminal.remarks import ExitCode, warn_only_once
-from hivemind.terminal.terminal_text import escape_controls
-from runtime.pipelines.deploy_request import REASON_PREFIX, RETRY_EXIT_CODE, DeployRequest
+from hivemind.terminal.control_escaping import escape_control_sequences
+from hivemind.terminal.notes_and_exit_codes import ExitCode, suppress_repeated_warnings
+from runtime.pipelines.deploy_process_protocol import REASON_PREFIX, RETRY_EXIT_CODE, DeployRequest
 
 T = TypeVar("T")
 _MEMORY_BYTES = 4 * 1024**3
@@ -43,7 +43,7 @@ class LoopbackConnection(Struct, frozen=True):
     namespace: str
     output: str = "table"
 
-    def in_namespace(self, namespace: str) -> LoopbackConnection:
+    def with_namespace(self, namespace: str) -> LoopbackConnection:
         return replace(self, namespace=namespace)
 
     def ask(self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]]) -> T:
@@ -68,19 +68,19 @@ def main() -> None:
     os.environ.clear()
     os.environ.update(HOME=str(HOME), TMPDIR=request.scratch)
     sandbox.enter_sandbox(Path(request.checkout), Path(request.scratch), ("127.0.0.1", request.port))
-    sys.exit(deploy(LoopbackConnection(request.port, request.token, request.stack), request))
+    sys.exit(deploy_and_get_exit_code(LoopbackConnection(request.port, request.token, request.stack), request))
 
 
-def deploy(connection: LoopbackConnection, request: DeployRequest) -> int:
+def deploy_and_get_exit_code(connection: LoopbackConnection, request: DeployRequest) -> int:
     """Deploy the checkout and return the exit code, printing the reason if it fails."""
     try:
-        with warn_only_once():
-            deploy_files(connection, request)
+        with suppress_repeated_warnings():
+            deploy_checkout_and_wait(connection, request)
     except* (DeployError, ClientError, OSError) as errors:
         error = first_error(errors)
         # Strip the checkout's path, which differs in each run and means nothing to the user.
         reason = _describe_error(error).replace(f"{request.checkout}/", "").replace(request.checkout, ".")
-        click.echo(REASON_PREFIX + escape_controls(" ".join(reason.splitlines())))
+        click.echo(REASON_PREFIX + escape_control_sequences(" ".join(reason.splitlines())))
         code = RETRY_EXIT_CODE if _is_temporary_error(error) else ExitCode.GENERAL
     else:
         code = 0

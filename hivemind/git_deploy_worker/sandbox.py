@@ -18,8 +18,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
-from hivemind import own_packages
-from hivemind.git_deploy_worker.paths import ESCAPES_CHECKOUT_MESSAGE
+from hivemind import package_import_priority
+from hivemind.git_deploy_worker.checkout_confinement import ESCAPES_CHECKOUT_MESSAGE
 
 _FILE_OPEN_EVENTS = frozenset({"open", "os.listdir", "os.scandir"})
 _PROCESS_START_EVENTS = frozenset({"subprocess.Popen", "os.system", "os.exec", "os.posix_spawn", "os.fork"})
@@ -48,8 +48,8 @@ def enter_sandbox(checkout: Path, scratch: Path | None, api: tuple[str, int] | N
 
 
 def _list_program_folders() -> list[Path]:
-    top = Path(own_packages.__file__).parents[1]
-    own = [str(top / name) for name in ("hivemind", *own_packages.NAMES)]
+    top = Path(package_import_priority.__file__).parents[1]
+    own = [str(top / name) for name in ("hivemind", *package_import_priority.NAMES)]
     python = [sysconfig.get_path(name) for name in ("stdlib", "platstdlib")]
     return [Path(os.path.realpath(each)) for each in (*own, *python, *site.getsitepackages())]
 

@@ -26,7 +26,7 @@ from importlib.metadata import Distribution, PackageNotFoundError, distribution
 from pathlib import Path
 from typing import IO
 
-from hivemind.own_packages import NAMES
+from hivemind.package_import_priority import NAMES
 
 _DISTRIBUTION_NAME = "hivemind"
 _REQUIREMENT = re.compile(r"([\w.-]+)\s*(?:\[([^\]]*)\])?[^;]*(?:;(.*))?")

@@ -16,21 +16,24 @@ def script(server: str = "", join: str = "", ca: str = "") -> str:
         join: HOST:PORT of the member that admits new nodes.
         ca: the cluster's CA certificate (PEM), with which the script verifies that node.
     """
-    return fill(_template(), {"'@SERVER@'": quote(server), "'@JOIN@'": quote(join), "'@CA@'": quote(ca)})
+    return fill_placeholders(
+        _read_script_template(),
+        {"'@SERVER@'": quote_shell_word(server), "'@JOIN@'": quote_shell_word(join), "'@CA@'": quote_shell_word(ca)},
+    )
 
 
-def quote(text: str) -> str:
+def quote_shell_word(text: str) -> str:
     """Quote `text` as one shell word, always using single quotes."""
     return "'" + text.replace("'", "'\\''") + "'"
 
 
-def fill(template: str, values: Mapping[str, str]) -> str:
+def fill_placeholders(template: str, values: Mapping[str, str]) -> str:
     """Replace the placeholders in `template` in a single pass, because a value may look like a placeholder."""
     return re.sub("|".join(map(re.escape, values)), lambda found: values[found[0]], template)
 
 
 @cache
-def _template() -> str:
+def _read_script_template() -> str:
     folder = files(__package__)
     unpack = folder.joinpath("unpack.py").read_text("utf-8")
     return folder.joinpath("install.sh").read_text("utf-8").replace("@UNPACK@\n", unpack)

@@ -11,8 +11,8 @@ from enum import StrEnum
 from msgspec import Struct
 
 from runtime.peers.chunks import declare_download
-from runtime.peers.nodes import NOTHING, Service
 from runtime.peers.responses import GATEWAY_ERRORS
+from runtime.peers.rpc import NOTHING, Service
 
 
 class Method(StrEnum):

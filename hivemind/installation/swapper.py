@@ -16,12 +16,12 @@ import msgspec
 import structlog
 import trio
 
-from consensus.log import features
+from consensus.log import feature_levels
 from hivemind.installation import method, program, watcher
 from hivemind.installation.services import FETCH_PROGRAM, Installation, Swap, SwapRequest, SwapState
 from runtime import oom_scores
 from runtime.container_access import GatewayError
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
 
 log = structlog.get_logger()
 
@@ -42,7 +42,7 @@ class Swapper:
         home: the running version's folder, or None if the install script did not install it.
     """
 
-    def __init__(self, nodes: Nodes, version: str, home: Path | None) -> None:
+    def __init__(self, nodes: NodeRpc, version: str, home: Path | None) -> None:
         self._nodes = nodes
         self._version = version
         self._home = home
@@ -59,12 +59,12 @@ class Swapper:
             except OSError as error:
                 raise GatewayError(f"the files of the program cannot be read: {error}") from error
         return Installation(
-            method=method.find_method(),
+            method=method.detect_install_method(),
             version=self._version,
             digest=self._digest,
-            feature_level=features.LEVEL,
-            obstacle=await self._find_obstacle(),
-            swap=await self._read_swap(),
+            feature_level=feature_levels.LEVEL,
+            obstacle=await self._find_upgrade_blocker(),
+            swap=await self._read_swap_status(),
             installed_at_s=self._installed_at_s,
         )
 
@@ -82,9 +82,9 @@ class Swapper:
             assert self._home is not None
             try:
                 with trio.fail_after(_PREPARE_TIMEOUT_S):
-                    new = await self._prepare(self._home, request)
+                    new = await self._download_and_unpack(self._home, request)
                 arguments = [str(new.parent), new.name, self._home.name, request.digest, str(method.COMMAND)]
-                await _run_script("watcher.py", "begin", *arguments, _find_config())
+                await _run_script("watcher.py", "begin", *arguments, _find_config_path())
             except trio.TooSlowError as error:
                 raise GatewayError(
                     f"the new version was not downloaded and unpacked within {_PREPARE_TIMEOUT_S:g} s"
@@ -92,19 +92,19 @@ class Swapper:
             except OSError as error:
                 raise GatewayError(f"the new version cannot be installed: {error}") from error
             log.info("swap_begun", source=request.source, digest=request.digest, folder=str(new))
-            swap = await self._read_swap()
+            swap = await self._read_swap_status()
             if swap is None:
                 raise GatewayError("the upgrade was stopped on the machine")
             return swap
 
-    async def _find_obstacle(self) -> str:
+    async def _find_upgrade_blocker(self) -> str:
         if self._home is None:
             return "it was not installed by the install script"
         try:
-            pid = await _run("systemctl", "show", "--property", "MainPID", "--value", watcher.SERVICE)
+            pid = await _run_command("systemctl", "show", "--property", "MainPID", "--value", watcher.SERVICE)
         except (GatewayError, OSError) as error:
             return f"systemd does not run its daemon: {error}"
-        if pid != str(os.getpid()) or not _find_config():
+        if pid != str(os.getpid()) or not _find_config_path():
             return f"its daemon does not run as {watcher.SERVICE}: see `hivemind admin install-service`"
         if method.COMMAND.resolve().parent.parent != self._home.resolve():
             return f"{method.COMMAND} differs from the version that its daemon runs: restart the daemon"
@@ -112,7 +112,7 @@ class Swapper:
             return f"expected {_MIN_FREE_MIB} MiB of free space in {self._home.parent}, got {free_mib} MiB"
         return ""
 
-    async def _read_swap(self) -> Swap | None:
+    async def _read_swap_status(self) -> Swap | None:
         if self._home is None:
             return None
         try:
@@ -123,7 +123,7 @@ class Swapper:
             return None
         return msgspec.convert(record, Swap, from_attributes=True)
 
-    async def _prepare(self, home: Path, request: SwapRequest) -> Path:
+    async def _download_and_unpack(self, home: Path, request: SwapRequest) -> Path:
         """Download and unpack the new version next to the running one, and return its folder."""
         # Use an unnamed file, so that the archive is removed even if the daemon is killed.
         with tempfile.TemporaryFile(dir=home.parent) as archive:
@@ -150,7 +150,7 @@ class Swapper:
         await trio.run_process(compile_all, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=False)
         if shutil.which("restorecon"):
             # Fix the SELinux labels. systemd will not start a program with the label that the files inherited.
-            await _run("restorecon", "-R", str(new))
+            await _run_command("restorecon", "-R", str(new))
         return new
 
 
@@ -158,14 +158,14 @@ async def _verify_digest(new: Path, request: SwapRequest) -> None:
     """Raise GatewayError unless the files in `new` have the requested digest."""
     try:
         # Let the new version compute its own digest, since it may consist of different packages.
-        digest = await _run(str(new / "bin/python"), "-I", "-m", program.__name__, "--digest")
+        digest = await _run_command(str(new / "bin/python"), "-I", "-m", program.__name__, "--digest")
     except GatewayError as error:
         raise GatewayError(f"the new version does not run on this machine: {error}") from error
     if digest != request.digest:
         raise GatewayError(f"expected build {request.digest[:12]} from node {request.source}, got {digest[:12]}")
 
 
-def _find_config() -> str:
+def _find_config_path() -> str:
     """Return the config file path from the daemon's command line, as its systemd unit passes it, or ""."""
     match sys.argv[1:]:
         case ["daemon", "--config", path]:
@@ -176,10 +176,10 @@ def _find_config() -> str:
 
 async def _run_script(name: str, *arguments: str) -> str:
     """Run a script of this package with the system Python, which may have pip, as install.sh does."""
-    return await _run(str(await trio.Path(sys.executable).resolve()), "-I", str(_HERE / name), *arguments)
+    return await _run_command(str(await trio.Path(sys.executable).resolve()), "-I", str(_HERE / name), *arguments)
 
 
-async def _run(*command: str) -> str:
+async def _run_command(*command: str) -> str:
     """Run a command and return its output. Raises GatewayError with the last line of its stderr, or OSError."""
     # With NOTIFY_SOCKET set, systemctl would report its own exit status to systemd as the daemon's.
     env = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}

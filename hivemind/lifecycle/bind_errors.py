@@ -11,7 +11,7 @@ from hivemind.lifecycle.errors import StartupError
 
 
 @contextmanager
-def explain_bind_errors(purpose: str, host: str, port: int) -> Iterator[None]:
+def convert_bind_errors(purpose: str, host: str, port: int) -> Iterator[None]:
     """Convert a failure to bind `host`:`port` inside the block into a `StartupError`.
 
     `purpose` names the listener and its setting in the message.

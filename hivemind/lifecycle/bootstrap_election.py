@@ -14,18 +14,18 @@ from collections.abc import Collection, Mapping
 
 from msgspec import Struct
 
-from hivemind.peer.token import JoinToken
+from hivemind.peer.join_token import JoinToken
 
 Address = tuple[str, int]
 
 
-class IsMember(Struct, frozen=True):
+class SeedIsClusterMember(Struct, frozen=True):
     """Response: the machine belongs to a cluster, which can be joined with `token`."""
 
     token: JoinToken
 
 
-class HasNoCluster(Struct, frozen=True):
+class SeedHasNoCluster(Struct, frozen=True):
     """Response: the machine belongs to no cluster, and has the same settings as this one."""
 
 
@@ -39,33 +39,33 @@ class NoResponse(Struct, frozen=True):
     reason: str
 
 
-SeedResponse = IsMember | HasNoCluster | SettingsMismatch | NoResponse
+SeedResponse = SeedIsClusterMember | SeedHasNoCluster | SettingsMismatch | NoResponse
 
 
-class Bootstrap(Struct, frozen=True):
+class BootstrapDecision(Struct, frozen=True):
     """Decision: bootstrap a new cluster."""
 
 
-class Join(Struct, frozen=True):
+class JoinDecision(Struct, frozen=True):
     """Decision: join an existing cluster with `token`, trying `members` first."""
 
     token: JoinToken
     members: tuple[Address, ...]
 
 
-class Wait(Struct, frozen=True):
+class WaitDecision(Struct, frozen=True):
     """Decision: wait and ask again. `reason` is shown to the user."""
 
     reason: str
 
 
-class Refuse(Struct, frozen=True):
+class GiveUpDecision(Struct, frozen=True):
     """Decision: give up, because waiting cannot help. `reason` is shown to the user."""
 
     reason: str
 
 
-Decision = Bootstrap | Join | Wait | Refuse
+Decision = BootstrapDecision | JoinDecision | WaitDecision | GiveUpDecision
 
 
 def decide_bootstrap_or_join(
@@ -79,32 +79,38 @@ def decide_bootstrap_or_join(
         answers: the responses from all other entries.
     """
     for answer in answers.values():
-        if isinstance(answer, IsMember):
+        if isinstance(answer, SeedIsClusterMember):
             token = answer.token
-            return Join(token, tuple(seed for seed, other in answers.items() if other == IsMember(token)))
+            return JoinDecision(
+                token, tuple(seed for seed, other in answers.items() if other == SeedIsClusterMember(token))
+            )
     machines = sorted(set(seeds))
     majority = len(machines) // 2 + 1
     different = [seed for seed, answer in answers.items() if isinstance(answer, SettingsMismatch)]
     problems = "; ".join(
         f"{_format_address(seed)} {_describe_seed_response(answers[seed])}"
         for seed in machines
-        if _has_problem(answers, seed)
+        if _is_seed_silent_or_mismatched(answers, seed)
     )
     if len(machines) - len(different) < majority:
-        return Refuse(f"{problems}. Expected the same join and cluster_secret on all machines")
+        return GiveUpDecision(f"{problems}. Expected the same join and cluster_secret on all machines")
     if own is None:
-        return Wait(f"no cluster yet, and this machine is not listed in join: {problems or 'all others wait, too'}")
+        return WaitDecision(
+            f"no cluster yet, and this machine is not listed in join: {problems or 'all others wait, too'}"
+        )
     if own != machines[0]:
-        return Wait(f"{_format_address(machines[0])} bootstraps the cluster" + (f"; {problems}" if problems else ""))
-    unfounded = 1 + sum(isinstance(answer, HasNoCluster) for answer in answers.values())
+        return WaitDecision(
+            f"{_format_address(machines[0])} bootstraps the cluster" + (f"; {problems}" if problems else "")
+        )
+    unfounded = 1 + sum(isinstance(answer, SeedHasNoCluster) for answer in answers.values())
     if unfounded >= majority:
-        return Bootstrap()
-    return Wait(
+        return BootstrapDecision()
+    return WaitDecision(
         f"{unfounded} of {len(machines)} machines are reachable, and bootstrapping needs {majority}: {problems}"
     )
 
 
-def _has_problem(answers: Mapping[Address, SeedResponse], seed: Address) -> bool:
+def _is_seed_silent_or_mismatched(answers: Mapping[Address, SeedResponse], seed: Address) -> bool:
     return isinstance(answers.get(seed), SettingsMismatch | NoResponse)
 
 

@@ -9,14 +9,14 @@ from msgspec import Struct
 from nacl.secret import SecretBox
 
 from consensus.commands import FoundCluster
-from consensus.log import features
+from consensus.log import feature_levels
 from consensus.model.cluster import Cluster
-from consensus.model.network import Network
+from consensus.model.overlay_network import Network
 from consensus.model.user import Role, User
 from hivemind.credentials.sealing import seal, unseal
-from hivemind.peer.ca import ClusterCA, make_csr, make_key
+from hivemind.peer.ca import ClusterCA, generate_private_key_pem, make_csr
 from hivemind.peer.identity import Identity
-from hivemind.peer.token import JoinToken, make_token, secret_hash
+from hivemind.peer.join_token import JoinToken, make_token, secret_hash
 from membership import KEY_BYTES, Keyring
 
 ADMIN = "admin"
@@ -54,15 +54,15 @@ async def init_cluster(
         member_keys: another cluster's keys, so that its encrypted secrets stay readable. Empty to generate a new key.
     """
     cluster_id = secrets.token_hex(8)
-    ca = ClusterCA.make(cluster_id, now_s=now_s, any_clock=True)
-    key_pem = make_key()
+    ca = ClusterCA.generate(cluster_id, now_s=now_s, any_clock=True)
+    key_pem = generate_private_key_pem()
     member_key, *others = member_keys or (secrets.token_bytes(SecretBox.KEY_SIZE),)
     password = admin_password or secrets.token_urlsafe(_PASSWORD_BYTES)
     identity = Identity(
         node_id=node_id,
         cluster_id=cluster_id,
         key_pem=key_pem,
-        certificate_pem=ca.sign(make_csr(key_pem, node_id), node_id, now_s=now_s, any_clock=True),
+        certificate_pem=ca.sign_node_csr(make_csr(key_pem, node_id), node_id, now_s=now_s, any_clock=True),
         ca_pems=(ca.certificate_pem,),
         member_key=member_key,
         other_member_keys=tuple(others),
@@ -74,11 +74,11 @@ async def init_cluster(
         epoch=secrets.token_hex(4),
         created_at_s=now_s,
         ca_certificate_pem=ca.certificate_pem.encode(),
-        ca_key_sealed=ca.seal_key(member_key),
+        ca_key_sealed=ca.encrypt_private_key(member_key),
         token_key_sealed=seal(secrets.token_bytes(TOKEN_KEY_BYTES), member_key),
         join_secret_hash=secret_hash(secret),
         join_secret_sealed=seal(secret.encode(), member_key),
-        feature_level=features.LEVEL,
+        feature_level=feature_levels.LEVEL,
         network=network or Network(),
     )
     admin = User(
@@ -89,5 +89,5 @@ async def init_cluster(
 
 def join_token(cluster: Cluster, member_keys: Sequence[bytes]) -> JoinToken:
     """Return the token with which a new node can currently join `cluster`."""
-    ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *member_keys)
+    ca = ClusterCA.load_with_encrypted_key(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *member_keys)
     return JoinToken(ca.fingerprint, unseal(cluster.join_secret_sealed, *member_keys).decode())

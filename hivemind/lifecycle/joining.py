@@ -11,11 +11,11 @@ import trio
 from msgspec import Struct
 
 from consensus.model.node import NodeFacts
-from hivemind.observability import service_manager
-from hivemind.peer.ca import make_csr, make_key
+from hivemind.observability import systemd_notify
+from hivemind.peer.ca import generate_private_key_pem, make_csr
 from hivemind.peer.identity import Identity
-from hivemind.peer.join import request_join
-from hivemind.peer.token import JoinToken
+from hivemind.peer.join_client import request_join
+from hivemind.peer.join_token import JoinToken
 from runtime.peers.errors import PeerError, PeerIncompatible, PeerRefusal, PeerUntrusted
 
 log = structlog.get_logger()
@@ -29,7 +29,7 @@ class JoinRefused(Exception):
     """A member rejected this node, or is in a different cluster than the join token names. Retrying cannot help."""
 
 
-class Admission(Struct, frozen=True):
+class JoinAcceptance(Struct, frozen=True):
     """A member's response to a successful join request: the new node's certificate, keys and peers."""
 
     cluster_id: str
@@ -45,7 +45,7 @@ class Admission(Struct, frozen=True):
 
 async def join_cluster(
     node_id: str, facts: NodeFacts, seeds: Sequence[tuple[str, int]], token: JoinToken, *, patience_s: float = 0.0
-) -> tuple[Identity, Admission]:
+) -> tuple[Identity, JoinAcceptance]:
     """Send join requests to the seeds until a member admits this node.
 
     Name conflicts are retried for `patience_s` seconds, which gives the cluster time to declare this node's previous
@@ -54,7 +54,7 @@ async def join_cluster(
     Raises:
         JoinRefused: a member rejected the node. The message has the member's reason.
     """
-    key_pem = make_key()
+    key_pem = generate_private_key_pem()
     csr_pem = make_csr(key_pem, node_id)
     body: dict[str, Any] = {"facts": msgspec.to_builtins(facts)}
     attempt, until_s = 0, trio.current_time() + patience_s
@@ -66,7 +66,7 @@ async def join_cluster(
                 answer = await request_join(
                     seed, token, node_id=node_id, csr_pem=csr_pem, body=body, timeout_s=REQUEST_TIMEOUT_S
                 )
-                admission = msgspec.convert(answer, Admission)
+                admission = msgspec.convert(answer, JoinAcceptance)
             except PeerRefusal as error:
                 is_awaited = error.code == "conflict" and trio.current_time() < until_s
                 if error.code not in _TEMPORARY and not is_awaited:
@@ -92,6 +92,6 @@ async def join_cluster(
                 return identity, admission
         pause_s = _BACKOFF_S[min(attempt, len(_BACKOFF_S) - 1)]
         log.info("join_retry", after_s=pause_s)
-        service_manager.notify_started("waiting: no member of the cluster admits this node yet")
+        systemd_notify.notify_started("waiting: no member of the cluster admits this node yet")
         await trio.sleep(pause_s)
         attempt += 1

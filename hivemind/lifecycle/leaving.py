@@ -13,13 +13,13 @@ import structlog
 import trio
 
 from consensus.commands import RemoveNode, SetMaintenance
-from consensus.log.features import FIELDS_SINCE
-from consensus.model.operation import Step
+from consensus.log.feature_levels import FIELDS_SINCE
+from consensus.model.operation import OperationStep
 from consensus.queries.apps.stop_order import compute_max_stop_s
-from consensus.queries.network.addresses import list_transferable_addresses
-from consensus.queries.nodes.leaving import explain_last_node
-from consensus.queries.stacks.operations import RULES, describe_wait, list_node_conflicts
-from consensus.queries.volumes.volume_moves import (
+from consensus.queries.network.floating_addresses import list_transferable_addresses
+from consensus.queries.nodes.leave_checks import explain_last_node
+from consensus.queries.stacks.operation_conflicts import RULES, describe_wait, list_node_conflicts
+from consensus.queries.volumes.volume_drain_blockers import (
     DrainBlocker,
     list_drain_blockers,
     list_mirror_blockers,
@@ -30,9 +30,9 @@ from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.observability import service_manager
-from hivemind.orchestrator.volumes.groups import MountLayout
-from hivemind.orchestrator.volumes.handovers import list_free_hosts
+from hivemind.observability import systemd_notify
+from hivemind.orchestrator.volumes.group_planning import CoMountedVolumesCache
+from hivemind.orchestrator.volumes.handovers import list_nodes_for_additional_copy
 from membership import Membership
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
@@ -99,9 +99,9 @@ class LeaveHandler:
     async def run(self) -> None:
         """Wait for a request to leave, and return once the node has left the cluster."""
         await self._asked.wait()
-        while reason := await self._remove() if await self._drain() else "the node was activated":
+        while reason := await self._remove() if await self._move_work_and_data_off_node() else "the node was activated":
             log.warning("leaving_given_up", reason=reason)
-            service_manager.notify_started(f"node {self._node_id} runs")
+            systemd_notify.notify_started(f"node {self._node_id} runs")
             self._asked = trio.Event()
             await self._asked.wait()
         await self._wait_until_non_voter()
@@ -122,18 +122,18 @@ class LeaveHandler:
         await self._propose_until_committed(SetMaintenance(node_id=node_id, enable=False))
         return reason
 
-    async def _drain(self) -> bool:
+    async def _move_work_and_data_off_node(self) -> bool:
         """Move tasks, volumes, images and leadership to other nodes.
 
         Return False if a user reactivates the node while it is waiting for its volumes to move.
         """
         log.info("leaving", node=self._node_id)
-        service_manager.leaving()
+        systemd_notify.notify_leaving()
         await self._propose_until_committed(SetMaintenance(node_id=self._node_id, enable=True, drain=True))
         if not await self._wait_until_volumes_moved():
             return False
         state = self._fsm.state
-        stops_s = (compute_max_stop_s(state.resolve_spec(task)) for task in state.list_node_tasks(self._node_id))
+        stops_s = (compute_max_stop_s(state.resolve_task_spec(task)) for task in state.list_node_tasks(self._node_id))
         with trio.move_on_after(DRAIN_TIMEOUT_S + max(stops_s, default=0.0)) as scope:
             await self._wait_until_drained()
         if scope.cancelled_caught:
@@ -154,19 +154,19 @@ class LeaveHandler:
                 if (reasons := [hold.message for hold in holds]) != logged:
                     log.info("leaving_waits_for_volumes", reasons=reasons)
                     logged = reasons
-                    self._report_blocker()
-                await self._fsm.watch.wait_past(self._fsm.watch.index)
+                    self._report_leave_blocker()
+                await self._fsm.watch.wait_past_index(self._fsm.watch.index)
         finally:
             end_problem("leaving_waits")
         return True
 
-    def _report_blocker(self) -> None:
+    def _report_leave_blocker(self) -> None:
         """Report a problem if an operation keeps this node from leaving, although it does not block the node's drain.
 
         The leader alerts on drains that are blocked for long, but only this node knows that it is leaving.
         """
-        claims = list_node_conflicts(self._fsm.state, Step.LEAVE, self._node_id)
-        if claim := next((each for each in claims if each.activity not in RULES[Step.DRAIN].waits), None):
+        claims = list_node_conflicts(self._fsm.state, OperationStep.LEAVE, self._node_id)
+        if claim := next((each for each in claims if each.activity not in RULES[OperationStep.DRAIN].waits), None):
             record_problem("leaving_waits", describe_wait(claim), again_s=math.inf)
         else:
             end_problem("leaving_waits")
@@ -182,7 +182,7 @@ class LeaveHandler:
             return []
         mirrored = list_mirror_blockers(state, self._node_id)
         replaced = (hold for hold in mirrored if not hold.blocked or _has_node_for_new_mirror(state, hold.volume))
-        claims = list_node_conflicts(state, Step.LEAVE, self._node_id)
+        claims = list_node_conflicts(state, OperationStep.LEAVE, self._node_id)
         return [
             *list_drain_blockers(state, self._node_id),
             *replaced,
@@ -202,11 +202,11 @@ class LeaveHandler:
         while True:
             index = self._fsm.watch.index
             state = self._fsm.state
-            if not state.list_unfinished_tasks(self._node_id) and not list_transferable_addresses(state, self._node_id):
+            if not state.list_tasks_to_drain(self._node_id) and not list_transferable_addresses(state, self._node_id):
                 return
             if explain_last_node(state, self._node_id):
                 return  # No node could take the replicas.
-            await self._fsm.watch.wait_past(index)
+            await self._fsm.watch.wait_past_index(index)
 
     async def _transfer_leadership(self) -> None:
         """Transfer Raft leadership, because the leader that removes this node must also choose the voters afterwards.
@@ -244,7 +244,9 @@ def _has_node_for_new_mirror(state: State, volume: str) -> bool:
     yet.
     """
     group = state.volume_groups[state.group_by_volume[volume]]
-    return any(list_free_hosts(state, group, MountLayout(state).make_host_evaluator(group.volumes)))
+    return any(
+        list_nodes_for_additional_copy(state, group, CoMountedVolumesCache(state).make_host_evaluator(group.volumes))
+    )
 
 
 async def wait_until_no_containers(engine: Engine, own_labels: Mapping[str, str]) -> None:

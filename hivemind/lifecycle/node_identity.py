@@ -13,22 +13,22 @@ import trio
 
 from api.auth.weak_passwords import find_weakness
 from consensus.encoding.timestamp import format_utc
-from consensus.model.network import DEFAULT_RANGE, DEFAULT_SERVICE_RANGE, Encryption, Network
 from consensus.model.node import NodeFacts
+from consensus.model.overlay_network import DEFAULT_RANGE, DEFAULT_SERVICE_RANGE, Encryption, Network
 from hivemind.cluster import known_peers
 from hivemind.config import DaemonConfig, generate_node_id
-from hivemind.lifecycle import bootstrap, clones, post_join, seeds
-from hivemind.lifecycle.bootstrap_election import Bootstrap, Join
+from hivemind.lifecycle import bootstrap_discovery, cloned_machine_check, post_join, seed_cluster_check
+from hivemind.lifecycle.bootstrap_election import BootstrapDecision, JoinDecision
 from hivemind.lifecycle.cluster_init import ADMIN, init_cluster
 from hivemind.lifecycle.errors import StartupError
 from hivemind.lifecycle.joining import JoinRefused, join_cluster
 from hivemind.lifecycle.post_join import StartAsFounder, StartAsLearner
-from hivemind.lifecycle.seeds import NotAMember
+from hivemind.lifecycle.seed_cluster_check import NotAMember
 from hivemind.peer.identity import Identity
+from hivemind.peer.join_token import JoinToken, parse_token
 from hivemind.peer.messages import Claim
 from hivemind.peer.shared_secret_auth import derive_join_secret
-from hivemind.peer.token import JoinToken, parse_token
-from runtime.network.overlay import netlink_reader, ranges
+from runtime.network.overlay import address_ranges, netlink_reader
 from runtime.network.overlay.errors import OverlayError
 from runtime.peers.errors import IdentityBroken, IdentityMissing, TokenInvalid
 
@@ -71,7 +71,7 @@ async def obtain_identity(
         raise StartupError(
             f"name: expected {identity.node_id!r}, which {config.data_dir} belongs to, got {config.name!r}"
         )
-    await _check_peers(config, identity, boot_id, now_s())
+    await _verify_start_with_peers(config, identity, boot_id, now_s())
     may_join = bool(config.join) and (config.token is not None or config.cluster_secret is not None)
     lacks_log = not (config.data_dir / "raft").exists() and post_join.load(config.data_dir) is None
     if not identity.expired(now_s()) and not (lacks_log and may_join):
@@ -89,8 +89,8 @@ async def obtain_identity(
         "log_missing" if lacks_log else "certificate_expired", node=identity.node_id, action="joining again by token"
     )
     if config.cluster_secret is not None:
-        join_secret = await _derive_secret_in_thread(config.cluster_secret)
-        token = await bootstrap.wait_for_member_token(config, identity.node_id, join_secret)
+        join_secret = await _derive_join_secret_in_thread(config.cluster_secret)
+        token = await bootstrap_discovery.wait_for_join_token_from_member(config, identity.node_id, join_secret)
     else:
         token = _parse_configured_token(config)
     patience_s = config.restart_grace_s + _LOST_DETECTION_S if lacks_log else 0.0
@@ -99,7 +99,7 @@ async def obtain_identity(
     )
 
 
-async def _check_peers(config: DaemonConfig, identity: Identity, boot_id: str, now_s: float) -> None:
+async def _verify_start_with_peers(config: DaemonConfig, identity: Identity, boot_id: str, now_s: float) -> None:
     """Contact the known peers to verify that this node may start.
 
     Raises `StartupError` if this node is a clone, if `join` points to another cluster, or if the certificate only
@@ -110,13 +110,15 @@ async def _check_peers(config: DaemonConfig, identity: Identity, boot_id: str, n
     others = {address for name, address in stored.items() if name != identity.node_id}
     if expired:
         addresses |= others
-    met = await seeds.identify_seeds(
+    met = await seed_cluster_check.identify_seeds(
         identity, addresses - {(own, config.peer_port) for own in (config.bind, config.advertise)}
     )
     found = {each.node_id: each.address for each in met.values() if each.cluster_id == identity.cluster_id}
     nodes = found | {name: address for name, address in stored.items() if name not in found}
-    await clones.refuse_clone(identity, Claim(boot_id, config.advertise, config.peer_port), config.data_dir, nodes)
-    if expired and seeds.clock_is_ahead(met.values(), now_s):
+    await cloned_machine_check.refuse_start_if_cloned(
+        identity, Claim(boot_id, config.advertise, config.peer_port), config.data_dir, nodes
+    )
+    if expired and seed_cluster_check.clock_is_ahead(met.values(), now_s):
         raise StartupError(
             f"this machine's clock says {_format_date(now_s)}, but then the certificates of running"
             " members would have expired:"
@@ -125,7 +127,9 @@ async def _check_peers(config: DaemonConfig, identity: Identity, boot_id: str, n
     if config.join:
         try:
             # A stale token may be left in the settings, so check it only if the node knows no other members.
-            seeds.check_membership(identity, met, None if others else config.token, config.data_dir)
+            seed_cluster_check.check_node_is_in_named_cluster(
+                identity, met, None if others else config.token, config.data_dir
+            )
         except NotAMember as error:
             raise StartupError(f"join: {error}") from error
         if not (met or others or config.token):
@@ -152,14 +156,14 @@ async def _bootstrap_or_join(
                 config, node_id, facts, config.join, _parse_configured_token(config), known=False
             )
         return await found(join_secret=None)
-    join_secret = await _derive_secret_in_thread(config.cluster_secret)
+    join_secret = await _derive_join_secret_in_thread(config.cluster_secret)
     if config.join:
-        async with bootstrap.negotiate_bootstrap(config, node_id, join_secret) as decision:
+        async with bootstrap_discovery.negotiate_bootstrap(config, node_id, join_secret) as decision:
             match decision:
-                case Join(token, members):
+                case JoinDecision(token, members):
                     others = tuple(seed for seed in config.join if seed not in members)
                     return await _join_and_save_identity(config, node_id, facts, members + others, token, known=False)
-                case Bootstrap():
+                case BootstrapDecision():
                     log.info("founding", reason="the first of join, and most of the others have no cluster either")
     return await found(join_secret=join_secret)
 
@@ -172,7 +176,7 @@ def _check_admin_password(password: str | None) -> None:
         raise StartupError(f"admin_password: {weakness}")
 
 
-async def _derive_secret_in_thread(cluster_secret: str) -> str:
+async def _derive_join_secret_in_thread(cluster_secret: str) -> str:
     return await trio.to_thread.run_sync(derive_join_secret, cluster_secret)
 
 
@@ -189,7 +193,7 @@ async def _create_cluster(
         admin_password=config.admin_password,
         hash_password=hash_password,
         now_s=time.time(),
-        network=await _network(config),
+        network=await _choose_network_ranges(config),
         join_secret=join_secret,
     )
     await trio.to_thread.run_sync(post_join.save, config.data_dir, StartAsFounder(founding.command))
@@ -200,15 +204,15 @@ async def _create_cluster(
     return founding.identity
 
 
-async def _network(config: DaemonConfig) -> Network:
+async def _choose_network_ranges(config: DaemonConfig) -> Network:
     """Choose the new cluster's IP ranges: the defaults, unless they overlap with this machine's networks."""
-    own: tuple[ranges.OwnNetwork, ...] = ()
+    own: tuple[address_ranges.HostNetwork, ...] = ()
     try:
-        own = await trio.to_thread.run_sync(netlink_reader.own_networks)
+        own = await trio.to_thread.run_sync(netlink_reader.read_own_networks)
     except OverlayError as error:
         log.warning("networks_not_known", reason=str(error))
     try:
-        containers, services = ranges.choose_ranges(own, config.overlay_range, config.service_range)
+        containers, services = address_ranges.choose_ranges(own, config.overlay_range, config.service_range)
     except OverlayError as error:
         raise StartupError(str(error)) from error
     if (containers, services) != (DEFAULT_RANGE, DEFAULT_SERVICE_RANGE):

@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from consensus import durable
+from consensus import atomic_files
 from consensus.commands import FoundCluster
 
 FILE = "first-steps.msgpack"
@@ -49,7 +49,7 @@ _decoder: msgspec.msgpack.Decoder[PostJoinSteps] = msgspec.msgpack.Decoder(PostJ
 
 def save(data_dir: Path, steps: PostJoinSteps) -> None:
     """Write the steps to disk, and flush them before returning."""
-    durable.write(data_dir / FILE, msgspec.msgpack.encode(steps))
+    atomic_files.write(data_dir / FILE, msgspec.msgpack.encode(steps))
 
 
 def load(data_dir: Path) -> PostJoinSteps | None:
@@ -61,5 +61,5 @@ def load(data_dir: Path) -> PostJoinSteps | None:
     return _decoder.decode(data)
 
 
-def done(data_dir: Path) -> None:
+def mark_done(data_dir: Path) -> None:
     (data_dir / FILE).unlink(missing_ok=True)

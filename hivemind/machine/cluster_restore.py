@@ -12,16 +12,16 @@ from msgspec.structs import replace
 
 from consensus.model.backup import S3Target, Target
 from hivemind.credentials.sealing import MemberKeys
-from hivemind.machine import service
-from hivemind.node.host.data_dir import refuse_foreign_files
+from hivemind.machine import systemd_service
+from hivemind.node.host.data_dir import refuse_unrelated_files
 from hivemind.node.host.lockfile import find_daemon_pid, locked
-from hivemind.recovery import initial_state, missing_resources, restoring, unused_node
-from hivemind.recovery.cluster_plan import ClusterPlan
-from hivemind.recovery.restoring import RestoreSummary
+from hivemind.recovery import initial_state, missing_resources, restore_from_state_backup, unused_node
+from hivemind.recovery.cluster_restore_plan import ClusterRestorePlan
+from hivemind.recovery.restore_from_state_backup import RestoreSummary
 
 
 def restore_cluster(
-    plan: ClusterPlan,
+    plan: ClusterRestorePlan,
     data_dir: Path,
     target: Target,
     secret_key: str | None,
@@ -46,22 +46,24 @@ def restore_cluster(
         if isinstance(old, S3Target) and (old.endpoint, old.bucket) == (target.endpoint, target.bucket):
             target = replace(target, access_key_id=old.access_key_id, secret_key_sealed=old.secret_key_sealed)
     prepare = partial(initial_state.prepare_initial_state, plan, target, keys.seal, node_id)
-    new = restoring.bootstrap_from_backup(
+    new = restore_from_state_backup.bootstrap_from_backup(
         plan.image, node_id, plan.saved.member_keys, reset_admin=reset_admin, rehearsal=rehearsal, prepare=prepare
     )
     labels = initial_state.merge_lost_node_labels(before)
     data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-    refuse_foreign_files(data_dir)
+    refuse_unrelated_files(data_dir)
     if (pid := find_daemon_pid(data_dir)) is not None:
-        service.stop_daemon(pid)
+        systemd_service.stop_daemon(pid)
     with locked(data_dir):
-        unused_node.set_aside(data_dir)
-        restoring.write_node(new, data_dir, term=1, labels=labels)
+        unused_node.move_unused_cluster_aside(data_dir)
+        restore_from_state_backup.write_first_node(new, data_dir, term=1, labels=labels)
     lost = [
-        *missing_resources.list_unrestored(new.image.state, initial_state.list_restored_volumes(plan), plan.blobs),
+        *missing_resources.list_unrestored_resources(
+            new.image.state, initial_state.list_restored_volumes(plan), plan.blobs
+        ),
         *missing_resources.list_unrestored_host_paths(
             new.image.state, {each.host_path for own in plan.stacks for each in own.host_paths}
         ),
         *missing_resources.list_unplaceable_apps(new.image.state, {**labels, "node.id": node_id}),
     ]
-    return restoring.summarize_restore(new, plan.saved_at_s, lost)
+    return restore_from_state_backup.summarize_restore(new, plan.saved_at_s, lost)

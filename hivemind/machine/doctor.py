@@ -19,31 +19,31 @@ from pathlib import Path
 import psutil
 import trio
 
-from consensus.model.network import Encryption, OverlayMode
+from consensus.model.overlay_network import Encryption, OverlayMode
+from hivemind.advertise_address import find_interface_with_address, own_address
 from hivemind.config import DaemonConfig
-from hivemind.machine import findings, protection
-from hivemind.machine.findings import Finding, Level, Port
+from hivemind.machine import daemon_protection_check, doctor_findings
+from hivemind.machine.doctor_findings import Finding, FindingSeverity, Port
 from hivemind.machine.firewall import inspection
-from hivemind.machine.firewall.inspection import find_command
+from hivemind.machine.firewall.inspection import find_command_path
 from hivemind.node.host.lockfile import find_daemon_pid
-from hivemind.own_address import find_interface, own_address
-from hivemind.peer.join import identify_peer
+from hivemind.peer.join_client import identify_peer
 from hivemind.peer.shared_secret_auth import NO_CLUSTER_ID
 from runtime.engine.base import EngineInfo
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import EngineError
-from runtime.engine.image_store import find_image_root
+from runtime.engine.image_storage_path import find_image_storage_directory
 from runtime.network.nft import bridge_probe
 from runtime.network.overlay import wireguard
-from runtime.network.overlay.choice import choose
-from runtime.network.overlay.claim import OverlayLock
+from runtime.network.overlay.mode_selection import choose_overlay_mode
+from runtime.network.overlay.setup_lock import OverlayLock
 from runtime.node import disks
-from runtime.node.time_service import is_synchronised
+from runtime.node.time_service import is_clock_synchronised
 from runtime.peers.errors import PeerError
-from runtime.proxy.haproxy import ProxyError, find_program
+from runtime.proxy.haproxy import ProxyError, find_haproxy_binary
 from runtime.volumes.pool import support
-from runtime.volumes.pool.location import choose_directory, may_have_data
+from runtime.volumes.pool.location import get_configured_pool_directory, pool_may_exist
 
 _SYNC_SAMPLE_COUNT = 9
 _RESPONSE_TIMEOUT_S = 2.0
@@ -51,41 +51,43 @@ _RESPONSE_TIMEOUT_S = 2.0
 _DOCKER_SETTINGS = Path("/etc/docker/daemon.json")
 
 
-async def examine(config: DaemonConfig) -> list[Finding]:
+async def run_all_checks(config: DaemonConfig) -> list[Finding]:
     running = await trio.to_thread.run_sync(find_daemon_pid, config.data_dir)
     engine_findings, docker = await _check_engine(config)
     overlay = await _check_overlay(config, docker, running=running is not None)
     has_overlay = bool(docker) and config.overlay is not OverlayMode.OFF
     return [
         *(
-            _report_running_daemon(running)
+            _make_daemon_running_finding(running)
             if running is not None
-            else await trio.to_thread.run_sync(_check_ports, config)
+            else await trio.to_thread.run_sync(_check_ports_are_free, config)
         ),
-        findings.evaluate_tls(config.tls, config.bind, has_certificate=config.tls_cert is not None),
+        doctor_findings.evaluate_api_tls(config.tls, config.bind, has_certificate=config.tls_cert is not None),
         *engine_findings,
         *overlay,
-        *_check_isolation(config, docker, running=running is not None),
+        *_check_bridge_netfilter(config, docker, running=running is not None),
         *await trio.to_thread.run_sync(partial(inspection.check_firewall, config, has_overlay=has_overlay)),
         await trio.to_thread.run_sync(_check_haproxy),
-        findings.evaluate_keepalived(is_installed=find_command("keepalived") is not None),
-        findings.evaluate_lego(find_command("lego")),
-        *([findings.evaluate_git(find_command("git"))] if docker else ()),
-        findings.evaluate_clock(await trio.to_thread.run_sync(is_synchronised), await _measure_clock_offsets(config)),
+        doctor_findings.evaluate_keepalived(is_installed=find_command_path("keepalived") is not None),
+        doctor_findings.evaluate_lego_installed(find_command_path("lego")),
+        *([doctor_findings.evaluate_git_installed(find_command_path("git"))] if docker else ()),
+        doctor_findings.evaluate_clock(
+            await trio.to_thread.run_sync(is_clock_synchronised), await _measure_clock_offsets(config)
+        ),
         *_check_advertised_address(config),
         *await trio.to_thread.run_sync(_check_disk, config.data_dir),
         await trio.to_thread.run_sync(_check_storage_pool, config, docker),
-        findings.evaluate_memory(psutil.virtual_memory().total),
-        *await protection.check_daemon_protection(config, docker, running),
+        doctor_findings.evaluate_memory(psutil.virtual_memory().total),
+        *await daemon_protection_check.check_daemon_protection(config, docker, running),
         *await _check_join_addresses(config),
     ]
 
 
-def _report_running_daemon(pid: int) -> list[Finding]:
-    return [Finding("ports", Level.OK, f"the daemon runs (pid {pid})")]
+def _make_daemon_running_finding(pid: int) -> list[Finding]:
+    return [Finding("ports", FindingSeverity.OK, f"the daemon runs (pid {pid})")]
 
 
-def _check_ports(config: DaemonConfig) -> list[Finding]:
+def _check_ports_are_free(config: DaemonConfig) -> list[Finding]:
     wanted: dict[Port, str] = {
         (config.api_port, "tcp"): "api_port",
         (config.peer_port, "tcp"): "peer_port",
@@ -96,7 +98,7 @@ def _check_ports(config: DaemonConfig) -> list[Finding]:
         reason = _explain_port_unavailable(config.bind, port, protocol)
         if reason is not None:
             taken[port, protocol] = reason
-    return findings.evaluate_ports(taken, wanted)
+    return doctor_findings.evaluate_ports(taken, wanted)
 
 
 def _explain_port_unavailable(bind: str, port: int, protocol: str) -> str | None:
@@ -123,7 +125,9 @@ def _describe_port_owner(bind: str, port: int, protocol: str) -> str:
         if bind in everywhere or connection.laddr.ip in (bind, *everywhere):
             try:
                 process = psutil.Process(connection.pid)
-                return f", by {findings.describe_process(process.name(), process.cmdline())} (pid {connection.pid})"
+                return (
+                    f", by {doctor_findings.describe_process(process.name(), process.cmdline())} (pid {connection.pid})"
+                )
             except (psutil.NoSuchProcess, psutil.AccessDenied):
                 return ""
     return ""
@@ -135,25 +139,32 @@ async def _check_engine(config: DaemonConfig) -> tuple[list[Finding], str]:
     The address is "" if Docker is unused or unreachable.
     """
     if config.runtime == "process":
-        return [Finding("engine", Level.OK, "process: commands run on the machine itself, without containers")], ""
+        return [
+            Finding("engine", FindingSeverity.OK, "process: commands run on the machine itself, without containers")
+        ], ""
     engine = DockerEngine(Docker(config.docker_host))
     try:
         await engine.ping()
         info = await engine.info()
     except EngineError as error:
-        level = Level.PROBLEM if config.runtime == "docker" or config.docker_host else Level.NOTE
-        rest = "" if level is Level.PROBLEM else ". Without Docker, a new node runs commands without containers"
-        return [Finding("engine", level, f"{error}{rest}", findings.suggest_engine_fix(str(error)))], ""
+        level = FindingSeverity.PROBLEM if config.runtime == "docker" or config.docker_host else FindingSeverity.NOTE
+        rest = (
+            "" if level is FindingSeverity.PROBLEM else ". Without Docker, a new node runs commands without containers"
+        )
+        return [Finding("engine", level, f"{error}{rest}", doctor_findings.suggest_engine_fix(str(error)))], ""
     else:
-        found = [findings.evaluate_engine(info.name, info.version), *findings.evaluate_snap(info.data_root)]
-        found += findings.open_files(info.name, info.version, has_own_default=_has_default_file_limit())
-        memory = [] if info.limits_memory else [findings.NO_MEMORY_LIMITS]
+        found = [
+            doctor_findings.evaluate_engine_version(info.name, info.version),
+            *doctor_findings.evaluate_docker_snap(info.data_root),
+        ]
+        found += doctor_findings.open_files(info.name, info.version, has_own_default=_has_docker_nofile_ulimit())
+        memory = [] if info.limits_memory else [doctor_findings.NO_MEMORY_LIMITS]
         return [*found, *memory, *_check_engine_disks(info)], engine.networks.host
     finally:
         await engine.aclose()
 
 
-def _has_default_file_limit() -> bool:
+def _has_docker_nofile_ulimit() -> bool:
     try:
         return "nofile" in json.loads(_DOCKER_SETTINGS.read_bytes())["default-ulimits"]
     except (OSError, ValueError, KeyError, TypeError):
@@ -162,47 +173,56 @@ def _has_default_file_limit() -> bool:
 
 async def _check_overlay(config: DaemonConfig, docker_host: str, *, running: bool) -> list[Finding]:
     if running:
-        return [Finding("overlay", Level.OK, "`hivemind overlay ls` shows its state")]
+        return [Finding("overlay", FindingSeverity.OK, "`hivemind overlay ls` shows its state")]
     if not docker_host or config.overlay is OverlayMode.OFF:
         return []
     claim = OverlayLock()
     try:
-        chosen = await choose(
+        chosen = await choose_overlay_mode(
             config.overlay, engine="docker", docker_host=docker_host, advertise=config.advertise, claim=claim
         )
     finally:
         claim.release()
     if chosen.mode is OverlayMode.OFF:
         text = f"containers would not reach those of other machines: {chosen.reason}"
-        return [Finding("overlay", Level.PROBLEM, text, "correct this, or set `overlay: off`")]
-    missing = [command for command in ("nft", "iptables-save", "iptables-restore") if find_command(command) is None]
+        return [Finding("overlay", FindingSeverity.PROBLEM, text, "correct this, or set `overlay: off`")]
+    missing = [
+        command for command in ("nft", "iptables-save", "iptables-restore") if find_command_path(command) is None
+    ]
     found = [
         Finding(
-            "kernel", Level.PROBLEM, f"missing: the commands {', '.join(missing)}", "`apt install nftables iptables`"
+            "kernel",
+            FindingSeverity.PROBLEM,
+            f"missing: the commands {', '.join(missing)}",
+            "`apt install nftables iptables`",
         )
         if missing
-        else Finding("kernel", Level.OK, f"{os.uname().release}, with nft and iptables")
+        else Finding("kernel", FindingSeverity.OK, f"{os.uname().release}, with nft and iptables")
     ]
     if config.overlay_encryption is Encryption.WIREGUARD:
-        capability = await wireguard.capability()
-        level, advice = (Level.OK, "") if capability.available else (Level.PROBLEM, "`apt install wireguard-tools`")
+        capability = await wireguard.detect_capability()
+        level, advice = (
+            (FindingSeverity.OK, "")
+            if capability.available
+            else (FindingSeverity.PROBLEM, "`apt install wireguard-tools`")
+        )
         found.append(Finding("wireguard", level, capability.detail, advice))
     return found
 
 
-def _check_isolation(config: DaemonConfig, docker_host: str, *, running: bool) -> list[Finding]:
+def _check_bridge_netfilter(config: DaemonConfig, docker_host: str, *, running: bool) -> list[Finding]:
     if not docker_host or config.overlay is OverlayMode.OFF:
         return []
-    return [findings.bridge_filter(is_loaded=bridge_probe.SETTINGS.exists(), is_running=running)]
+    return [doctor_findings.bridge_filter(is_loaded=bridge_probe.SETTINGS.exists(), is_running=running)]
 
 
 def _check_haproxy() -> Finding:
     """Check that HAProxy, which serves the domains of apps, is installed."""
     try:
-        version = subprocess.run([find_program(), "-v"], capture_output=True, text=True, check=True).stdout
+        version = subprocess.run([find_haproxy_binary(), "-v"], capture_output=True, text=True, check=True).stdout
     except (ProxyError, subprocess.CalledProcessError) as error:
-        return findings.evaluate_proxy("", str(error))
-    return findings.evaluate_proxy(version)
+        return doctor_findings.evaluate_haproxy("", str(error))
+    return doctor_findings.evaluate_haproxy(version)
 
 
 async def _measure_clock_offsets(config: DaemonConfig) -> dict[str, float]:
@@ -239,27 +259,27 @@ def _measure_clock_offset_s(host: str, config: DaemonConfig) -> float | None:
 
 def _check_advertised_address(config: DaemonConfig) -> list[Finding]:
     """Check that an interface has the advertised address, and check its MTU."""
-    link, inner = find_interface(config.advertise), own_address(config.bind)
-    found = [] if link else [findings.make_missing_address_finding(config.advertise, inner)]
-    if link := link or find_interface(inner):
-        found.append(findings.evaluate_mtu(link, psutil.net_if_stats()[link].mtu))
+    link, inner = find_interface_with_address(config.advertise), own_address(config.bind)
+    found = [] if link else [doctor_findings.make_missing_address_finding(config.advertise, inner)]
+    if link := link or find_interface_with_address(inner):
+        found.append(doctor_findings.evaluate_mtu(link, psutil.net_if_stats()[link].mtu))
     return found
 
 
 def _check_disk(data_dir: Path) -> list[Finding]:
     place = next(folder for folder in (data_dir.absolute(), *data_dir.absolute().parents) if folder.is_dir())
-    disk = disks.measure(place)
+    disk = disks.measure_disk(place)
     return [
-        findings.evaluate_disk(str(place), disk, "set data_dir to a larger disk"),
-        *findings.evaluate_sync_latency(str(place), _measure_sync_time(place)),
+        doctor_findings.evaluate_free_disk_space(str(place), disk, "set data_dir to a larger disk"),
+        *doctor_findings.evaluate_fsync_latency(str(place), _measure_fsync_latency_s(place)),
     ]
 
 
 def _check_storage_pool(config: DaemonConfig, docker_host: str) -> Finding:
-    directory = choose_directory(config.data_dir, config.pool_dir)
+    directory = get_configured_pool_directory(config.data_dir, config.pool_dir)
     # Only root can inspect the storage pool of root's daemon.
-    has_data = os.geteuid() == 0 and may_have_data(directory)
-    return findings.evaluate_storage_pool(
+    has_data = os.geteuid() == 0 and pool_may_exist(directory)
+    return doctor_findings.evaluate_storage_pool(
         str(directory), support.detect_support(directory, docker_host), has_data=has_data
     )
 
@@ -267,17 +287,17 @@ def _check_storage_pool(config: DaemonConfig, docker_host: str) -> Finding:
 def _check_engine_disks(info: EngineInfo) -> list[Finding]:
     """Check the disks that hold the engine's data and images, if they are local and accessible to this user."""
     advice = {info.data_root: "move the engine's data to a larger disk"}
-    images = find_image_root(info)
+    images = find_image_storage_directory(info)
     if images is not None and not images.is_relative_to(info.data_root):
         advice[str(images)] = "move the images to a larger disk, by `root` in /etc/containerd/config.toml"
     return [
-        findings.evaluate_disk(place, disks.measure(Path(place)), other)
+        doctor_findings.evaluate_free_disk_space(place, disks.measure_disk(Path(place)), other)
         for place, other in advice.items()
         if os.access(place, os.X_OK)
     ]
 
 
-def _measure_sync_time(folder: Path) -> float | None:
+def _measure_fsync_latency_s(folder: Path) -> float | None:
     """Measure the median time of a small synced write, in seconds. Return None if `folder` is not writable."""
     times = []
     try:
@@ -304,10 +324,10 @@ async def _check_join_addresses(config: DaemonConfig) -> list[Finding]:
         except PeerError as error:
             advice = "start its daemon; if it runs, open its firewall for 7946/tcp and 7946/udp"
             reason = str(error).replace(f"{where}: cannot connect to {where}", f"cannot connect to {where}")
-            found[seed] = Finding("join", Level.NOTE, reason, advice.replace("7946", str(seed[1])))
+            found[seed] = Finding("join", FindingSeverity.NOTE, reason, advice.replace("7946", str(seed[1])))
         else:
             cluster = "no cluster yet" if met.cluster_id == NO_CLUSTER_ID else f"cluster {met.cluster_id}"
-            found[seed] = Finding("join", Level.OK, f"{where} is {met.node_id}, of {cluster}")
+            found[seed] = Finding("join", FindingSeverity.OK, f"{where} is {met.node_id}, of {cluster}")
 
     own = {(address, config.peer_port) for address in (config.advertise, config.bind)}
     async with trio.open_nursery() as nursery:

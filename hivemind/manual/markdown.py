@@ -38,13 +38,13 @@ def parse_markdown(text: str) -> Sequence[Token]:
     used: dict[str, int] = {}
     for heading, inline in pairwise(tokens):
         if heading.type == "heading_open":
-            name = anchor(extract_text(inline))
+            name = make_heading_anchor(extract_text(inline))
             used[name] = used.get(name, -1) + 1
             heading.attrSet("id", f"{name}-{used[name]}" if used[name] else name)
     return tokens
 
 
-def anchor(heading: str) -> str:
+def make_heading_anchor(heading: str) -> str:
     """Return the anchor that GitHub generates for a heading."""
     return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
 

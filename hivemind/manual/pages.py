@@ -37,26 +37,26 @@ class Page(Struct, frozen=True):
 
 
 @cache
-def pages() -> tuple[Page, ...]:
+def load_pages() -> tuple[Page, ...]:
     """Return all pages except the index, in the order in which the index lists them."""
     return tuple(
-        Page(topic, title, guide, about, read_page(f"{folder}/{topic}"))
-        for guide, rows in _GUIDE.findall(_read(f"{INDEX}.md"))
+        Page(topic, title, guide, about, read_page_markdown(f"{folder}/{topic}"))
+        for guide, rows in _GUIDE.findall(_read_docs_file(f"{INDEX}.md"))
         for title, folder, topic, about in _ROW.findall(rows)
     )
 
 
 @cache
-def redirects() -> Mapping[str, str]:
+def load_redirects() -> Mapping[str, str]:
     """Map the old addresses of merged pages and renamed headings to their new ``TOPIC`` or ``TOPIC#ANCHOR``."""
-    rows = (line.split() for line in _read("redirects.txt").splitlines() if line and not line.startswith("#"))
+    rows = (line.split() for line in _read_docs_file("redirects.txt").splitlines() if line and not line.startswith("#"))
     return dict(rows)
 
 
-def read_page(path: str) -> str:
+def read_page_markdown(path: str) -> str:
     """Return the Markdown of the page at `path` (given without ``.md``), with folders removed from links."""
-    return _LINK_FOLDER.sub("", _read(f"{path}.md"))
+    return _LINK_FOLDER.sub("", _read_docs_file(f"{path}.md"))
 
 
-def _read(path: str) -> str:
+def _read_docs_file(path: str) -> str:
     return files("hivemind").joinpath("docs", path).read_text("utf-8")

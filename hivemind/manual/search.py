@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import re
 
-from hivemind.manual.pages import pages
+from hivemind.manual.pages import load_pages
 
 
-def search_index(term: str) -> list[str]:
+def search_titles_and_descriptions(term: str) -> list[str]:
     """Return the topics whose title or description contains the term, with title matches first."""
     pattern = _compile_search_pattern(term)
-    found = [page for page in pages() if pattern.search(f"{page.title}, {page.about}")]
+    found = [page for page in load_pages() if pattern.search(f"{page.title}, {page.about}")]
     return [page.topic for page in sorted(found, key=lambda page: not pattern.search(page.title))]
 
 
-def search_text(term: str) -> list[str]:
+def search_page_text(term: str) -> list[str]:
     """Return the topics whose text has the term, with the most matches first."""
     pattern = _compile_search_pattern(term)
-    counts = {page.topic: count for page in pages() if (count := len(pattern.findall(page.text)))}
+    counts = {page.topic: count for page in load_pages() if (count := len(pattern.findall(page.text)))}
     return sorted(counts, key=lambda topic: -counts[topic])
 
 

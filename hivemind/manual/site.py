@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from api.deps import StaticFile
 from hivemind.manual.markdown import create_parser, list_link_tokens, parse_markdown, split_into_sections
-from hivemind.manual.pages import INDEX, Page, pages, read_page, redirects
+from hivemind.manual.pages import INDEX, Page, load_pages, load_redirects, read_page_markdown
 
 if TYPE_CHECKING:
     from markdown_it.token import Token
@@ -38,24 +38,26 @@ def site() -> Mapping[str, StaticFile]:
     A page is at ``/docs/TOPIC``, and its Markdown at the same path with ``.md`` appended. The index is at ``/docs`` and
     ``/docs/``. Only browsers see a URL's fragment, so static/manual.js handles the redirects.
     """
-    index = Page(INDEX, "Manual", "", "", read_page(INDEX))
+    index = Page(INDEX, "Manual", "", "", read_page_markdown(INDEX))
     served = {"/docs": _render_page(index, below="docs/"), "/docs/": _render_page(index, below="")}
     found = []
-    for page in pages():
+    for page in load_pages():
         tokens = parse_markdown(page.text)
         served[f"/docs/{page.topic}"] = _render_page(page, below="", tokens=tokens)
-        served[f"/docs/{page.topic}.md"] = _file("md", page.text)
+        served[f"/docs/{page.topic}.md"] = _make_static_file("md", page.text)
         found += [
             (page.topic, page.title, each.title, each.anchor, each.text, "" if each.anchor else page.about)
             for each in split_into_sections(tokens)
         ]
-    for old, new in redirects().items():
+    for old, new in load_redirects().items():
         if "#" not in old:
-            page = next(each for each in pages() if each.topic == new.partition("#")[0])
+            page = next(each for each in load_pages() if each.topic == new.partition("#")[0])
             notice = f"# Page moved\n\nSee [{page.title}]({new}).\n"
             served[f"/docs/{old}"] = _render_page(Page(old, page.title, "", "", notice), below="")
             served[f"/docs/{old}.md"] = served[f"/docs/{page.topic}.md"]
-    served["/docs/search.json"] = _file("json", json.dumps(found, ensure_ascii=False, separators=(",", ":")))
+    served["/docs/search.json"] = _make_static_file(
+        "json", json.dumps(found, ensure_ascii=False, separators=(",", ":"))
+    )
     for name in ("manual/static", "docs", "docs/guide"):
         for file in files("hivemind").joinpath(name).iterdir():
             suffix = file.name.rpartition(".")[2]
@@ -64,7 +66,7 @@ def site() -> Mapping[str, StaticFile]:
     return served
 
 
-def _file(suffix: str, text: str) -> StaticFile:
+def _make_static_file(suffix: str, text: str) -> StaticFile:
     return StaticFile(text.encode(), _CONTENT_TYPES[suffix])
 
 
@@ -81,10 +83,10 @@ def _render_page(page: Page, *, below: str, tokens: Sequence[Token] | None = Non
     title = "Hivemind manual" if page.topic == INDEX else f"{escape(page.title)} – Hivemind manual"
     moved = {
         old.partition("#")[2]: new.removeprefix(INDEX)
-        for old, new in redirects().items()
+        for old, new in load_redirects().items()
         if old.partition("#")[0] == page.topic
     }
-    return _file(
+    return _make_static_file(
         "html",
         f"""<!doctype html>
 <html lang="en">
@@ -124,7 +126,7 @@ def _render_page(page: Page, *, below: str, tokens: Sequence[Token] | None = Non
 def _render_navigation(page: Page, tokens: Sequence[Token], below: str) -> str:
     """Render the navigation: all pages grouped by guide, plus the sections of the current page."""
     items = []
-    for guide, members in groupby(pages(), lambda each: each.guide):
+    for guide, members in groupby(load_pages(), lambda each: each.guide):
         items.append(f"<h2>{escape(guide)}</h2>\n<ul>")
         for each in members:
             here = each.topic == page.topic

@@ -9,7 +9,7 @@ from itertools import groupby
 from typing import TYPE_CHECKING
 
 from hivemind.manual.markdown import list_link_tokens, parse_markdown
-from hivemind.manual.pages import Page, pages
+from hivemind.manual.pages import Page, load_pages
 
 if TYPE_CHECKING:
     from markdown_it.token import Token
@@ -29,7 +29,7 @@ def render_page_text(page: Page, width: int, columns: Columns, heading: Callable
     tokens = parse_markdown(page.text)
     lines = [line for block in _render_blocks(tokens, width, columns, heading) for line in (*block, "")]
     topics = {str(link.attrGet("href")).partition("#")[0].removesuffix(".md") for link in list_link_tokens(tokens)}
-    others = sorted(topics & {each.topic for each in pages()} - {page.topic})
+    others = sorted(topics & {each.topic for each in load_pages()} - {page.topic})
     if others:
         lines += [*_wrap_text(f"See also: {', '.join(f'`hivemind help {topic}`' for topic in others)}", width), ""]
     return "\n".join(lines)
@@ -38,8 +38,8 @@ def render_page_text(page: Page, width: int, columns: Columns, heading: Callable
 def render_topic_list() -> str:
     """Return the list of all pages, grouped by guide."""
     lines = []
-    widest = max(len(page.topic) for page in pages())
-    for guide, members in groupby(pages(), lambda page: page.guide):
+    widest = max(len(page.topic) for page in load_pages())
+    for guide, members in groupby(load_pages(), lambda page: page.guide):
         lines += [f"{guide}:", *(f"  {page.topic:{widest}}  {page.title}" for page in members), ""]
     return "\n".join(lines)
 
@@ -63,7 +63,7 @@ def _render_blocks(
             case "tr_open":
                 rows.append([])
             case "th_open" | "td_open":
-                rows[-1].append(_strip_code_only_cell(_render_inline_text(tokens[place + 1])))
+                rows[-1].append(_strip_backticks_from_code_cell(_render_inline_text(tokens[place + 1])))
             case "table_close":
                 yield columns(rows, width)
                 rows = []
@@ -107,6 +107,6 @@ def _render_inline_text(inline: Token) -> str:
     return "".join(parts)
 
 
-def _strip_code_only_cell(cell: str) -> str:
+def _strip_backticks_from_code_cell(cell: str) -> str:
     """Remove the backticks from a table cell that contains only code."""
     return cell.replace("`", "") if re.fullmatch(r"(?:`[^`]+`(?:, )?)+", cell) else cell

@@ -7,11 +7,12 @@ monitors/         monitors that raise alerts about this node, and its metrics
 assembly.py       builds a node's core (Raft, state machine and peer channel), and then its gossip membership
 core.py           the core services that all components depend on, such as Raft and the state machine
 daemon.py         runs a node: starts its components in order, and stops them on request or after the node has left
-data_values.py    provides the values of secrets and config files to this node's containers
-heap.py           tunes the daemon's two memory managers: glibc's malloc and Python's garbage collector
+secret_config_values.py  provides the values of secrets and config files to this node's containers
+memory_tuning.py  tunes the daemon's two memory managers: glibc's malloc and Python's garbage collector
 process.py        the entry point: sets up logging, signals, the engine and the node's identity, then runs the node
 restart.py        restarts the daemon with `exec`
 secret_reader.py  reads the values of secrets that settings and pipelines refer to by name
 signals.py        the daemon's signal handling: SIGTERM and SIGINT stop it, and SIGHUP reloads its settings
-sole_member.py    renews the expired certificate of a single-node cluster, where no other node could readmit the node
+sole_node_cert_renewal.py  renews the expired certificate of a single-node cluster, where no other node could readmit
+                  the node
 """

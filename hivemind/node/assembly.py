@@ -7,31 +7,31 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 
 from api.auth.passwords import Argon2Hasher
-from consensus.log.features import PARTIAL_PARTITIONS
+from consensus.log.feature_levels import PARTIAL_PARTITIONS
 from consensus.model.node import NodeFacts
 from consensus.raft import RaftConfig, RaftNode
 from consensus.replica.proposer import ClusterProposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.cluster import forwarding, gossip_meta
-from hivemind.cluster.addresses import AddressBook
-from hivemind.cluster.forwarding import ProposalForwarder
+from hivemind.cluster import gossip_meta, proposal_forwarding
 from hivemind.cluster.gossip_exchange import GossipExchange
 from hivemind.cluster.gossip_meta import DaemonIntent, GossipMeta
 from hivemind.cluster.known_peers import KnownPeer
 from hivemind.cluster.leader_calls import RELAY_SERVICE, LeaderCalls
+from hivemind.cluster.peer_addresses import AddressBook
+from hivemind.cluster.proposal_forwarding import ProposalForwarder
 from hivemind.config import DaemonConfig
 from hivemind.credentials.identity_store import IdentityStore
-from hivemind.lifecycle.bind_errors import explain_bind_errors
+from hivemind.lifecycle.bind_errors import convert_bind_errors
 from hivemind.node.core import NodeCore
-from hivemind.node.monitors.crashes import Crashes
-from hivemind.node.restart import Restart
+from hivemind.node.monitors.crash_loop import RecentCrashes
+from hivemind.node.restart import DaemonRestarter
 from hivemind.observability.loop_lag import LoopLagMonitor
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
 from hivemind.peer.messages import Claim
 from membership import PRESETS, FileIncarnationStore, Keyring, Membership, UdpTransport
 from runtime.engine.base import Engine, EngineInfo
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
 
 _LEADER_PROPOSALS_WAIT_S = 0.5
 
@@ -47,8 +47,8 @@ def make_core(
     engine: Engine,
     passwords: Argon2Hasher,
     loop_lag: LoopLagMonitor,
-    crashes: Crashes,
-    restart: Restart,
+    crashes: RecentCrashes,
+    restart: DaemonRestarter,
 ) -> NodeCore:
     """Build the node's core: the state machine, the peer channel, Raft and the proposers.
 
@@ -71,8 +71,8 @@ def make_core(
     leader_calls = LeaderCalls(raft, channel)
     channel.serve(RELAY_SERVICE, leader_calls.serve_relay)
     to_leader = ProposalForwarder(raft, leader_calls)
-    channel.serve(forwarding.SERVICE, to_leader.serve)
-    channel.serve(forwarding.BATCH_SERVICE, to_leader.serve_batch)
+    channel.serve(proposal_forwarding.SERVICE, to_leader.serve_forwarded_proposal)
+    channel.serve(proposal_forwarding.BATCH_SERVICE, to_leader.serve_forwarded_batch)
     channel.listen(raft)
     session = f"{identity.node_id}-{boot_id}"
     return NodeCore(
@@ -86,7 +86,7 @@ def make_core(
         fsm=fsm,
         addresses=addresses,
         channel=channel,
-        nodes=Nodes(identity.node_id, channel, lambda: fsm.index),
+        nodes=NodeRpc(identity.node_id, channel, lambda: fsm.index),
         raft=raft,
         leader_calls=leader_calls,
         proposer=ClusterProposer(
@@ -94,10 +94,13 @@ def make_core(
             to_leader.submit,
             session=session,
             leader_wait_s=config.leader_wait_s,
-            submit_here=to_leader.submit_here,
+            submit_here=to_leader.submit_without_forwarding,
         ),
         leader_proposer=ClusterProposer(
-            fsm, to_leader.submit_here, session=f"{session}-leader", leader_wait_s=_LEADER_PROPOSALS_WAIT_S
+            fsm,
+            to_leader.submit_without_forwarding,
+            session=f"{session}-leader",
+            leader_wait_s=_LEADER_PROPOSALS_WAIT_S,
         ),
         passwords=passwords,
         loop_lag=loop_lag,
@@ -108,7 +111,7 @@ def make_core(
 
 
 @asynccontextmanager
-async def open_gossip(core: NodeCore) -> AsyncIterator[Membership]:
+async def open_gossip_membership(core: NodeCore) -> AsyncIterator[Membership]:
     """Bind the gossip UDP port and yield the `Membership` that uses it. Close the port on exit.
 
     Raises `StartupError` if the port cannot be bound.
@@ -116,7 +119,7 @@ async def open_gossip(core: NodeCore) -> AsyncIterator[Membership]:
     config = core.config
     folder = config.data_dir / "membership"
     folder.mkdir(mode=0o700, exist_ok=True)
-    with explain_bind_errors("gossip, --peer-port", config.bind, config.peer_port):
+    with convert_bind_errors("gossip, --peer-port", config.bind, config.peer_port):
         transport = await UdpTransport.bind((config.bind, config.peer_port))
     async with transport as packets:
         yield Membership(

@@ -12,18 +12,18 @@ from consensus.model.node import NodeFacts
 from consensus.raft import RaftNode
 from consensus.replica.proposer import ClusterProposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.cluster.addresses import AddressBook
 from hivemind.cluster.leader_calls import LeaderCalls
+from hivemind.cluster.peer_addresses import AddressBook
 from hivemind.config import DaemonConfig
 from hivemind.credentials.identity_store import IdentityStore
-from hivemind.node.monitors.crashes import Crashes
-from hivemind.node.restart import Restart
+from hivemind.node.monitors.crash_loop import RecentCrashes
+from hivemind.node.restart import DaemonRestarter
 from hivemind.observability.loop_lag import LoopLagMonitor
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
 from runtime.engine.base import Engine, EngineInfo
 from runtime.engine.docker.engine import DockerEngine
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
 
 
 class NodeCore(Struct, frozen=True, kw_only=True):
@@ -49,15 +49,15 @@ class NodeCore(Struct, frozen=True, kw_only=True):
     fsm: StateMachine
     addresses: AddressBook
     channel: PeerChannel
-    nodes: Nodes
+    nodes: NodeRpc
     raft: RaftNode
     leader_calls: LeaderCalls
     proposer: ClusterProposer
     leader_proposer: ClusterProposer
     passwords: Argon2Hasher
     loop_lag: LoopLagMonitor
-    crashes: Crashes
-    restart: Restart
+    crashes: RecentCrashes
+    restart: DaemonRestarter
     rng: random.Random
 
     @property

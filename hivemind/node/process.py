@@ -19,9 +19,10 @@ import trio
 
 from api.auth.passwords import Argon2Hasher
 from consensus import clock
-from consensus.model.network import OverlayMode
 from consensus.model.node import NodeFacts
+from consensus.model.overlay_network import OverlayMode
 from consensus.raft import StorageError
+from hivemind.advertise_address import LOOPBACK, await_network
 from hivemind.cluster import known_peers
 from hivemind.config import DaemonConfig, has_identity, list_unknown_env_variables, redact_settings
 from hivemind.exception_groups import first_error
@@ -29,27 +30,26 @@ from hivemind.lifecycle import post_join
 from hivemind.lifecycle.errors import StartupError
 from hivemind.lifecycle.node_identity import obtain_identity
 from hivemind.lifecycle.post_join import StartAsLearner, StartFromBackup
-from hivemind.node import heap, signals, sole_member
+from hivemind.node import memory_tuning, signals, sole_node_cert_renewal
 from hivemind.node.assembly import make_core
 from hivemind.node.daemon import Daemon
 from hivemind.node.host import facts, stored_engine
-from hivemind.node.host.data_dir import place_storage_pool, refuse_foreign_files
-from hivemind.node.host.engine import EngineInUse, NodeEngine, find_engine
+from hivemind.node.host.data_dir import refuse_unrelated_files, set_storage_pool_location
+from hivemind.node.host.engine_selection import EngineInUse, NodeEngine, find_engine
+from hivemind.node.host.leftover_processes import stop_leftover_processes
 from hivemind.node.host.lockfile import AlreadyRunning, locked
-from hivemind.node.host.predecessors import end_predecessors
-from hivemind.node.monitors import crashes
-from hivemind.node.restart import Restart
-from hivemind.observability import logs
+from hivemind.node.monitors import crash_loop
+from hivemind.node.restart import DaemonRestarter
+from hivemind.observability import logging_setup
 from hivemind.observability.loop_lag import LoopLagMonitor
-from hivemind.own_address import LOOPBACK, await_network
 from hivemind.peer import messages
 from hivemind.peer.identity import Identity
 from membership import MembershipError
 from runtime import oom_scores
 from runtime.engine.errors import EngineError
-from runtime.network.dns.standby_keeper import end_standby, format_owner_id, socket_path
-from runtime.network.overlay.choice import OverlayChoice, choose
-from runtime.network.overlay.claim import OverlayLock
+from runtime.network.dns.standby_keeper import format_owner_id, get_standby_socket_path, terminate_standby
+from runtime.network.overlay.mode_selection import OverlayChoice, choose_overlay_mode
+from runtime.network.overlay.setup_lock import OverlayLock
 
 log = structlog.get_logger()
 
@@ -67,20 +67,20 @@ def run_daemon(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> 
         ConfigError: from `read_again`.
         StartupError: the daemon cannot start or cannot continue. The message is written for the user.
     """
-    threshold = logs.configure(level=config.log_level, fmt=config.log_format)
-    if config.advertise == LOOPBACK and (before := find_previous_address(config.data_dir)):
+    threshold = logging_setup.configure(level=config.log_level, fmt=config.log_format)
+    if config.advertise == LOOPBACK and (before := find_last_advertised_address(config.data_dir)):
         trio.run(await_network, config.bind, before)
         config = read_again()
     reload = signals.SettingsReload(config, read_again, threshold)
-    _raise_file_limit()
+    _raise_open_file_limit()
     _protect_from_oom_killer()
-    heap.tune_malloc()
-    lag, stop, restart = LoopLagMonitor(), trio.Event(), Restart(config, read_again)
+    memory_tuning.tune_malloc()
+    lag, stop, restart = LoopLagMonitor(), trio.Event(), DaemonRestarter(config, read_again)
     with convert_startup_errors():
         trio.run(_main, config, lag, reload, stop, restart, instruments=[lag], strict_exception_groups=True)
         # A node that has just left its cluster has no identity, and would create a new cluster.
         if restart.requested.is_set() and not stop.is_set() and has_identity(config.data_dir):
-            restart.execute()
+            restart.exec_new_daemon()
 
 
 @contextmanager
@@ -97,7 +97,7 @@ def convert_startup_errors() -> Iterator[None]:
         raise StartupError(str(first_error(known))) from group
 
 
-def find_previous_address(data_dir: Path) -> str:
+def find_last_advertised_address(data_dir: Path) -> str:
     """Return the address that this node last advertised, or "" if the cluster has no nodes on other machines."""
     memory = stored_engine.load(data_dir)
     if memory is None or ip_address(memory.facts.address).is_loopback:
@@ -106,7 +106,7 @@ def find_previous_address(data_dir: Path) -> str:
     return address if any(other != address for _, other, _ in known_peers.load(data_dir)) else ""
 
 
-def _raise_file_limit() -> None:
+def _raise_open_file_limit() -> None:
     """Raise the open-file limit to its maximum.
 
     Every peer, client and container needs file descriptors, and the soft limit is often only 1,024.
@@ -123,19 +123,19 @@ def _protect_from_oom_killer() -> None:
 
 
 async def _main(
-    config: DaemonConfig, lag: LoopLagMonitor, reload: Callable[[], None], stop: trio.Event, restart: Restart
+    config: DaemonConfig, lag: LoopLagMonitor, reload: Callable[[], None], stop: trio.Event, restart: DaemonRestarter
 ) -> None:
     config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-    refuse_foreign_files(config.data_dir)
+    refuse_unrelated_files(config.data_dir)
     with locked(config.data_dir):
-        place_storage_pool(config.data_dir, config.pool_dir)
+        set_storage_pool_location(config.data_dir, config.pool_dir)
         async with trio.open_nursery() as nursery:
-            await nursery.start(signals.watch, stop, nursery.cancel_scope, reload)
+            await nursery.start(signals.handle_signals, stop, nursery.cancel_scope, reload)
             await run_node(config, lag, stop, restart)
             nursery.cancel_scope.cancel()
 
 
-async def run_node(config: DaemonConfig, lag: LoopLagMonitor, stop: trio.Event, restart: Restart) -> None:
+async def run_node(config: DaemonConfig, lag: LoopLagMonitor, stop: trio.Event, restart: DaemonRestarter) -> None:
     """Run a node in the current event loop until `stop` is set or a restart is requested.
 
     The caller must hold the lock on the data directory.
@@ -146,25 +146,29 @@ async def run_node(config: DaemonConfig, lag: LoopLagMonitor, stop: trio.Event, 
     engine = await find_engine(config)
     claim = OverlayLock()
     try:
-        overlay = await _choose_overlay(config, engine, claim)
+        overlay = await _choose_overlay_network_mode(config, engine, claim)
         gather_facts = partial(facts.gather, config, overlay=overlay, version=VERSION)
         node_facts = gather_facts(engine.info)
         passwords = Argon2Hasher()
-        await trio.to_thread.run_sync(sole_member.renew_if_expired, config.data_dir, clock.now_s())
+        await trio.to_thread.run_sync(
+            sole_node_cert_renewal.renew_certificate_if_expired, config.data_dir, clock.now_s()
+        )
         own = messages.Claim(secrets.token_hex(6), config.advertise, config.peer_port)
         identity = await _obtain_identity_or_stop(config, node_facts, own.boot_id, passwords, stop)
         if identity is None:
             return
         if engine.away is None:
-            await trio.to_thread.run_sync(stored_engine.save, config.data_dir, engine.memory(node_facts))
+            await trio.to_thread.run_sync(stored_engine.save, config.data_dir, engine.to_stored_engine(node_facts))
         if overlay.mode is OverlayMode.OFF:
             # If an earlier daemon used the overlay, its standby DNS server would otherwise serve stale records forever.
-            await end_standby(socket_path(), owner=format_owner_id(identity.cluster_id, identity.node_id))
+            await terminate_standby(
+                get_standby_socket_path(), owner=format_owner_id(identity.cluster_id, identity.node_id)
+            )
         steps = post_join.load(config.data_dir)
         if steps is not None:
             previous = steps.previous if isinstance(steps, StartFromBackup) else ""
-            await end_predecessors(config.data_dir, identity.cluster_id, identity.node_id, previous)
-        ages_s = await trio.to_thread.run_sync(crashes.record_start, config.data_dir, clock.now_s())
+            await stop_leftover_processes(config.data_dir, identity.cluster_id, identity.node_id, previous)
+        ages_s = await trio.to_thread.run_sync(crash_loop.record_start_and_list_crashes, config.data_dir, clock.now_s())
         core = make_core(
             config,
             identity,
@@ -176,10 +180,10 @@ async def run_node(config: DaemonConfig, lag: LoopLagMonitor, stop: trio.Event, 
             passwords=passwords,
             loop_lag=lag,
             restart=restart,
-            crashes=crashes.Crashes(ages_s),
+            crashes=crash_loop.RecentCrashes(ages_s),
         )
         await Daemon(core, steps).run(stop)
-        crashes.record_stop(config.data_dir)
+        crash_loop.record_clean_stop(config.data_dir)
     finally:
         claim.release()
         with trio.CancelScope(shield=True), trio.move_on_after(2.0):
@@ -200,20 +204,20 @@ async def _obtain_identity_or_stop(
 
         nursery.start_soon(give_up)
         identity = await obtain_identity(
-            config, node_facts, boot_id=boot_id, hash_password=passwords.hash, announce=_announce
+            config, node_facts, boot_id=boot_id, hash_password=passwords.hash, announce=_print_secret
         )
         nursery.cancel_scope.cancel()
     return identity
 
 
-async def _choose_overlay(config: DaemonConfig, engine: NodeEngine, claim: OverlayLock) -> OverlayChoice:
+async def _choose_overlay_network_mode(config: DaemonConfig, engine: NodeEngine, claim: OverlayLock) -> OverlayChoice:
     if engine.away is not None and config.overlay is not OverlayMode.OFF:
         # An unreachable engine cannot report where it runs, so assume that it runs where it did before.
         before = engine.away.facts
-        if before.overlay is not OverlayMode.OFF and claim.take():
+        if before.overlay is not OverlayMode.OFF and claim.try_acquire():
             return OverlayChoice(config.overlay)
         return OverlayChoice(OverlayMode.OFF, before.overlay_reason or "the engine does not respond yet")
-    chosen = await choose(
+    chosen = await choose_overlay_mode(
         config.overlay,
         engine=engine.info.name,
         docker_host=engine.docker_host,
@@ -225,7 +229,7 @@ async def _choose_overlay(config: DaemonConfig, engine: NodeEngine, claim: Overl
     return chosen
 
 
-def _announce(text: str) -> None:
+def _print_secret(text: str) -> None:
     """Print a secret for the user who creates the cluster. Standard output keeps it out of the log."""
     sys.stdout.write(text + "\n")
     sys.stdout.flush()

@@ -20,11 +20,11 @@ _ORIGINAL_ADDRESS = "_HIVEMIND_ORIGINAL_ADDRESS"
 _REAP_S = 1.0
 
 
-class Restart:
+class DaemonRestarter:
     """Lets the daemon request its own restart. Create this before the daemon starts any child process.
 
     Attributes:
-        requested: set when the daemon should stop so that `execute` can be called.
+        requested: set when the daemon should stop so that `exec_new_daemon` can be called.
         original_address: the address that this process advertised before its first restart.
     """
 
@@ -45,21 +45,21 @@ class Restart:
         else:
             self.requested.set()
 
-    def execute(self) -> NoReturn:
+    def exec_new_daemon(self) -> NoReturn:
         """Replace this process with a new daemon that has the same arguments. Raises OSError."""
         sys.stdout.flush()
         sys.stderr.flush()
         environment = os.environ | {_ORIGINAL_ADDRESS: self.original_address}
         os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
 
-    async def reap_children(self) -> None:
+    async def reap_inherited_children(self) -> None:
         """Reap the child processes inherited across `exec` as they exit. After an ordinary restart, init does this."""
         while self._children:
-            self._children = [pid for pid in self._children if not _reap(pid)]
+            self._children = [pid for pid in self._children if not _reap_child_if_exited(pid)]
             await trio.sleep(_REAP_S)
 
 
-def _reap(pid: int) -> bool:
+def _reap_child_if_exited(pid: int) -> bool:
     """Reap the child process if it has exited, and return whether it is gone."""
     try:
         return os.waitpid(pid, os.WNOHANG)[0] == pid

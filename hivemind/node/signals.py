@@ -10,7 +10,7 @@ import structlog
 import trio
 
 from hivemind.config import ConfigError, DaemonConfig
-from hivemind.observability.logs import LevelFilter
+from hivemind.observability.logging_setup import LevelFilter
 from hivemind.settings import FIRST_START_SETTINGS
 
 log = structlog.get_logger()
@@ -44,7 +44,7 @@ class SettingsReload:
         log.info("settings_reread", log_level=config.log_level, need_a_restart=", ".join(waiting))
 
 
-async def watch(
+async def handle_signals(
     stop: trio.Event,
     scope: trio.CancelScope,
     reload: Callable[[], None],

@@ -8,10 +8,10 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.metrics_core import Metric
 
 from hivemind.observability.metrics import Source
-from runtime.supervision.failures import Failures
+from runtime.supervision.failures import FailureTracker
 
 
-def collect_component_metrics(failures: Failures) -> Source:
+def make_component_metrics_source(failures: FailureTracker) -> Source:
     """Return a metrics source for each component's error count and its number of currently failing subtasks."""
 
     def collect() -> Iterator[Metric]:

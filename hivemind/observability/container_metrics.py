@@ -7,14 +7,14 @@ from collections.abc import Callable, Iterator, Mapping
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.metrics_core import Metric
 
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from hivemind.observability.metrics import Source
 from runtime.usage_history.sampler import ReplicaUsage
 
 _LABELS = ("container", "app", "namespace")
 
 
-def collect_usage_metrics(newest: Callable[[], Mapping[str, ReplicaUsage]]) -> Source:
+def make_usage_metrics_source(newest: Callable[[], Mapping[str, ReplicaUsage]]) -> Source:
     """Return a metrics source for the latest usage sample, which is at most 15 s old."""
 
     def collect() -> Iterator[Metric]:
@@ -24,7 +24,7 @@ def collect_usage_metrics(newest: Callable[[], Mapping[str, ReplicaUsage]]) -> S
         sent = CounterMetricFamily("hivemind_container_sent_bytes", "Bytes sent", labels=_LABELS)
         accepted = CounterMetricFamily("hivemind_container_connections", "TCP connections accepted", labels=_LABELS)
         for container_id, replica in newest().items():
-            used, labels = replica.used, (container_id, short(replica.owner.app), replica.owner.namespace)
+            used, labels = replica.used, (container_id, strip_namespace(replica.owner.app), replica.owner.namespace)
             cpu.add_metric(labels, used.cpu_s)
             memory.add_metric(labels, used.memory_bytes)
             for metric, value in (

@@ -12,7 +12,7 @@ from hivemind.observability.metrics import Source, make_counter
 from runtime.network.dns.server import DnsCounters
 
 
-def collect_dns_metrics(counters: DnsCounters) -> Source:
+def make_dns_metrics_source(counters: DnsCounters) -> Source:
     """Return a metrics source that reads the resolver's `counters` on every scrape."""
 
     def collect() -> Iterator[Metric]:

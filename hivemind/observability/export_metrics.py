@@ -11,7 +11,7 @@ from api.interfaces.exports import ExportStatus
 from hivemind.observability.metrics import Source
 
 
-def collect_export_metrics(statuses: Callable[[], Iterable[ExportStatus]]) -> Source:
+def make_export_metrics_source(statuses: Callable[[], Iterable[ExportStatus]]) -> Source:
     """Return a metrics source for the status of each export. Disabled exports are omitted."""
 
     def collect() -> Iterator[Metric]:

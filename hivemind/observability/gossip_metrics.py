@@ -29,7 +29,7 @@ _TOTALS = {
 _QUEUES = ("news", "events", "vitals")
 
 
-def collect_gossip_metrics(health: Callable[[], Health]) -> Source:
+def make_gossip_metrics_source(health: Callable[[], Health]) -> Source:
     """Return a metrics source for gossip. `health` returns this member's counters."""
 
     def collect() -> Iterator[Metric]:

@@ -35,8 +35,8 @@ class LoopLagMonitor(trio.abc.Instrument):
     It reads the clock once per step, and once before the loop waits for I/O. Reading the thread's CPU clock is a system
     call and ten times slower, so that happens only after long steps, and otherwise at most every 2 ms.
 
-    Steps are counted only after `begin`. Before that, building the daemon's components blocks the loop, but no task is
-    waiting.
+    Steps are counted only after `start_counting`. Before that, building the daemon's components blocks the loop, but no
+    task is waiting.
     """
 
     def __init__(self) -> None:
@@ -51,7 +51,7 @@ class LoopLagMonitor(trio.abc.Instrument):
         self._over = [0] * len(BUCKETS_S)
         self._counts = False
 
-    def begin(self) -> None:
+    def start_counting(self) -> None:
         """Start counting from the next step."""
         self._counts = True
         self._began_s = math.inf
@@ -84,7 +84,7 @@ class LoopLagMonitor(trio.abc.Instrument):
         if cpu_s > self._longest_cpu_s:
             self._longest_cpu_s, self._longest_cpu_task = cpu_s, self._task.name
 
-    def report(self) -> LagReport:
+    def get_lag_report(self) -> LagReport:
         return LagReport(
             longest_s=self._longest_s,
             longest_task=self._longest_task,

@@ -13,11 +13,11 @@ from prometheus_client.metrics_core import Metric
 from consensus.model.alert import Severity
 from consensus.model.node import NodeStatus
 from consensus.model.observability_settings import COLLECTORS, Collector
-from consensus.raft import LATENCY_BUCKETS_S, Latencies, RaftMetrics, RaftNode
+from consensus.raft import LATENCY_BUCKETS_S, HistogramSnapshot, RaftMetrics, RaftNode
 from consensus.replica.state_machine import StateMachine
 from hivemind.observability.loop_lag import BUCKETS_S, LoopLagMonitor
-from runtime.images.cleaner import ImageCounts
-from runtime.node.resource_sample import NodeVitals
+from runtime.images.garbage_collector import RemovedImageTotals
+from runtime.node.resource_sample import NodeResourceSample
 from runtime.supervision.error_boundary import catch_and_report
 
 Source = Callable[[], Iterable[Metric]]
@@ -35,14 +35,14 @@ def make_counter(name: str, about: str, value: float) -> Metric:
     return metric
 
 
-def make_histogram(name: str, about: str, latencies: Latencies) -> Metric:
+def make_histogram(name: str, about: str, latencies: HistogramSnapshot) -> Metric:
     metric = HistogramMetricFamily(f"hivemind_{name}", about)
     names = [*map(str, LATENCY_BUCKETS_S), "+Inf"]
     metric.add_metric([], list(zip(names, accumulate(latencies.counts), strict=True)), latencies.sum_s)
     return metric
 
 
-class Metrics:
+class MetricsRegistry:
     """A registry of metrics sources: functions that yield the current metrics of one daemon component."""
 
     def __init__(self) -> None:
@@ -74,13 +74,15 @@ class _SourcesCollector:
             yield from metrics
 
 
-def collect_node_metrics(fsm: StateMachine) -> Source:
+def make_node_count_metrics_source(fsm: StateMachine) -> Source:
     """Return a metrics source for the cluster's node counts and this node's applied log index."""
 
     def collect() -> Iterator[Metric]:
         nodes = [node for node in fsm.state.nodes.values() if node.status is not NodeStatus.LEFT]
         yield make_gauge("node_count", "Number of nodes in the cluster", len(nodes))
-        yield counts("node_status_count", "Number of nodes by status", "status", (node.status.value for node in nodes))
+        yield make_count_by_label_gauge(
+            "node_status_count", "Number of nodes by status", "status", (node.status.value for node in nodes)
+        )
         yield make_gauge("applied_index", "Log index of the last entry applied here", fsm.index)
         checkpoint = max(fsm.checkpoints, default=0)
         yield make_gauge(
@@ -90,24 +92,24 @@ def collect_node_metrics(fsm: StateMachine) -> Source:
     return collect
 
 
-def collect_container_metrics(fsm: StateMachine) -> Source:
+def make_container_count_metrics_source(fsm: StateMachine) -> Source:
     def collect() -> Iterator[Metric]:
         state = fsm.state
         yield make_gauge("container_count", "Number of containers managed by Hivemind", len(state.tasks))
-        words = (task.status.state.word for task in state.tasks.values())
-        yield counts("container_status_count", "Number of containers by status", "status", words)
+        words = (task.status.state.api_name for task in state.tasks.values())
+        yield make_count_by_label_gauge("container_status_count", "Number of containers by status", "status", words)
         yield make_gauge("app_count", "Number of applications", len(state.apps))
 
     return collect
 
 
-def collect_health_metrics(fsm: StateMachine) -> Source:
+def make_health_metrics_source(fsm: StateMachine) -> Source:
     """Return a metrics source for container health and alert counts."""
 
     def collect() -> Iterator[Metric]:
         state = fsm.state
         running = (task.status.worst_health.value for task in state.tasks.values() if not task.status.state.terminal)
-        yield counts("container_health_count", "Number of containers by health", "health", running)
+        yield make_count_by_label_gauge("container_health_count", "Number of containers by health", "health", running)
         severities = Counter(alert.severity for alert in state.alerts.values())
         alerts = GaugeMetricFamily("hivemind_alert_count", "Number of alerts by severity", labels=["severity"])
         for severity in Severity:
@@ -117,7 +119,7 @@ def collect_health_metrics(fsm: StateMachine) -> Source:
     return collect
 
 
-def collect_scheduler_metrics(fsm: StateMachine) -> Source:
+def make_scheduler_metrics_source(fsm: StateMachine) -> Source:
     def collect() -> Iterator[Metric]:
         state = fsm.state
         without_node = [task for task in state.tasks.values() if task.node_id is None and task.wanted]
@@ -130,7 +132,7 @@ def collect_scheduler_metrics(fsm: StateMachine) -> Source:
     return collect
 
 
-def collect_machine_metrics(newest: Callable[[], NodeVitals | None]) -> Source:
+def make_machine_usage_metrics_source(newest: Callable[[], NodeResourceSample | None]) -> Source:
     """Return a metrics source for this machine's CPU, memory and disk usage."""
 
     def collect() -> Iterator[Metric]:
@@ -150,7 +152,7 @@ def collect_machine_metrics(newest: Callable[[], NodeVitals | None]) -> Source:
     return collect
 
 
-def counts(name: str, about: str, label: str, values: Iterable[str]) -> Metric:
+def make_count_by_label_gauge(name: str, about: str, label: str, values: Iterable[str]) -> Metric:
     """Return a gauge that counts how often each of `values` occurs, with the value in the label `label`."""
     metric = GaugeMetricFamily(f"hivemind_{name}", about, labels=[label])
     for value, count in sorted(Counter(values).items()):
@@ -158,7 +160,7 @@ def counts(name: str, about: str, label: str, values: Iterable[str]) -> Metric:
     return metric
 
 
-def collect_raft_metrics(raft: RaftNode) -> Source:
+def make_raft_metrics_source(raft: RaftNode) -> Source:
     """Return a metrics source for this node's Raft state."""
 
     def collect() -> Iterator[Metric]:
@@ -198,7 +200,7 @@ def _list_raft_detail_metrics(figures: RaftMetrics) -> Iterator[Metric]:
     yield lag
 
 
-def collect_image_metrics(counts: ImageCounts) -> Source:
+def make_image_cleanup_metrics_source(counts: RemovedImageTotals) -> Source:
     """Return a metrics source for the unused images that this node has removed."""
 
     def collect() -> Iterator[Metric]:
@@ -208,11 +210,11 @@ def collect_image_metrics(counts: ImageCounts) -> Source:
     return collect
 
 
-def collect_loop_metrics(lag: LoopLagMonitor) -> Source:
+def make_loop_lag_metrics_source(lag: LoopLagMonitor) -> Source:
     """Return a metrics source for how long task steps blocked the event loop."""
 
     def collect() -> Iterator[Metric]:
-        report = lag.report()
+        report = lag.get_lag_report()
         yield make_gauge(
             "loop_lag_max_seconds", f"The longest step of the loop ({report.longest_task})", report.longest_s
         )
@@ -226,7 +228,7 @@ def collect_loop_metrics(lag: LoopLagMonitor) -> Source:
     return collect
 
 
-def collect_struct_metrics(prefix: str, about: str, snapshot: Callable[[], object]) -> Source:
+def make_struct_field_metrics_source(prefix: str, about: str, snapshot: Callable[[], object]) -> Source:
     """Return a metrics source that exposes a Struct's numeric fields as gauges ``hivemind_<prefix>_<field>``."""
 
     def collect() -> Iterator[Metric]:
@@ -239,7 +241,7 @@ def collect_struct_metrics(prefix: str, about: str, snapshot: Callable[[], objec
     return collect
 
 
-def collect_policy_metrics(counts: Callable[[], Mapping[tuple[str, str], int]]) -> Source:
+def make_network_policy_metrics_source(counts: Callable[[], Mapping[tuple[str, str], int]]) -> Source:
     """Return a metrics source for the new connections that network policies allowed or rejected on this node."""
 
     def collect() -> Iterator[Metric]:

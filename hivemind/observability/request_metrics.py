@@ -11,7 +11,7 @@ from hivemind.observability.metrics import Source
 from runtime.proxy.request_metrics import STATUS_CLASSES, RequestCounts
 
 
-def collect_request_metrics(totals: Callable[[], Mapping[tuple[str, str], RequestCounts]]) -> Source:
+def make_request_metrics_source(totals: Callable[[], Mapping[tuple[str, str], RequestCounts]]) -> Source:
     """Return a metrics source for the request totals by namespace and app, which are at most 15 s old."""
 
     def collect() -> Iterator[Metric]:

@@ -19,11 +19,11 @@ batches.py        splits large task commands, so that applying one blocks the ev
 changed_names.py  tracks the names of changed apps and jobs separately for each of the orchestrator's reconcilers
 config.py         the orchestrator's intervals and timeouts
 deps.py           the dependencies that the daemon injects into the orchestrator
-leading.py        runs a task only while this node is the Raft leader
+leader_only.py    runs a task only while this node is the Raft leader
 loop.py           the entry point: runs the reconciliation loop (`Term`) while this node is the Raft leader
-members.py        the orchestrator's interface to gossip membership, which reports which nodes are alive
-plans.py          the stages of a reconciliation round, and which apps, jobs and nodes each stage must examine
+membership_view.py  the orchestrator's interface to gossip membership, which reports which nodes are alive
+reconciler_stages.py  the stages of a reconciliation round, and which apps, jobs and nodes each stage must examine
 raft_view.py      the orchestrator's interface to the local Raft node
-term.py           the reconciliation loop for one Raft leadership term: rounds of planning and proposing
+leader_term_loop.py  the reconciliation loop for one Raft leadership term: rounds of planning and proposing
 timers.py         timers that make the orchestrator re-examine an app or job at a set time, such as a job's next run
 """

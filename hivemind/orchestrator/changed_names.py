@@ -16,7 +16,7 @@ class ChangedNames:
         for unread in self._unread.values():
             unread |= names
 
-    def take(self, reader: str) -> frozenset[str]:
+    def pop_unread(self, reader: str) -> frozenset[str]:
         """Return and clear the names that were added since `reader` last called this."""
         names = frozenset(self._unread[reader])
         self._unread[reader].clear()

@@ -1,6 +1,6 @@
 """The orchestrator's intervals and timeouts.
 
-The scheduler's settings are replicated instead: see `consensus.model.scheduling`.
+The scheduler's settings are replicated instead: see `consensus.model.scheduler_settings`.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ from consensus import clock
 from consensus.model.task import Task
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.orchestrator.members import MemberSource
+from hivemind.orchestrator.membership_view import MemberSource
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.engine.base import CpuTime
 

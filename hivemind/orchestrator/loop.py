@@ -10,8 +10,8 @@ import trio
 
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import OrchestratorDeps
-from hivemind.orchestrator.leading import run_while_leader
-from hivemind.orchestrator.term import LeaderTermLoop
+from hivemind.orchestrator.leader_only import run_while_leader
+from hivemind.orchestrator.leader_term_loop import LeaderTermLoop
 
 log = structlog.get_logger()
 
@@ -27,9 +27,9 @@ class Orchestrator:
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled."""
         task_status.started()
-        await run_while_leader(self._deps.raft, self._lead, retry_pause_s=self._config.retry_pause_s)
+        await run_while_leader(self._deps.raft, self._run_leader_term, retry_pause_s=self._config.retry_pause_s)
 
-    async def _lead(self, term: int) -> None:
+    async def _run_leader_term(self, term: int) -> None:
         log.info("orchestrator_leads", term=term, index=self._deps.fsm.index)
         try:
             await LeaderTermLoop(self._deps, self._config).run()

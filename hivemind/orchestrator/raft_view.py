@@ -11,7 +11,7 @@ class RaftView(Protocol):
     @property
     def voters(self) -> tuple[str, ...]: ...
 
-    async def leads(self) -> int:
+    async def wait_until_leader(self) -> int:
         """Wait until this node is the leader. Returns the term."""
         ...
 

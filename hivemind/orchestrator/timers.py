@@ -13,7 +13,7 @@ class Timers:
         self._at_s: dict[str, float] = {}
         self._heap: list[tuple[float, str]] = []
 
-    def note(self, name: str, at_s: float) -> None:
+    def set_timer(self, name: str, at_s: float) -> None:
         """Set or replace the timer for `name`. A time of infinity removes it."""
         if at_s == float("inf"):
             self._at_s.pop(name, None)
@@ -21,8 +21,8 @@ class Timers:
             self._at_s[name] = at_s
             heapq.heappush(self._heap, (at_s, name))
 
-    def due(self, wall_s: float) -> Iterable[str]:
-        """Return the names whose timers have expired. They stay due until `note` sets a new time."""
+    def list_due(self, wall_s: float) -> Iterable[str]:
+        """Return the names whose timers have expired. They stay due until `set_timer` sets a new time."""
         if self.next_s > wall_s:
             return ()
         return [name for name, at_s in self._at_s.items() if at_s <= wall_s]
@@ -30,7 +30,7 @@ class Timers:
     @property
     def next_s(self) -> float:
         """The earliest due time, or infinity if there are no timers."""
-        # Entries that `note` replaced stay in the heap until they reach the top.
+        # Entries that `set_timer` replaced stay in the heap until they reach the top.
         while self._heap and self._at_s.get(self._heap[0][1]) != self._heap[0][0]:
             heapq.heappop(self._heap)
         return self._heap[0][0] if self._heap else float("inf")

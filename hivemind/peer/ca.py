@@ -17,7 +17,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
-from hivemind.peer.names import CertificateName, is_node_id, node_uri
+from hivemind.peer.certificate_names import CertificateName, is_node_id, node_uri
 from runtime.peers.errors import CertificateInvalid
 
 CERTIFICATE_LIFETIME_S = 90 * 86_400
@@ -58,7 +58,7 @@ class ClusterCA:
         self._key = key
 
     @classmethod
-    def make(cls, cluster_id: str, *, now_s: float, any_clock: bool = False) -> ClusterCA:
+    def generate(cls, cluster_id: str, *, now_s: float, any_clock: bool = False) -> ClusterCA:
         """Create a new CA for the cluster. `now_s` is in Unix seconds.
 
         With `any_clock`, the validity period also covers a fixed date in the past, so that the CA is valid even if
@@ -93,15 +93,15 @@ class ClusterCA:
     def load(cls, certificate_pem: str, key_pem: str) -> ClusterCA:
         """Load a CA from PEM. Raises `CertificateInvalid` if the key does not match the certificate."""
         certificate = load_certificate(certificate_pem)
-        key = load_key(key_pem)
+        key = load_private_key(key_pem)
         if not isinstance(key, ec.EllipticCurvePrivateKey) or key.public_key() != certificate.public_key():
             raise CertificateInvalid("the CA's key does not belong to its certificate")
         return cls(certificate, key)
 
     @classmethod
-    def unseal(cls, certificate_pem: str, sealed_key: bytes, *member_keys: bytes) -> ClusterCA:
-        """Load a CA whose key was encrypted by :meth:`seal_key`. Raises `CertificateInvalid` if none of the cluster's
-        shared keys decrypts it.
+    def load_with_encrypted_key(cls, certificate_pem: str, sealed_key: bytes, *member_keys: bytes) -> ClusterCA:
+        """Load a CA whose key was encrypted by :meth:`encrypt_private_key`. Raises `CertificateInvalid` if none of the
+        cluster's shared keys decrypts it.
         """
         for member_key in member_keys:
             try:
@@ -117,7 +117,7 @@ class ClusterCA:
 
     @property
     def key_pem(self) -> str:
-        return dump_key(self._key)
+        return encode_private_key_pem(self._key)
 
     @property
     def fingerprint(self) -> str:
@@ -127,13 +127,13 @@ class ClusterCA:
     def cluster_id(self) -> str:
         return str(self._certificate.subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)[0].value)
 
-    def seal_key(self, member_key: bytes) -> bytes:
+    def encrypt_private_key(self, member_key: bytes) -> bytes:
         """Encrypt the CA key with the 32-byte key that all members share (NaCl SecretBox), for storage in the
         replicated state.
         """
         return bytes(SecretBox(member_key).encrypt(self.key_pem.encode()))
 
-    def certify(self, successor: ClusterCA) -> str:
+    def cross_sign(self, successor: ClusterCA) -> str:
         """Cross-sign the next CA, so that clients that trust this CA accept its certificates. Return the PEM.
 
         Both CAs have the same name, so the certificate is self-issued and does not count against this CA's path length.
@@ -155,7 +155,7 @@ class ClusterCA:
         )
         return certificate.public_bytes(serialization.Encoding.PEM).decode()
 
-    def sign(
+    def sign_node_csr(
         self,
         csr_pem: str,
         node_id: str,
@@ -200,14 +200,14 @@ class ClusterCA:
         return certificate.public_bytes(serialization.Encoding.PEM).decode()
 
 
-def make_key() -> str:
+def generate_private_key_pem() -> str:
     """Generate a private key for a node, and return it as PEM."""
-    return dump_key(ec.generate_private_key(ec.SECP256R1()))
+    return encode_private_key_pem(ec.generate_private_key(ec.SECP256R1()))
 
 
 def make_csr(key_pem: str, node_id: str) -> str:
     """Return a certificate signing request for the key, as PEM."""
-    key = load_key(key_pem)
+    key = load_private_key(key_pem)
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, node_id)])
     algorithm = None if isinstance(key, ed25519.Ed25519PrivateKey) else hashes.SHA256()
     request = x509.CertificateSigningRequestBuilder().subject_name(subject).sign(key, algorithm)
@@ -228,7 +228,7 @@ def load_certificate(pem: str) -> x509.Certificate:
         raise CertificateInvalid("not a PEM certificate") from error
 
 
-def load_key(pem: str) -> ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey:
+def load_private_key(pem: str) -> ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey:
     """Read a private key. Raises CertificateInvalid unless it is an EC or Ed25519 key."""
     try:
         key = serialization.load_pem_private_key(pem.encode(), password=None)
@@ -239,7 +239,7 @@ def load_key(pem: str) -> ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey
     return key
 
 
-def dump_key(key: ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey) -> str:
+def encode_private_key_pem(key: ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey) -> str:
     """Return the private key as unencrypted PKCS #8 PEM."""
     return key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()

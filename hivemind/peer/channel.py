@@ -10,21 +10,28 @@ from typing import Any
 import structlog
 import trio
 
-from hivemind.peer.calls import CallPool, OutgoingCall
 from hivemind.peer.client import Dialler, Resolver, call_at_address
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import ConnectionLost
+from hivemind.peer.current_identity import CurrentTlsIdentity
 from hivemind.peer.dead_peers import DeadPeerDetector
+from hivemind.peer.handler_registry import (
+    CallHandler,
+    ClaimCheck,
+    HandlerRegistry,
+    LinkReceiver,
+    StreamHandler,
+    unknown_service,
+)
 from hivemind.peer.identity import Identity
-from hivemind.peer.links import Links
 from hivemind.peer.messages import Claim, Request, copy_via_msgpack
 from hivemind.peer.metrics import Counters, PeerMetrics
-from hivemind.peer.removal_notices import RemovalNotices
-from hivemind.peer.resumption import ResumableCalls
+from hivemind.peer.outgoing_links import OutgoingLinks
+from hivemind.peer.removal_notices import RemovalRejectionTracker
+from hivemind.peer.resumable_calls import ResumableCalls
+from hivemind.peer.rpc_client import OutgoingCall, RpcConnectionPool
 from hivemind.peer.server import PeerServer
-from hivemind.peer.services import CallHandler, ClaimCheck, LinkReceiver, Services, StreamHandler, unknown_service
 from hivemind.peer.stream import PeerStream, finish_stream, memory_duplex_pair
-from hivemind.peer.trust import Trust
 from runtime.network.send_queue import widen_send_queue
 from runtime.peers.errors import PeerRefusal, PeerTimeout, PeerUnreachable
 
@@ -56,15 +63,15 @@ class PeerChannel:
         self._config = config or PeerConfig()
         self._config.validate()
         self._bind = bind
-        self._trust = Trust(identity)
+        self._trust = CurrentTlsIdentity(identity)
         self._counters = Counters()
-        self._services = Services()
+        self._services = HandlerRegistry()
         self._dialler = Dialler(self._trust, resolve, self._config, self._counters, claim)
-        self._links = Links(self._dialler, self._services, self._config, self._counters, rng)
+        self._links = OutgoingLinks(self._dialler, self._services, self._config, self._counters, rng)
         self._lost = DeadPeerDetector()
         self._dial_limits: dict[str, trio.CapacityLimiter] = {}
         self._open_streams = 0
-        self._calls: CallPool | None = None
+        self._calls: RpcConnectionPool | None = None
         self._resumable: ResumableCalls | None = None
         self._nursery: trio.Nursery | None = None
         self._scope = trio.CancelScope()
@@ -76,7 +83,7 @@ class PeerChannel:
         return self._trust.us.node_id
 
     @property
-    def removal_notices(self) -> RemovalNotices:
+    def removal_notices(self) -> RemovalRejectionTracker:
         """Tracks whether the members reject this node's handshakes because it was removed."""
         return self._dialler.removal_notices
 
@@ -89,7 +96,7 @@ class PeerChannel:
 
     def serve(self, service: str, handler: CallHandler) -> None:
         """Register `handler(peer_node_id, body)` for calls to the service. It may raise `PeerRefusal`."""
-        self._services.add_call(service, handler)
+        self._services.add_call_handler(service, handler)
 
     def serve_stream(self, service: str, handler: StreamHandler) -> None:
         """Register `handler(peer_node_id, request, stream)` for streams to the service.
@@ -97,37 +104,37 @@ class PeerChannel:
         This side stops sending when the handler returns. A handler notices that the peer has disconnected only in
         `send` and `receive`, so one that can be idle for long should keep a `receive` pending.
         """
-        self._services.add_stream(service, handler)
+        self._services.add_stream_handler(service, handler)
 
-    def serve_join(self, handler: JoinHandler) -> None:
+    def register_join_handler(self, handler: JoinHandler) -> None:
         """Register `handler(address, request)` for join requests, which come from nodes without a certificate.
 
         The request is `{"node_id", "secret", "csr_pem", "body"}`. The handler must check each field.
         """
         self._services.join = handler
 
-    def serve_secret_proof(self, handler: JoinHandler) -> None:
+    def register_secret_proof_handler(self, handler: JoinHandler) -> None:
         """Register the handler that proves knowledge of the shared secret to nodes without a certificate.
 
         See the `shared_secret_auth` module.
         """
         self._services.vouch = handler
 
-    def on_contact(self, handler: Callable[[str], None]) -> None:
+    def register_contact_listener(self, handler: Callable[[str], None]) -> None:
         """Call `handler` with the id of each node that connects to this one, or to which a link comes up.
 
         The handler must not raise.
         """
         self._services.contact = handler
 
-    def refuse_removed(self, why_removed: Callable[[str], str | None]) -> None:
+    def register_removed_node_check(self, why_removed: Callable[[str], str | None]) -> None:
         """Reject all calls and new connections from removed nodes. Their open links stay, since they may still vote.
 
         `why_removed` returns the rejection message for a node id, or None for a member.
         """
         self._services.why_removed = why_removed
 
-    def refuse_duplicates(self, check: ClaimCheck, found: Callable[[str, str], None]) -> None:
+    def register_duplicate_node_check(self, check: ClaimCheck, found: Callable[[str, str], None]) -> None:
         """Register the check that rejects cloned nodes during the handshake.
 
         `check(node_id, claim, ip_address)` is awaited for each daemon's hello, and any rejection that it returns is
@@ -189,7 +196,7 @@ class PeerChannel:
             return await self._require_call_pool(node_id).call(node_id, call)
         raise PeerTimeout(node_id, service, timeout_s, ambiguous=call.sent)
 
-    async def call_at(self, address: tuple[str, int], node_id: str, service: str, *, timeout_s: float) -> Any:
+    async def call_at_address(self, address: tuple[str, int], node_id: str, service: str, *, timeout_s: float) -> Any:
         """Call a service at an explicit address, over a dedicated connection, without a request body, and without
         identifying this run of the daemon.
         """
@@ -221,7 +228,7 @@ class PeerChannel:
                     await connection.send(Request(0, service, request, index))
                 except ConnectionLost as error:
                     raise PeerUnreachable(node_id, str(error)) from error
-                with self._lost.watched(connection.stream.transport_stream):
+                with self._lost.monitor_stream(connection.stream.transport_stream):
                     yield stream
         finally:
             self._open_streams -= 1
@@ -251,7 +258,7 @@ class PeerChannel:
             with self._scope:
                 async with trio.open_nursery() as nursery:
                     self._nursery = nursery
-                    self._calls = CallPool(self._dialler, self._config, nursery)
+                    self._calls = RpcConnectionPool(self._dialler, self._config, nursery)
                     self._resumable = resumable = ResumableCalls(self._calls, self._services, self._config, nursery)
                     server = PeerServer(
                         self._trust,
@@ -269,7 +276,7 @@ class PeerChannel:
                     task_status.started()
         finally:
             self._calls = self._resumable = self._nursery = None
-            self._links.stop()
+            self._links.stop_starting_links()
             self._ended.set()
 
     async def aclose(self) -> None:
@@ -279,14 +286,14 @@ class PeerChannel:
             with trio.move_on_after(_CLOSE_TIMEOUT_S):
                 await self._ended.wait()
 
-    def _require_call_pool(self, node_id: str) -> CallPool:
+    def _require_call_pool(self, node_id: str) -> RpcConnectionPool:
         if self._calls is None:
             raise PeerUnreachable(node_id, "the peer channel does not run")
         return self._calls
 
     @asynccontextmanager
     async def _open_local_stream(self, service: str, request: Any) -> AsyncIterator[PeerStream]:
-        if not self._services.has_stream(service):
+        if not self._services.has_stream_handler(service):
             raise unknown_service(service)
         nursery = self._nursery
         if nursery is None:
@@ -294,11 +301,11 @@ class PeerChannel:
         ours, theirs = memory_duplex_pair()
         chunk_bytes = self._config.stream_chunk_bytes
         served = PeerStream(self.node_id, theirs, chunk_bytes=chunk_bytes)
-        nursery.start_soon(self._serve_local, service, copy_via_msgpack(request), served)
+        nursery.start_soon(self._serve_local_stream, service, copy_via_msgpack(request), served)
         async with PeerStream(self.node_id, ours, chunk_bytes=chunk_bytes) as stream:
             yield stream
 
-    async def _serve_local(self, service: str, request: Any, stream: PeerStream) -> None:
+    async def _serve_local_stream(self, service: str, request: Any, stream: PeerStream) -> None:
         async with stream:
             refusal: PeerRefusal | None = None
             try:

@@ -10,14 +10,14 @@ import trio
 
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
-from hivemind.peer.hello import check_welcome, make_refusal_error
+from hivemind.peer.current_identity import CurrentTlsIdentity
+from hivemind.peer.hello_handshake import check_welcome, make_refusal_error
 from hivemind.peer.identity import Identity
 from hivemind.peer.messages import DUPLICATE, REMOVED, Claim, Failure, Hello, Kind, Refused, Request, Response, Welcome
 from hivemind.peer.metrics import Counters
-from hivemind.peer.removal_notices import RemovalNotices
-from hivemind.peer.tls import TlsFailed, TlsRefused, enable_keepalive, handshake
+from hivemind.peer.removal_notices import RemovalRejectionTracker
+from hivemind.peer.tls_handshake import TlsFailed, TlsRefused, enable_tcp_keepalive, handshake
 from hivemind.peer.tls_stream import TlsStream
-from hivemind.peer.trust import Trust
 from runtime.peers.errors import (
     CertificateInvalid,
     PeerRefusal,
@@ -39,9 +39,14 @@ class Dialler:
     """
 
     def __init__(
-        self, trust: Trust, resolve: Resolver, config: PeerConfig, counters: Counters, claim: Claim | None = None
+        self,
+        trust: CurrentTlsIdentity,
+        resolve: Resolver,
+        config: PeerConfig,
+        counters: Counters,
+        claim: Claim | None = None,
     ) -> None:
-        self.removal_notices = RemovalNotices()
+        self.removal_notices = RemovalRejectionTracker()
         self.duplicated = trio.Event()
         self.duplicate_fact = ""
         self._claim = claim
@@ -64,10 +69,12 @@ class Dialler:
         where = f"{address[0]}:{address[1]}"
         self._counters.dialled += 1
         with trio.move_on_after(self._config.connect_timeout_s):
-            return await self._dial(node_id, address, kind, service)
+            return await self._connect_and_handshake(node_id, address, kind, service)
         raise PeerUnreachable(node_id, f"no response from {where} within {self._config.connect_timeout_s:g} s")
 
-    async def _dial(self, node_id: str, address: tuple[str, int], kind: Kind, service: str) -> Connection:
+    async def _connect_and_handshake(
+        self, node_id: str, address: tuple[str, int], kind: Kind, service: str
+    ) -> Connection:
         socket_stream = await connect_tcp(node_id, address)
         stream = TlsStream(socket_stream, self._trust.client_context)
         connection = Connection(stream, max_frame_bytes=self._config.max_stranger_frame_bytes, counters=self._counters)
@@ -89,7 +96,7 @@ class Dialler:
         except BaseException:
             await connection.aclose()
             raise
-        connection.allow(self._config.max_frame_bytes)
+        connection.set_max_frame_bytes(self._config.max_frame_bytes)
         return connection
 
     async def _exchange_hello(self, connection: Connection, node_id: str, kind: Kind, service: str) -> None:
@@ -120,7 +127,9 @@ class Dialler:
                 raise PeerUnreachable(node_id, f"it responded to our hello with {type(other).__name__}")
 
 
-async def check_handshake(trust: Trust, node_id: str, address: tuple[str, int], claim: Claim) -> None:
+async def check_peer_accepts_daemon(
+    trust: CurrentTlsIdentity, node_id: str, address: tuple[str, int], claim: Claim
+) -> None:
     """Perform a handshake with the node at `address` to check that it accepts the daemon identified by `claim`.
 
     Raises `PeerUnreachable`, or a subclass such as `NameInUse`, if it does not.
@@ -137,11 +146,11 @@ async def call_once(
     Raises:
         PeerUnreachable, PeerTimeout, PeerRefusal
     """
-    return await call_at_address(Trust(identity), node_id, address, service, body, timeout_s=timeout_s)
+    return await call_at_address(CurrentTlsIdentity(identity), node_id, address, service, body, timeout_s=timeout_s)
 
 
 async def call_at_address(
-    trust: Trust, node_id: str, address: tuple[str, int], service: str, body: Any, *, timeout_s: float
+    trust: CurrentTlsIdentity, node_id: str, address: tuple[str, int], service: str, body: Any, *, timeout_s: float
 ) -> Any:
     """Make one call to `address` over a dedicated connection, using the identity and TLS contexts of `trust`."""
     dialler = Dialler(trust, lambda _: address, PeerConfig(), Counters())
@@ -177,5 +186,5 @@ async def connect_tcp(node_id: str, address: tuple[str, int]) -> trio.SocketStre
         reason = os.strerror(cause.errno) if cause.errno and cause.errno > 0 else cause.strerror or cause
         kind = PortClosed if isinstance(cause, ConnectionRefusedError) else PeerUnreachable
         raise kind(node_id, f"cannot connect to {host}:{port}: {reason}") from error
-    enable_keepalive(stream)
+    enable_tcp_keepalive(stream)
     return stream

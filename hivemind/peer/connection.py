@@ -10,11 +10,11 @@ from collections import deque
 import trio
 
 from hivemind.peer.frames import FrameDecoder, FrameError
-from hivemind.peer.messages import Message, decode_payload, encode_frame, make_data_header
+from hivemind.peer.messages import Message, decode_payload, encode_frame, make_data_frame_header
 from hivemind.peer.metrics import Counters
-from hivemind.peer.tls import TlsRefused, convert_tls_error
+from hivemind.peer.tls_handshake import TlsRefused, convert_tls_error
 from hivemind.peer.tls_stream import TlsStream
-from runtime.network.bulk import Bytes, Steps
+from runtime.network.bulk_transfer import Bytes, Steps
 
 HANGUP_POLL_S = 3.0
 
@@ -36,13 +36,13 @@ class Connection:
         self._decoder = FrameDecoder(max_frame_bytes)
         self._received: deque[memoryview] = deque()
 
-    def allow(self, max_frame_bytes: int) -> None:
+    def set_max_frame_bytes(self, max_frame_bytes: int) -> None:
         """Set the maximum frame size for both directions. The limit is increased once the peer is authenticated."""
         self._decoder.max_frame_bytes = max_frame_bytes
 
     def peer_certificate_der(self) -> bytes | None:
         """Return the peer's certificate. It was verified against the cluster's CA, unless this node is joining."""
-        return self.stream.certificate_der()
+        return self.stream.peer_certificate_der()
 
     def encode(self, message: Message) -> bytes:
         """Encode the message as a frame. Raises `FrameTooLarge`, or TypeError if msgpack cannot encode the body."""
@@ -66,7 +66,7 @@ class Connection:
 
         No other task may use this connection in the meantime.
         """
-        head = make_data_header(len(data))
+        head = make_data_frame_header(len(data))
         try:
             yield from self.stream.sending(data, head)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
@@ -80,7 +80,7 @@ class Connection:
         Part of the frame may remain unsent: see `has_unsent`. Raises `ConnectionLost`.
         """
         try:
-            sent = self.stream.send_now(frame)
+            sent = self.stream.try_send_without_waiting(frame)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
             raise _to_connection_lost(error) from error
         self._counters.bytes_out += len(frame) if sent else 0
@@ -162,7 +162,7 @@ class Connection:
         except FrameError as error:
             raise ConnectionLost(f"it sent invalid data: {error}") from error
 
-    def discard_unsent(self) -> None:
+    def discard_unsent_on_close(self) -> None:
         """Make `aclose` reset the connection instead of sending the data that the peer has not read yet."""
         self.stream.transport_stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 

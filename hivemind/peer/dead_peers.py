@@ -33,7 +33,7 @@ class DeadPeerDetector:
         self._streams: set[trio.SocketStream] = set()
 
     @contextmanager
-    def watched(self, stream: trio.SocketStream) -> Iterator[None]:
+    def monitor_stream(self, stream: trio.SocketStream) -> Iterator[None]:
         """Monitor `stream` during the block, and shut it down if the peer dies. That also wakes a blocked thread."""
         self._streams.add(stream)
         try:
@@ -48,12 +48,12 @@ class DeadPeerDetector:
             for stream in self._streams:
                 # The stream may already be closed.
                 with suppress(OSError, trio.ClosedResourceError):
-                    if count_unacknowledged(stream) >= self._most_unanswered:
+                    if count_unacknowledged_packets(stream) >= self._most_unanswered:
                         log.warning("peer_machine_lost", address=str(stream.socket.getpeername()[0]))
                         stream.socket.shutdown(socket.SHUT_RDWR)
 
 
-def count_unacknowledged(stream: trio.SocketStream) -> int:
+def count_unacknowledged_packets(stream: trio.SocketStream) -> int:
     """Return how many consecutive packets the peer has not acknowledged. Raises OSError.
 
     A peer whose reader merely pauses still acknowledges them.

@@ -13,9 +13,9 @@ from pathlib import Path
 import msgspec
 from cryptography import x509
 
-from consensus import durable
-from hivemind.peer.ca import CERTIFICATE_LIFETIME_S, load_certificate, load_key
-from hivemind.peer.names import CertificateName, certificate_name
+from consensus import atomic_files
+from hivemind.peer.ca import CERTIFICATE_LIFETIME_S, load_certificate, load_private_key
+from hivemind.peer.certificate_names import CertificateName, certificate_name
 from runtime.peers.errors import CertificateInvalid, IdentityBroken, IdentityMissing
 
 FOLDER = "identity"
@@ -59,7 +59,7 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     def certificate(self) -> x509.Certificate:
         return load_certificate(self.certificate_pem)
 
-    def check(self) -> None:
+    def check_consistency(self) -> None:
         """Check that the key, the certificate and the ids are consistent. Does not check for expiry.
 
         Raises:
@@ -68,7 +68,7 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         try:
             certificate = self.certificate
             name = certificate_name(certificate)
-            fits = load_key(self.key_pem).public_key() == certificate.public_key()
+            fits = load_private_key(self.key_pem).public_key() == certificate.public_key()
             for pem in self.ca_pems:
                 load_certificate(pem)
         except CertificateInvalid as error:
@@ -96,7 +96,7 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         return cls._read(data_dir / FOLDER / FILE)
 
     @classmethod
-    def load_copy(cls, folder: Path) -> Identity:
+    def load_from_data_dir_or_copy(cls, folder: Path) -> Identity:
         """Read and check the identity in `folder`, which is a data directory or a copy of its `identity` folder under
         any name.
         """
@@ -115,17 +115,17 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
             identity = msgspec.json.decode(raw, type=cls)
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             raise IdentityBroken(f"{path} is damaged: {error}") from error
-        identity.check()
+        identity.check_consistency()
         return identity
 
     def save(self, data_dir: Path) -> None:
         """Replace the identity on disk, atomically and durably."""
-        self.check()
+        self.check_consistency()
         folder = data_dir / FOLDER
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         folder.chmod(0o700)
-        durable.write(folder / FILE, msgspec.json.format(msgspec.json.encode(self), indent=1))
-        durable.sync_directory(data_dir)
+        atomic_files.write(folder / FILE, msgspec.json.format(msgspec.json.encode(self), indent=1))
+        atomic_files.sync_directory(data_dir)
 
     @property
     def valid_from_s(self) -> float:
@@ -150,26 +150,28 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
 
     def server_context(self) -> ssl.SSLContext:
         """Return the server's TLS context. Clients without a certificate are accepted, but can only join."""
-        context = self._context(ssl.PROTOCOL_TLS_SERVER)
+        context = self._make_tls_context(ssl.PROTOCOL_TLS_SERVER)
         context.verify_mode = ssl.CERT_OPTIONAL
         context.num_tickets = 0
         return context
 
     def client_context(self) -> ssl.SSLContext:
-        """Return the client's TLS context. :mod:`hivemind.peer.hello` checks the names after the TLS handshake."""
-        context = self._context(ssl.PROTOCOL_TLS_CLIENT)
+        """Return the client's TLS context. :mod:`hivemind.peer.hello_handshake` checks the names after the TLS
+        handshake.
+        """
+        context = self._make_tls_context(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_REQUIRED
         return context
 
-    def _context(self, protocol: int) -> ssl.SSLContext:
+    def _make_tls_context(self, protocol: int) -> ssl.SSLContext:
         context = ssl.SSLContext(protocol)
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         # With this curve, a handshake takes a third of the CPU time of the default, which generates keys for several
         # curves. Debian 12's Python cannot select it, but includes it in its default, so both kinds of nodes agree.
         with suppress(ssl.SSLError):
             context.set_ecdh_curve("X25519")
-        # `Trust.check_peer_certificate` checks the dates.
+        # `CurrentTlsIdentity.check_peer_certificate` checks the dates.
         context.verify_flags |= _NO_CHECK_TIME
         context.load_verify_locations(cadata="\n".join(self.ca_pems))
         # ssl reads keys only from files. This one has mode 0600 and is deleted at once.

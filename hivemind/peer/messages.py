@@ -149,7 +149,7 @@ def encode_frame(message: Message, max_frame_bytes: int) -> bytes:
     return pack_frame(payload)
 
 
-def make_data_header(length: int) -> bytes:
+def make_data_frame_header(length: int) -> bytes:
     """Return the header of a `Data` frame for `length` bytes, so that bulk data can follow it without a copy."""
     return _DATA_HEAD.pack(length + _DATA_HEAD.size - LENGTH_BYTES, b"\x92\x0a\xc6", length)
 

@@ -8,7 +8,9 @@ import trio
 
 
 class Outbox:
-    """A bounded queue of encoded frames. `offer` never blocks, `put` waits for space, and `take` returns a batch."""
+    """A bounded queue of encoded frames. `try_put` never blocks, `put` waits for space, and `take_batch` returns a
+    batch.
+    """
 
     def __init__(self, *, max_frames: int, max_bytes: int, batch_bytes: int) -> None:
         self._max_frames = max_frames
@@ -23,7 +25,7 @@ class Outbox:
     def __len__(self) -> int:
         return len(self._frames)
 
-    def offer(self, frame: bytes) -> bool:
+    def try_put(self, frame: bytes) -> bool:
         """Queue the frame, or return False if the queue is full. An empty queue accepts a frame of any size."""
         if self._frames and (len(self._frames) >= self._max_frames or self.queued_bytes + len(frame) > self._max_bytes):
             return False
@@ -34,7 +36,7 @@ class Outbox:
 
     async def put(self, frame: bytes) -> None:
         """Queue the frame as soon as there is space. Drop it if the queue is closed."""
-        while not self._closed and not self.offer(frame):
+        while not self._closed and not self.try_put(frame):
             await self._drained.park()
 
     def close(self) -> None:
@@ -42,7 +44,7 @@ class Outbox:
         self._closed = True
         self._drained.unpark_all()
 
-    async def take(self) -> bytes:
+    async def take_batch(self) -> bytes:
         """Wait for at least one frame, and return as many as fit in one batch, concatenated."""
         while not self._frames:
             await self._filled.park()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-class RemovalNotices:
+class RemovalRejectionTracker:
     """Records whether members accept or reject this node's handshakes. `reason` is from the latest rejection."""
 
     def __init__(self) -> None:
@@ -20,7 +20,7 @@ class RemovalNotices:
         if self._since_s is None:
             self._since_s = now_s
 
-    def refused_for_s(self, now_s: float) -> float:
+    def rejected_duration_s(self, now_s: float) -> float:
         """Return for how many seconds all handshakes have been rejected because this node was removed.
 
         Return 0 if the latest handshake was accepted.

@@ -10,12 +10,15 @@ from collections.abc import Callable
 import structlog
 import trio
 
-from hivemind.peer.admission import ConnectionLimiter, LogRateLimiter
+from hivemind.peer.certificate_names import CertificateName
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
+from hivemind.peer.connection_limits import ConnectionLimiter, LogRateLimiter
+from hivemind.peer.current_identity import CurrentTlsIdentity
 from hivemind.peer.dead_peers import DeadPeerDetector
-from hivemind.peer.hello import respond_to_hello
-from hivemind.peer.inbound import InboundCalls, InboundLinks, serve_stream
+from hivemind.peer.handler_registry import HandlerRegistry, run_handler_converting_errors
+from hivemind.peer.hello_handshake import respond_to_hello
+from hivemind.peer.inbound_handlers import InboundLinks, InboundRpcServer, serve_stream
 from hivemind.peer.messages import (
     DUPLICATE,
     IDENTIFY_ONLY,
@@ -28,12 +31,9 @@ from hivemind.peer.messages import (
     Welcome,
 )
 from hivemind.peer.metrics import Counters
-from hivemind.peer.names import CertificateName
-from hivemind.peer.resumption import ResumableCalls
-from hivemind.peer.services import Services, call_handler
-from hivemind.peer.tls import TlsFailed, TlsRefused, enable_keepalive, half_close_and_drain, handshake
+from hivemind.peer.resumable_calls import ResumableCalls
+from hivemind.peer.tls_handshake import TlsFailed, TlsRefused, enable_tcp_keepalive, half_close_and_drain, handshake
 from hivemind.peer.tls_stream import TlsStream
-from hivemind.peer.trust import Trust
 from runtime.peers.errors import CertificateInvalid, PeerRefusal
 from runtime.supervision.problems import record_problem
 
@@ -45,8 +45,8 @@ class PeerServer:
 
     def __init__(
         self,
-        trust: Trust,
-        services: Services,
+        trust: CurrentTlsIdentity,
+        services: HandlerRegistry,
         resumable: ResumableCalls,
         config: PeerConfig,
         counters: Counters,
@@ -81,12 +81,12 @@ class PeerServer:
         self._counters.accepted += 1
         try:
             address = str(stream.socket.getpeername()[0])
-            enable_keepalive(stream)
+            enable_tcp_keepalive(stream)
         except OSError:
             # The client has already disconnected.
             await trio.aclose_forcefully(stream)
             return
-        problem = self._admission.enter(address)
+        problem = self._admission.admit_connection(address)
         if problem is not None:
             self._record_rejection(address, problem)
             await trio.aclose_forcefully(stream)
@@ -94,7 +94,7 @@ class PeerServer:
         client = _Client(address)
         self._counters.open_inbound += 1
         try:
-            await self._serve(stream, client)
+            await self._handshake_and_serve(stream, client)
         except ConnectionLost as error:
             if client.node_id:
                 log.info("peer_connection_lost", peer=client.node_id, address=address, reason=str(error))
@@ -106,10 +106,10 @@ class PeerServer:
         finally:
             self._counters.open_inbound -= 1
             if not client.node_id:
-                self._admission.known(address)
+                self._admission.end_handshake(address)
             await trio.aclose_forcefully(stream)
 
-    async def _serve(self, socket_stream: trio.SocketStream, client: _Client) -> None:
+    async def _handshake_and_serve(self, socket_stream: trio.SocketStream, client: _Client) -> None:
         stream = TlsStream(socket_stream, self._trust.server_context, server_side=True)
         connection = Connection(stream, max_frame_bytes=self._config.max_stranger_frame_bytes, counters=self._counters)
         with trio.move_on_after(self._config.handshake_timeout_s) as scope:
@@ -132,7 +132,7 @@ class PeerServer:
         await self._handle_hello(connection, hello, client)
 
     async def _handle_hello(self, connection: Connection, hello: Hello, client: _Client) -> None:
-        answer = self._answer(connection, hello, client.address)
+        answer = self._make_hello_response(connection, hello, client.address)
         check = self._services.check_claim
         if isinstance(answer, Welcome) and hello.kind != "join" and hello.claim is not None and check is not None:
             answer = await check(hello.node_id, hello.claim, client.address) or answer
@@ -153,21 +153,24 @@ class PeerServer:
                 await self._serve_unauthenticated_call(connection, client.address)
             return
         client.node_id = hello.node_id
-        self._admission.known(client.address)
-        connection.allow(self._config.max_frame_bytes)
+        self._admission.end_handshake(client.address)
+        connection.set_max_frame_bytes(self._config.max_frame_bytes)
         await connection.send(answer)
         self._peer_seen(client.node_id)
         if hello.kind == "rpc":
-            await InboundCalls(
+            await InboundRpcServer(
                 connection, hello.node_id, self._services, self._resumable, self._config, self._counters
             ).run()
         elif hello.kind == "stream":
-            with self._admission.stream(client.address), self._lost.watched(connection.stream.transport_stream):
+            with (
+                self._admission.count_open_stream(client.address),
+                self._lost.monitor_stream(connection.stream.transport_stream),
+            ):
                 await serve_stream(connection, hello.node_id, self._services, self._config)
         elif self._services.receiver is not None:
             await self._links.run(connection, hello.node_id, self._services.receiver)
 
-    def _answer(self, connection: Connection, hello: Hello, address: str) -> Welcome | Refused:
+    def _make_hello_response(self, connection: Connection, hello: Hello, address: str) -> Welcome | Refused:
         certificate: CertificateName | None = None
         der = connection.peer_certificate_der()
         try:
@@ -180,7 +183,7 @@ class PeerServer:
         reason = None if hello.kind == "join" else self._services.why_removed(hello.node_id)
         if reason is not None:
             return Refused(REMOVED, reason)
-        if hello.kind == "stream" and not self._services.has_stream(hello.service):
+        if hello.kind == "stream" and not self._services.has_stream_handler(hello.service):
             return Refused("unknown_service", f"there is no stream service {hello.service}")
         if hello.kind == "stream" and not self._admission.accepts_stream(address):
             return Refused("too_many_streams", "it has too many streams from this address")
@@ -199,11 +202,13 @@ class PeerServer:
                 handler := self._services.get_unauthenticated_handler(service)
             ) is not None:
                 try:
-                    reply: Response | Failure = Response(call_id, await call_handler(handler, address, service, body))
+                    reply: Response | Failure = Response(
+                        call_id, await run_handler_converting_errors(handler, address, service, body)
+                    )
                 except PeerRefusal as refusal:
                     self._record_rejection(address, f"{service} rejected: {refusal.message}")
                     reply = Failure(call_id, refusal.code, refusal.message)
-                connection.allow(self._config.max_frame_bytes)
+                connection.set_max_frame_bytes(self._config.max_frame_bytes)
                 await connection.send(reply)
                 await half_close_and_drain(connection.stream.transport_stream)
             case Refused(code, _) if code == IDENTIFY_ONLY:
@@ -215,7 +220,7 @@ class PeerServer:
 
     def _record_rejection(self, address: str, reason: str, *, peer: str = "") -> None:
         self._counters.refused += 1
-        if self._log_budget.take(trio.current_time()):
+        if self._log_budget.may_log_now(trio.current_time()):
             suppressed, self._log_budget.suppressed = self._log_budget.suppressed, 0
             log.warning("peer_refused", address=address, peer=peer, reason=reason, not_logged=suppressed)
 

@@ -22,7 +22,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from hivemind.peer.token import JoinToken
+from hivemind.peer.join_token import JoinToken
 from runtime.peers.errors import PeerRefusal
 
 NONCE_BYTES = 32
@@ -54,7 +54,7 @@ def derive_join_secret(shared_secret: str) -> str:
     return key.hex()
 
 
-def proof(join_secret: str, *, nonce: bytes, fingerprint: str, vouch: MembershipStatement) -> bytes:
+def compute_proof(join_secret: str, *, nonce: bytes, fingerprint: str, vouch: MembershipStatement) -> bytes:
     """Compute the HMAC over a response. `fingerprint` identifies the responding node's CA."""
     text = msgspec.msgpack.encode((_LABEL, nonce, fingerprint, vouch.member, vouch.instance, vouch.seeds))
     return hmac.digest(join_secret.encode(), text, "sha256")
@@ -63,7 +63,7 @@ def proof(join_secret: str, *, nonce: bytes, fingerprint: str, vouch: Membership
 def is_valid_proof(
     given: bytes, join_secret: str, *, nonce: bytes, fingerprint: str, vouch: MembershipStatement
 ) -> bool:
-    return hmac.compare_digest(given, proof(join_secret, nonce=nonce, fingerprint=fingerprint, vouch=vouch))
+    return hmac.compare_digest(given, compute_proof(join_secret, nonce=nonce, fingerprint=fingerprint, vouch=vouch))
 
 
 class ChallengeRequest(Struct, frozen=True):
@@ -89,7 +89,9 @@ def respond_to_challenge(request: Any, vouch: MembershipStatement, token: JoinTo
         raise PeerRefusal("invalid", f"invalid request: {error}") from error
     if len(nonce) != NONCE_BYTES:
         raise PeerRefusal("invalid", f"the nonce has {len(nonce)} bytes: expected {NONCE_BYTES}")
-    answer = ChallengeResponse(vouch, proof(token.secret, nonce=nonce, fingerprint=token.fingerprint, vouch=vouch))
+    answer = ChallengeResponse(
+        vouch, compute_proof(token.secret, nonce=nonce, fingerprint=token.fingerprint, vouch=vouch)
+    )
     plain = msgspec.to_builtins(answer, builtin_types=(bytes,))
     assert isinstance(plain, dict)
     return plain

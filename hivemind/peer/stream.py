@@ -9,11 +9,11 @@ import trio
 
 from hivemind.peer.connection import HANGUP_POLL_S, ConnectionLost
 from hivemind.peer.messages import Data, Eof, Message, Refused
-from runtime.network.bulk import Bytes, Steps
+from runtime.network.bulk_transfer import Bytes, Steps
 from runtime.peers.errors import PeerRefusal, PeerUnreachable
 
 
-class Duplex(Protocol):
+class StreamMessageTransport(Protocol):
     """The transport of a stream's messages: a TLS connection, or a pair of in-memory channels."""
 
     async def send(self, message: Message) -> None: ...
@@ -21,7 +21,7 @@ class Duplex(Protocol):
     def sending(self, data: Bytes) -> Steps[None]: ...
     def receiving(self) -> Steps[Message | None]: ...
     async def left(self) -> None: ...
-    def discard_unsent(self) -> None: ...
+    def discard_unsent_on_close(self) -> None: ...
     async def aclose(self) -> None: ...
 
 
@@ -31,7 +31,7 @@ class PeerStream:
     One task may send while another receives. Leaving the `async with` block closes the stream immediately.
     """
 
-    def __init__(self, node_id: str, duplex: Duplex, *, chunk_bytes: int) -> None:
+    def __init__(self, node_id: str, duplex: StreamMessageTransport, *, chunk_bytes: int) -> None:
         self.node_id = node_id
         self._duplex = duplex
         self._chunk_bytes = chunk_bytes
@@ -117,11 +117,11 @@ class PeerStream:
         """Wait until the peer has closed the stream, even if some of its data is unread. Polls every few seconds."""
         await self._duplex.left()
 
-    def discard_unsent(self) -> None:
+    def discard_unsent_on_close(self) -> None:
         """Drop unsent data on close, so that the peer notices the close at once even if it has unread data."""
-        self._duplex.discard_unsent()
+        self._duplex.discard_unsent_on_close()
 
-    async def drain(self) -> None:
+    async def discard_input_until_closed(self) -> None:
         """Discard all input until the other side closes."""
         while await self._receive() is not None:
             pass
@@ -190,7 +190,7 @@ class MemoryDuplex:
         while self._incoming.statistics().open_send_channels:  # noqa: ASYNC110 (channels have no event for it)
             await trio.sleep(HANGUP_POLL_S)
 
-    def discard_unsent(self) -> None:
+    def discard_unsent_on_close(self) -> None:
         """Do nothing, because the other end sees immediately that this end is closed."""
 
     async def aclose(self) -> None:
@@ -217,6 +217,6 @@ async def finish_stream(stream: PeerStream, refusal: PeerRefusal | None, *, ling
         else:
             await stream.refuse(refusal)
         with trio.move_on_after(linger_s):
-            await stream.drain()
+            await stream.discard_input_until_closed()
     except PeerUnreachable:
         return

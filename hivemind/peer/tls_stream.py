@@ -1,9 +1,9 @@
 """TLS over a trio socket, optimised for many small messages.
 
 trio's `SSLStream` takes two locks and three checkpoints per message, and under load an iteration of the event loop
-costs more than the encryption. Here, `send_now` sends without yielding if the kernel's buffer has space, and receiving
-yields once. The end of the TCP connection counts as the end of the data even without TLS's `close_notify`, because the
-framing reveals truncation.
+costs more than the encryption. Here, `try_send_without_waiting` sends without yielding if the kernel's buffer has
+space, and receiving yields once. The end of the TCP connection counts as the end of the data even without TLS's
+`close_notify`, because the framing reveals truncation.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import ssl
 
 import trio
 
-from runtime.network.bulk import Bytes, SocketWait, Steps, transfer_in_event_loop
+from runtime.network.bulk_transfer import Bytes, SocketWait, Steps, run_transfer_in_event_loop
 from runtime.network.read_coalescing import wait_for_bytes
 
 _READ_BYTES = 64 * 1024
@@ -43,12 +43,12 @@ class TlsStream(trio.abc.AsyncResource):
         self._ended = False
         self._answered_http = False
 
-    def certificate_der(self) -> bytes | None:
+    def peer_certificate_der(self) -> bytes | None:
         """Return the peer's certificate in DER format."""
         return self._tls.getpeercert(binary_form=True)
 
     @property
-    def speaks_http(self) -> bool:
+    def is_peer_http_server(self) -> bool:
         """Whether the peer is an HTTP server. An HTTPS server is detected only if this client offered HTTP in ALPN."""
         return self._answered_http or self._tls.selected_alpn_protocol() == HTTP
 
@@ -65,7 +65,7 @@ class TlsStream(trio.abc.AsyncResource):
                 await self._flush()
                 data = await self._read()
                 self._answered_http = self._answered_http or data.startswith(b"HTTP/")
-                self._feed(data)
+                self._feed_tls_layer(data)
             except ssl.SSLError as error:
                 await self._flush()
                 raise trio.BrokenResourceError from error
@@ -78,7 +78,7 @@ class TlsStream(trio.abc.AsyncResource):
         else:
             await self._flush()
 
-    def send_now(self, data: bytes) -> bool:
+    def try_send_without_waiting(self, data: bytes) -> bool:
         """Send without waiting. If earlier data is still unsent, do nothing and return False.
 
         If the kernel's buffer is full, the remainder is sent by the next `send_all`: see `has_unsent`.
@@ -89,7 +89,7 @@ class TlsStream(trio.abc.AsyncResource):
         if self._unsent:
             return False
         self._encrypt(data)
-        self._write()
+        self._write_unsent_to_socket()
         return True
 
     @property
@@ -98,7 +98,7 @@ class TlsStream(trio.abc.AsyncResource):
 
     async def send_all(self, data: bytes | bytearray) -> None:
         """Send all of `data`, waiting in the event loop whenever the socket is full."""
-        await transfer_in_event_loop(self.sending(data))
+        await run_transfer_in_event_loop(self.sending(data))
 
     def sending(self, data: Bytes, head: bytes = b"") -> Steps[None]:
         """Return a generator of I/O steps that sends `head` and `data` after all earlier data.
@@ -120,7 +120,7 @@ class TlsStream(trio.abc.AsyncResource):
 
     def _flush_steps(self) -> Steps[None]:
         while self._unsent:
-            self._write()
+            self._write_unsent_to_socket()
             if self._unsent:
                 yield SocketWait(self._socket, writable=True)
 
@@ -138,7 +138,7 @@ class TlsStream(trio.abc.AsyncResource):
                 return data
             if self._ended:
                 return b""
-            self._feed(await self._read(expected_bytes - _RECORD_BYTES))
+            self._feed_tls_layer(await self._read(expected_bytes - _RECORD_BYTES))
 
     def receiving(self, expected_bytes: int = 1) -> Steps[bytes]:
         """Return a generator of I/O steps that receives the next decrypted data in a worker thread, or b"" at the end
@@ -150,7 +150,7 @@ class TlsStream(trio.abc.AsyncResource):
             wanted_bytes = min(max(1, expected_bytes - _RECORD_BYTES), _AT_ONCE_BYTES)
             yield SocketWait(self._socket, wanted_bytes=wanted_bytes, gather_s=_GATHER_S)
             try:
-                self._feed(os.read(self._socket.fileno(), max(_READ_BYTES, wanted_bytes)))
+                self._feed_tls_layer(os.read(self._socket.fileno(), max(_READ_BYTES, wanted_bytes)))
             except BlockingIOError:
                 continue
             except OSError as error:
@@ -161,7 +161,7 @@ class TlsStream(trio.abc.AsyncResource):
         """Close the socket, without TLS's `close_notify`."""
         await self.transport_stream.aclose()
 
-    def _feed(self, data: bytes) -> None:
+    def _feed_tls_layer(self, data: bytes) -> None:
         """Pass received bytes to the TLS layer. b"" means the end of the connection."""
         if data:
             self._incoming.write(data)
@@ -211,7 +211,7 @@ class TlsStream(trio.abc.AsyncResource):
             except OSError as error:
                 raise self._to_stream_error(error) from error
 
-    def _write(self) -> None:
+    def _write_unsent_to_socket(self) -> None:
         """Write as much unsent data as fits into the kernel's buffer."""
         try:
             self._unsent = self._unsent[os.write(self._socket.fileno(), self._unsent) :]
@@ -223,10 +223,10 @@ class TlsStream(trio.abc.AsyncResource):
     async def _flush(self) -> None:
         self._unsent += self._outgoing.read()
         if self._unsent:
-            self._write()
+            self._write_unsent_to_socket()
         while self._unsent:
             await trio.lowlevel.wait_writable(self._socket)
-            self._write()
+            self._write_unsent_to_socket()
 
     def _to_stream_error(self, error: OSError) -> Exception:
         if self._socket.fileno() < 0:

@@ -11,15 +11,15 @@ import click
 import trio
 from msgspec import Struct
 
-from consensus.model.findings import LOOPS_FOR_S, LOOPS_FROM, MAX_RESTARTS, FindingKind
+from consensus.model.container_findings import LOOPS_FOR_S, LOOPS_FROM, MAX_RESTARTS, FindingKind
 from hivemind.client import Client
 from hivemind.client.address import path_part
 from hivemind.progress.connection import OutputConnection
-from hivemind.progress.diagnosis import SERVING_HEALTH, has_finding, is_failing, print_app_diagnosis
+from hivemind.progress.diagnosis import SERVING_HEALTH, has_finding, is_container_failing, print_app_diagnosis
 from hivemind.progress.polling import Undecided, poll_on_events
 from hivemind.progress.rollout_progress import is_rolling_back, wait_for_rollback, wait_for_rollout
+from hivemind.terminal.notes_and_exit_codes import ExitCode, exit_with_note_on_ctrl_c, warn
 from hivemind.terminal.progress import ProgressBar, show_bar
-from hivemind.terminal.remarks import ExitCode, explain_interrupt, warn
 
 _MIN_UPTIME_S, _MIN_UPTIME_AFTER_RESTART_S = 3.0, 10.0
 """How long a container must run to count as started, initially and after a restart.
@@ -32,7 +32,7 @@ container's restart backoff is reset.
 Running = frozenset[tuple[str, int]]
 
 
-class _ReplicaCheck(Struct, frozen=True):
+class _ReplicaCheckResult(Struct, frozen=True):
     """The result of one check of an app's replicas. `problem` is None if the app is ready.
 
     Attributes:
@@ -93,7 +93,7 @@ def wait_for_replicas(
     `accepts_rollback` if the outcome of a rollback in progress counts as success.
     """
     full = name if connection.namespace is None else f"{connection.namespace}/{name}"
-    with explain_interrupt(
+    with exit_with_note_on_ctrl_c(
         f"{name} is still starting: `hivemind wait {full}` resumes waiting, `hivemind stop {full}` stops it"
     ):
         with show_bar(f"{name}: starting") as progress:
@@ -115,7 +115,7 @@ def wait_for_replicas(
         wait_for_replicas(connection, name, timeout_s)
 
 
-def describe_unserved_domains(app: dict[str, Any]) -> list[str]:
+def warn_if_app_with_domain_exited(app: dict[str, Any]) -> list[str]:
     """Return a warning if an app with a domain has exited successfully, which would otherwise go unnoticed."""
     if app["status"] != "completed" or not app.get("domains"):
         return []
@@ -125,8 +125,8 @@ def describe_unserved_domains(app: dict[str, Any]) -> list[str]:
 
 async def _poll_replicas(
     client: Client, name: str, timeout_s: float, progress: ProgressBar, *, is_deploy: bool
-) -> _ReplicaCheck:
-    result = _ReplicaCheck("no response yet")
+) -> _ReplicaCheckResult:
+    result = _ReplicaCheckResult("no response yet")
     look_once = partial(_check_replicas, client, name, progress, _CrashLoopDetector(), is_deploy=is_deploy)
 
     async def look() -> bool:
@@ -149,7 +149,7 @@ async def _check_replicas(
     *,
     is_deploy: bool,
     proven: Running = frozenset(),
-) -> _ReplicaCheck:
+) -> _ReplicaCheckResult:
     """Check the app's replicas once.
 
     `proven` holds the containers that have run long enough since the last check.
@@ -157,19 +157,19 @@ async def _check_replicas(
     app = await client.get(f"/apps/{path_part(name)}")
     containers, wanted = [c for c in app["containers"] if not c.get("standby")], app["replicas"]
     # Older nodes do not report container health, restart counts or outdated replicas.
-    ready = [c for c in containers if _is_ready(c)]
-    messages = sorted({c["message"] for c in containers if wanted and is_failing(c)})
+    ready = [c for c in containers if _is_container_ready(c)]
+    messages = sorted({c["message"] for c in containers if wanted and is_container_failing(c)})
     outdated = app.get("outdated_replicas", 0)
     done = max(len(ready) - outdated, 0)
     waits_for = messages[0] if messages else "restarting" if outdated else "starting" if wanted else "stopping"
     if app["status"] == "completed":
         progress.update(done, wanted, f"{name}: completed")
-        return _ReplicaCheck(None, warnings=tuple(describe_unserved_domains(app)))
+        return _ReplicaCheckResult(None, warnings=tuple(warn_if_app_with_domain_exited(app)))
     if app.get("deployment_id"):
-        return _ReplicaCheck("a rollout is in progress", rollout=app["deployment_id"])
+        return _ReplicaCheckResult("a rollout is in progress", rollout=app["deployment_id"])
     if culprit := app.get("failed_dependency"):
         problem = f"it depends on {culprit}, which has exited or failed"
-        return _ReplicaCheck(
+        return _ReplicaCheckResult(
             problem, is_final=True, culprit=culprit if "/" in culprit else f"{app['namespace']}/{culprit}"
         )
     watch_s = app.get("deploy_watch_s", 0.0) if is_deploy else 0.0
@@ -183,13 +183,13 @@ async def _check_replicas(
     is_complete = len(ready) == wanted == len(containers) and not (unplaced or outdated)
     if is_complete and not unproven:
         progress.update(done, wanted, f"{name}: {'running' if wanted else 'stopped'}")
-        return _ReplicaCheck(None, warnings=tuple(app.get("warnings", ())) if wanted else ())
+        return _ReplicaCheckResult(None, warnings=tuple(app.get("warnings", ())) if wanted else ())
     progress.update(done, wanted, f"{name}: {waits_for}")
     staying = [c for c in containers if not c.get("retired")]
     looping = [c for c in staying if crashes.record(c)]
     lost = bool(looping) or any(_has_failed_permanently(c, app["restart"]) for c in staying)
     up = max(done - len(unproven), 0)
-    return _ReplicaCheck(
+    return _ReplicaCheckResult(
         problem=f"{up} of {wanted} replicas are ready" + (f" ({'; '.join(messages)})" if messages else ""),
         is_final=lost,
         look_again_s=max(unproven.values()) if is_complete and not lost else 0.0,
@@ -197,16 +197,16 @@ async def _check_replicas(
     )
 
 
-def _is_ready(container: dict[str, Any]) -> bool:
+def _is_container_ready(container: dict[str, Any]) -> bool:
     serves = container["status"] == "running" and container.get("health", SERVING_HEALTH[0]) in SERVING_HEALTH
     return serves and not has_finding(container, FindingKind.CRASH_LOOP)
 
 
 def _get_id_and_restart_count(container: dict[str, Any]) -> tuple[str, int]:
-    return container["id"], _count_restarts(container)
+    return container["id"], _count_unexpected_restarts(container)
 
 
-def _count_restarts(container: dict[str, Any]) -> int:
+def _count_unexpected_restarts(container: dict[str, Any]) -> int:
     """Return the number of restarts that indicate a failure. Older nodes report only the total."""
     return int(container.get("unexpected_restarts", container.get("restart_count", 0)))
 
@@ -216,7 +216,7 @@ def _has_failed_permanently(container: dict[str, Any], policy: dict[str, Any]) -
     if container.get("health") == "unready" and has_finding(container, FindingKind.WRONG_PORT):
         return True
     most = 0 if policy["policy"] == "no" else policy["max_attempts"] or MAX_RESTARTS
-    restarts = container.get("restart_count", 0) if policy["max_attempts"] else _count_restarts(container)
+    restarts = container.get("restart_count", 0) if policy["max_attempts"] else _count_unexpected_restarts(container)
     return container["status"] == "failed" and bool(restarts >= most)
 
 
@@ -230,7 +230,9 @@ def _compute_remaining_uptime_s(app: dict[str, Any], container: dict[str, Any], 
         return 0.0
     checks = (app.get(name) for name in ("health_check", "startup_check", "readiness_check"))
     is_checked = any(check and not check.get("disable") for check in checks)
-    needed_s = _MIN_UPTIME_AFTER_RESTART_S if _count_restarts(container) else 0.0 if is_checked else _MIN_UPTIME_S
+    needed_s = (
+        _MIN_UPTIME_AFTER_RESTART_S if _count_unexpected_restarts(container) else 0.0 if is_checked else _MIN_UPTIME_S
+    )
     needed_s = max(needed_s, watch_s)
     # The clocks of this machine and of the node may differ.
     return min(datetime.fromisoformat(container["started_at"]).timestamp() + needed_s - time.time(), needed_s)

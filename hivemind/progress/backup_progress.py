@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from consensus.model.quantity import format_size
+from consensus.model.sizes_and_durations import format_size
 from hivemind.client import ApiError, Client
 from hivemind.client.address import path_part
 from hivemind.progress.polling import poll_until

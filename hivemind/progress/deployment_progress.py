@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from consensus.model.namespace import DEFAULT, qualified
+from consensus.model.namespace import DEFAULT, qualify_name
 from hivemind.client import ApiError
 from hivemind.progress.app_progress import wait_for_replicas
 from hivemind.progress.connection import OutputConnection
@@ -21,7 +21,7 @@ def wait_for_deployment(connection: OutputConnection, deployment_id: str, timeou
     message = wait_for_rollout(connection, deployment_id, timeout_s)
     done = connection.ask(lambda client: client.get(f"/deployments/{deployment_id}"))
     is_own = done["namespace"] in (DEFAULT, connection.namespace)
-    name = done["app_name"] if is_own else qualified(done["namespace"], done["app_name"])
+    name = done["app_name"] if is_own else qualify_name(done["namespace"], done["app_name"])
     wait_for_replicas(connection, name, timeout_s)
     return message
 

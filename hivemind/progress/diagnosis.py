@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from consensus.model.remedies import ADVICE, suggest_next_step, suggest_remedy
+from consensus.model.failure_advice import ADVICE, suggest_next_step, suggest_remedy
 from hivemind.client.address import path_part
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ def _format_app_argument(app: str, namespace: str | None) -> str:
     return app if namespace in (None, "default") or "/" in app else f"{app} -n {namespace}"
 
 
-def is_failing(container: Mapping[str, Any]) -> bool:
+def is_container_failing(container: Mapping[str, Any]) -> bool:
     """Return whether a container has a problem, with a message that explains it."""
     health = container.get("health")
     word = health["status"] if isinstance(health, Mapping) else health
@@ -59,9 +59,9 @@ def has_finding(container: Mapping[str, Any], *kinds: str) -> bool:
     if "findings" in container:
         return any(finding["kind"] in kinds for finding in container["findings"])
     # Imported lazily, so that listings from current nodes do not pay for the import.
-    from consensus.model.legacy_messages import read_findings
+    from consensus.model.legacy_messages import parse_task_findings
 
-    return any(finding.kind in kinds for finding in read_findings(container.get("message", "")))
+    return any(finding.kind in kinds for finding in parse_task_findings(container.get("message", "")))
 
 
 def list_failing_app_notes(containers: Iterable[Mapping[str, Any]]) -> Iterator[str]:
@@ -70,13 +70,13 @@ def list_failing_app_notes(containers: Iterable[Mapping[str, Any]]) -> Iterator[
     for container in containers:
         app, reason = container.get("app"), container.get("message")
         key = app, container.get("namespace")
-        if app and key not in seen and container["status"] != "completed" and is_failing(container):
+        if app and key not in seen and container["status"] != "completed" and is_container_failing(container):
             seen.add(key)
             step = suggest_next_step(_format_app_argument(app, container.get("namespace")), str(reason))
             yield f"{app}: {reason}; {step}" if step else f"{app}: {reason}"
 
 
-def describe_alert(alert: Mapping[str, Any]) -> str:
+def describe_alert_with_advice(alert: Mapping[str, Any]) -> str:
     """Return an alert's message, with a suggested next step unless it already includes one."""
     message, kind = str(alert["message"]), alert.get("kind")
     if ADVICE in message:
@@ -91,11 +91,11 @@ def describe_alert(alert: Mapping[str, Any]) -> str:
 
 def print_app_diagnosis(connection: Connection, app: str) -> None:
     """Print to standard error why the app's containers are not serving. Print nothing if all are."""
-    for text in connection.ask(lambda client: explain_containers(client, app)):
+    for text in connection.ask(lambda client: explain_non_serving_containers(client, app)):
         click.echo(text, err=True)
 
 
-async def explain_containers(client: AsyncRequests, app: str) -> Sequence[str]:
+async def explain_non_serving_containers(client: AsyncRequests, app: str) -> Sequence[str]:
     """Return an explanation for each container that is not serving, up to `_MAX_EXPLAINED_CONTAINERS` of them."""
     from hivemind.client import ClientError
 
@@ -103,7 +103,7 @@ async def explain_containers(client: AsyncRequests, app: str) -> Sequence[str]:
     containers, argument = details["containers"], _format_app_argument(app, details.get("namespace", client.namespace))
     texts = []
     staying = [each for each in containers if each["status"] not in _STOPPING_STATUSES]
-    troubled = [each for each in staying if each.get("health") not in SERVING_HEALTH or is_failing(each)]
+    troubled = [each for each in staying if each.get("health") not in SERVING_HEALTH or is_container_failing(each)]
     for container in troubled[:_MAX_EXPLAINED_CONTAINERS]:
         try:
             reason = container["message"] or await _fetch_health_check_error(client, container["id"])

@@ -7,7 +7,7 @@ from typing import assert_never
 import click
 
 from hivemind.deploying.events import BuildStarted, CloneStarted, DeployWarning, Event, Notice, OutputLine
-from hivemind.terminal.remarks import print_note, warn
+from hivemind.terminal.notes_and_exit_codes import print_note, warn
 
 
 def print_event(event: Event) -> None:

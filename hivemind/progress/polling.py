@@ -11,7 +11,7 @@ import trio
 from hivemind.client import ApiError, Client, ClientError
 from hivemind.client.answers import RETRYABLE
 from hivemind.client.continuity import OUTAGE_S
-from hivemind.terminal.remarks import print_note
+from hivemind.terminal.notes_and_exit_codes import print_note
 
 _MAX_PAUSE_S = 3.0
 _POLL_INTERVAL_S = 0.7

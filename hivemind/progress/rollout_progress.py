@@ -7,13 +7,13 @@ from typing import Any
 
 import click
 
-from consensus.model.legacy_messages import read_awaited_decision
-from consensus.model.remedies import suggest_correction
+from consensus.model.failure_advice import suggest_fix_after_rollback
+from consensus.model.legacy_messages import parse_deployment_awaits_field
 from hivemind.client import Client
 from hivemind.deploying.connection import Connection
 from hivemind.progress.polling import Undecided, poll_on_events
+from hivemind.terminal.notes_and_exit_codes import ExitCode, exit_with_note_on_ctrl_c
 from hivemind.terminal.progress import ProgressBar, show_bar
-from hivemind.terminal.remarks import ExitCode, explain_interrupt
 
 _UNSUCCESSFUL_STATUSES = {"failed": "failed", "rolled_back": "was rolled back", "paused": "is paused"}
 """Maps each status that ends the wait without success to its description."""
@@ -27,7 +27,10 @@ def wait_for_rollout(connection: Connection, deployment_id: str, timeout_s: floa
     Exits with status 1 if it fails, is rolled back or paused, or after `timeout_s`.
     """
     status = f"`hivemind deployment status {deployment_id}` shows it, `hivemind deployment rollback` undoes it"
-    with explain_interrupt(f"{deployment_id} continues: {status}"), show_bar(f"{deployment_id}: starting") as progress:
+    with (
+        exit_with_note_on_ctrl_c(f"{deployment_id} continues: {status}"),
+        show_bar(f"{deployment_id}: starting") as progress,
+    ):
         last = connection.run(lambda client: poll_deployment(client, deployment_id, timeout_s, progress))
     if last["status"] != "completed":
         outcome = _UNSUCCESSFUL_STATUSES.get(last["status"], f"is not finished after {timeout_s:g} s")
@@ -39,7 +42,7 @@ def wait_for_rollout(connection: Connection, deployment_id: str, timeout_s: floa
             click.echo(replica["logs"], nl=False, err=True)
             click.echo(f"Full logs: hivemind container logs {replica['container_id']}", err=True)
         if last["status"] == "rolled_back" and last.get("failed_replicas"):
-            click.echo(f"Next: {suggest_correction(last['failed_replicas'][0]['message'])}", err=True)
+            click.echo(f"Next: {suggest_fix_after_rollback(last['failed_replicas'][0]['message'])}", err=True)
         raise (SystemExit if last["status"] in ("failed", "rolled_back") else Undecided)(ExitCode.GENERAL)
     return str(last["message"])
 
@@ -78,7 +81,7 @@ async def poll_deployment(
         nonlocal status
         status = await client.get(f"/deployments/{deployment_id}/status")
         description = _describe_progress(status)
-        awaited = status["awaits"] if "awaits" in status else read_awaited_decision(status["message"])
+        awaited = status["awaits"] if "awaits" in status else parse_deployment_awaits_field(status["message"])
         if awaited in _PROMOTE_FLAGS:
             description += f"; `hivemind deployment promote {deployment_id}{_PROMOTE_FLAGS[awaited]}` continues"
         progress.update(status["current_replicas"], status["target_replicas"], description, has_counts=True)

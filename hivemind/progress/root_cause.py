@@ -7,9 +7,9 @@ from typing import Any
 
 import click
 
-from hivemind.deploying.stack_deploy import FailureCause
-from hivemind.progress.service_lines import lower_first
-from hivemind.terminal.remarks import print_note
+from hivemind.deploying.deploy_status import FailureCause
+from hivemind.progress.service_status_lines import lowercase_first_letter
+from hivemind.terminal.notes_and_exit_codes import print_note
 
 _MAX_NAMED = 5
 
@@ -19,13 +19,13 @@ def has_root_cause(summary: Mapping[str, Any]) -> bool:
     return bool(summary.get("entry") and summary.get("reason"))
 
 
-def describe_summary(summary: Mapping[str, Any]) -> tuple[str, str]:
+def describe_stack_status_and_reason(summary: Mapping[str, Any]) -> tuple[str, str]:
     """Return a stack's status and its explanation, for a table. A failure gets the headline and the root cause."""
     if not has_root_cause(summary):
         return summary["status"], summary["message"]
     # The services of a failed first deploy keep the status `deploying`, although no deploy is in progress.
     status = "failed" if summary["status"] == "deploying" else summary["status"]
-    return status, f"{lower_first(summary['headline']).removesuffix('.')}: {summary['reason']}"
+    return status, f"{lowercase_first_letter(summary['headline']).removesuffix('.')}: {summary['reason']}"
 
 
 def print_failure_details(stack: str, cause: FailureCause) -> None:
@@ -55,7 +55,7 @@ def _join_names(names: Sequence[str]) -> str:
     return ", ".join(names[:_MAX_NAMED]) + more
 
 
-def group_alerts(alerts: Iterable[Mapping[str, Any]]) -> list[list[Mapping[str, Any]]]:
+def group_alerts_by_root_cause(alerts: Iterable[Mapping[str, Any]]) -> list[list[Mapping[str, Any]]]:
     """Group alerts by their root cause, keeping their order. Each group begins with its most severe alert."""
     groups: dict[object, list[Mapping[str, Any]]] = {}
     for alert in alerts:

@@ -12,22 +12,22 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
-from consensus.model.remedies import suggest_correction, suggest_remedy
+from consensus.model.failure_advice import suggest_fix_after_rollback, suggest_remedy
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
 from hivemind.client.errors import ApiError, ClientError, ServerUnreachable
+from hivemind.deploying.deploy_status import DeployFailure, FailedReplica, StackDeploy
 from hivemind.deploying.errors import DeployError
-from hivemind.deploying.stack_deploy import DeployFailure, FailedReplica, StackDeploy
 from hivemind.deploying.submission import SubmittedDeploy
 from hivemind.deploying.watch import watch_deploy
-from hivemind.progress.app_progress import describe_unserved_domains
+from hivemind.progress.app_progress import warn_if_app_with_domain_exited
 from hivemind.progress.connection import OutputConnection
 from hivemind.progress.diagnosis import print_app_diagnosis
 from hivemind.progress.events import print_event
 from hivemind.progress.root_cause import print_failure_details, print_next_step
-from hivemind.progress.service_lines import lower_first, show_service_lines
-from hivemind.terminal.remarks import ExitCode, explain_interrupt, print_note, warn
-from hivemind.terminal.status_lines import is_interactive
+from hivemind.progress.service_status_lines import lowercase_first_letter, open_service_status_display
+from hivemind.terminal.notes_and_exit_codes import ExitCode, exit_with_note_on_ctrl_c, print_note, warn
+from hivemind.terminal.status_lines import can_stderr_redraw_lines
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -45,7 +45,7 @@ class DeployUnsuccessful(DeployError):
         self.exit_code = exit_code
 
 
-def wait_for_submission(
+def wait_for_submitted_deploy(
     connection: OutputConnection, submission: SubmittedDeploy, timeout_s: float | None
 ) -> StackDeploy | None:
     """Wait for a submitted deploy to succeed, and return it, or None on a cluster below feature level 6.
@@ -53,24 +53,24 @@ def wait_for_submission(
     `timeout_s` is the maximum wait without progress. It is None for a Git push, which only the cluster's deadlines
     limit. Raises DeployUnsuccessful or ClientError.
     """
-    own = connection.in_namespace(submission.stack)
+    own = connection.with_namespace(submission.stack)
     if submission.number is not None:
         limit_s = math.inf if timeout_s is None else timeout_s
         deploy = follow_deploy(own, submission.stack, submission.number, limit_s)
-        require_success(submission.stack, deploy, submission.list_irreversible_edits())
-        print_urls(own, submission.stack)
+        print_result_and_require_success(submission.stack, deploy, submission.warn_of_irreversible_volume_edits())
+        print_stack_urls(own, submission.stack)
         return deploy
-    from hivemind.progress.older_clusters import StagedDeploy
+    from hivemind.progress.client_driven_deploy import TwoStageDeploy
 
     try:
-        StagedDeploy(own, submission, timeout_s).finish()
+        TwoStageDeploy(own, submission, timeout_s).complete_or_roll_back()
     except DeployError as error:
         raise DeployUnsuccessful(str(error)) from None
     return None
 
 
 @contextmanager
-def exit_on_failure() -> Iterator[None]:
+def exit_if_deploy_unsuccessful() -> Iterator[None]:
     """If the block raises DeployUnsuccessful, exit with its exit code."""
     try:
         yield
@@ -78,7 +78,7 @@ def exit_on_failure() -> Iterator[None]:
         sys.exit(failure.exit_code)
 
 
-def describe_next_steps(stack: str, number: int) -> str:
+def describe_how_to_resume_or_cancel(stack: str, number: int) -> str:
     """Return a message on how to resume watching an in-progress deploy, and how to cancel it."""
     return (
         f"Deploy {number} continues in the cluster. `hivemind stack wait {stack} --deploy {number}` resumes watching,"
@@ -91,18 +91,18 @@ def follow_deploy(connection: OutputConnection, stack: str, number: int, timeout
 
     Raises DeployUnsuccessful if the deploy is paused or makes no progress for `timeout_s`. Also raises ClientError.
     """
-    next_steps = describe_next_steps(stack, number)
-    with explain_interrupt(f"Stopped watching. {next_steps}"):
+    next_steps = describe_how_to_resume_or_cancel(stack, number)
+    with exit_with_note_on_ctrl_c(f"Stopped watching. {next_steps}"):
         try:
-            with show_service_lines() as lines:
+            with open_service_status_display() as lines:
                 watch = partial(watch_deploy, on_change=lines.show_deploy, report=print_event)
                 deploy = connection.run(lambda client: watch(client, stack, number, timeout_s=timeout_s))
                 apps = connection.ask(partial(_fetch_deployed_apps, deploy)) if deploy.current else []
                 for app in apps:
-                    lines.show_app(app)
-                    for text in describe_unserved_domains(app):
+                    lines.show_final_app_status(app)
+                    for text in warn_if_app_with_domain_exited(app):
                         warn(text)
-                lines.finish(deploy)
+                lines.show_final_state(deploy)
         except ClientError as error:
             if not (isinstance(error, ApiError) and error.status == 404):
                 print_note(f"Stopped watching. {next_steps}")
@@ -114,13 +114,15 @@ def follow_deploy(connection: OutputConnection, stack: str, number: int, timeout
         if deploy.is_final:
             return deploy
         try:
-            reason = _explain_pause(connection, deploy) if deploy.paused else _explain_timeout(connection, deploy)
+            reason = (
+                _explain_pause(connection, deploy) if deploy.paused_services else _explain_timeout(connection, deploy)
+            )
         finally:
             print_note(next_steps)
     raise DeployUnsuccessful(reason)
 
 
-def require_success(stack: str, deploy: StackDeploy, kept_edits: Sequence[str] = ()) -> None:
+def print_result_and_require_success(stack: str, deploy: StackDeploy, kept_edits: Sequence[str] = ()) -> None:
     """Print the result of a finished deploy, and raise DeployUnsuccessful unless it succeeded.
 
     `kept_edits` are warnings to print if the deploy was rolled back.
@@ -161,9 +163,9 @@ def require_success(stack: str, deploy: StackDeploy, kept_edits: Sequence[str] =
     raise DeployUnsuccessful(deploy.message)
 
 
-def print_urls(connection: OutputConnection, stack: str) -> None:
+def print_stack_urls(connection: OutputConnection, stack: str) -> None:
     """At a terminal, print the URLs of a stack after a successful deploy. An error here does not fail the deploy."""
-    if not is_interactive():
+    if not can_stderr_redraw_lines():
         return
     try:
         urls = connection.ask(lambda client: client.get(f"/stacks/{path_part(stack)}")).get("urls", [])
@@ -175,7 +177,7 @@ def print_urls(connection: OutputConnection, stack: str) -> None:
 
 
 def _explain_pause(connection: OutputConnection, deploy: StackDeploy) -> str:
-    service = deploy.paused[0]
+    service = deploy.paused_services[0]
     reason = f"the update of {service.name} ({service.deployment_id}) is paused: {service.message}"
     click.echo(f"hivemind: {reason}", err=True)
     status = connection.ask(lambda client: client.get(f"/deployments/{service.deployment_id}/status"))
@@ -186,7 +188,7 @@ def _explain_pause(connection: OutputConnection, deploy: StackDeploy) -> str:
 
 def _explain_timeout(connection: OutputConnection, deploy: StackDeploy) -> str:
     waiting = [each for each in deploy.services if each.state != "ready"]
-    details = "; ".join(f"{each.name}: {lower_first(each.message)}" for each in waiting) or deploy.message
+    details = "; ".join(f"{each.name}: {lowercase_first_letter(each.message)}" for each in waiting) or deploy.message
     reason = f"deploy {deploy.number} has made no progress within --timeout: {details}"
     click.echo(f"hivemind: {reason}", err=True)
     for service in [each for each in waiting if each.kind == "app"][:_MAX_EXPLAINED_SERVICES]:
@@ -229,7 +231,7 @@ def _suggest_next_step(stack: str, deploy: StackDeploy) -> str:
     failure: DeployFailure = deploy.failures[0]
     reason, logs = next(((each.message, each.logs) for each in failure.failed_replicas), (failure.message, ""))
     if deploy.status == "rolled_back" or failure.deployment_id:
-        return suggest_correction(reason)
+        return suggest_fix_after_rollback(reason)
     return suggest_remedy(f"{failure.name} -n {stack}", reason, logs)
 
 

@@ -12,20 +12,20 @@ from api.interfaces.reboots import CHECK_REBOOT, RebootBlockers
 from consensus.commands import DelayReboot, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import NodeStatus
-from consensus.model.reboot import RebootRun
-from consensus.queries.nodes.reboots import find_reboot, find_running_reboot
+from consensus.model.rolling_reboot import RebootRun
+from consensus.queries.nodes.reboots import find_latest_reboot, find_running_reboot
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.leading import run_while_leader
+from hivemind.orchestrator.leader_only import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.reboots.downtime import predict_downtime
-from hivemind.reboots.machine import MACHINE_STATUS, REBOOT, MachineStatus
+from hivemind.reboots.machine_rebooter import MACHINE_STATUS, REBOOT, MachineStatus
 from hivemind.reboots.node_inspection import fetch_address_holders, query_nodes
-from hivemind.reboots.stages import Observation, SendRebootRequest, decide_next_reboot_step, explain_cannot_reboot
+from hivemind.reboots.stages import RebootObservation, SendRebootRequest, decide_next_reboot_step, explain_cannot_reboot
 from runtime.container_access import GatewayError
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
 
 log = structlog.get_logger()
 
@@ -44,7 +44,7 @@ class RebootController:
     """
 
     def __init__(
-        self, fsm: StateMachine, proposer: Proposer, raft: RaftView, nodes: Nodes, wall_s: Callable[[], float]
+        self, fsm: StateMachine, proposer: Proposer, raft: RaftView, nodes: NodeRpc, wall_s: Callable[[], float]
     ) -> None:
         self._fsm = fsm
         self._try = partial(try_propose, proposer)
@@ -55,7 +55,7 @@ class RebootController:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await run_while_leader(self._raft, lambda _term: self._lead())
+        await run_while_leader(self._raft, lambda _term: self._run_as_leader())
 
     async def _find_reboot_blockers(self, node_ids: list[str]) -> RebootBlockers:
         state, voters = self._fsm.state, self._raft.voters
@@ -81,16 +81,16 @@ class RebootController:
             await trio.lowlevel.checkpoint()
         return found
 
-    async def _lead(self) -> None:
+    async def _run_as_leader(self) -> None:
         led_since_s = trio.current_time()
         while True:
             if (run := find_running_reboot(self._fsm.state)) is not None:
                 is_settled = trio.current_time() - led_since_s >= min(_NEW_LEADER_GRACE_S, run.timeout_s)
                 await self._advance_reboot(run, may_time_out=is_settled)
-            elif self._fsm.state.reboots and (alert_id := _find_obsolete_alert(self._fsm.state)):
+            elif self._fsm.state.reboots and (alert_id := _find_obsolete_drained_node_alert(self._fsm.state)):
                 await self._try(ResolveAlert(alert_id))
             else:
-                await self._fsm.wait_for_change(**self._fsm.state.select("reboots", "alerts", "nodes"))
+                await self._fsm.wait_for_change(**self._fsm.state.select_fields("reboots", "alerts", "nodes"))
                 continue
             await trio.sleep(_POLL_INTERVAL_S)
 
@@ -102,7 +102,7 @@ class RebootController:
         state, leader_id = self._fsm.state, self._nodes.node_id
         if find_running_reboot(state) != run or self._raft.voters != voters:
             return
-        seen = Observation(
+        seen = RebootObservation(
             leader_id=leader_id,
             voters=voters,
             up=frozenset(
@@ -135,9 +135,9 @@ def _list_responsive_nodes(
     return frozenset(node_id for node_id in ready if node_id in machines or node_id not in voters)
 
 
-def _find_obsolete_alert(state: State) -> str:
+def _find_obsolete_drained_node_alert(state: State) -> str:
     """Return the ID of the alert about a node left drained, if that node is now active or removed, else ""."""
-    run, alert = find_reboot(state), state.alerts.get(AlertKind.REBOOT_FAILED.get_lifecycle_id())
+    run, alert = find_latest_reboot(state), state.alerts.get(AlertKind.REBOOT_FAILED.get_lifecycle_id())
     if run is None or alert is None or alert.severity is not Severity.CRITICAL:
         return ""
     node = state.nodes.get(run.step.node_id)

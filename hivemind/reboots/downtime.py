@@ -12,21 +12,21 @@ from consensus.apply.draft import Draft
 from consensus.commands import SetMaintenance
 from consensus.log.entry import CommandId
 from consensus.model.app import App
-from consensus.model.namespace import format_for_command, short
+from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.node import Node, NodeStatus, format_node_ids
 from consensus.model.task import Task, TaskState
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.nodes.drain import count_serving_replicas, is_held
-from consensus.queries.nodes.reboots import count_complete_copies
-from consensus.queries.nodes.stranded import list_stranded_volumes
-from consensus.queries.volumes.volume_moves import find_group_moving_task, list_drain_blockers
+from consensus.queries.nodes.reboots import count_complete_mirrors
+from consensus.queries.nodes.stranded_tasks import list_stranded_volumes
+from consensus.queries.volumes.volume_drain_blockers import find_group_moving_task, list_drain_blockers
 from consensus.store.state import State
-from hivemind.orchestrator.scheduler.capacity import ReservedCache
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from hivemind.orchestrator.scheduler.place import place
-from hivemind.orchestrator.scheduler.snapshot import attach_scheduling_requirements, build_scheduler_snapshot
-from hivemind.orchestrator.volumes.groups import MountLayout
-from hivemind.orchestrator.volumes.handovers import explain_min_available_block, list_targets
+from hivemind.orchestrator.scheduler.capacity import ReservedResourcesCache
+from hivemind.orchestrator.scheduler.cluster_snapshot import attach_scheduling_requirements, build_scheduler_snapshot
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
+from hivemind.orchestrator.scheduler.place import place_tasks
+from hivemind.orchestrator.volumes.group_planning import CoMountedVolumesCache
+from hivemind.orchestrator.volumes.handovers import explain_min_available_block, list_handover_target_nodes
 
 
 class AddressHolders(Struct, frozen=True):
@@ -51,9 +51,16 @@ def predict_downtime(
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("dry-run", 1))
     apply_command(draft, SetMaintenance(node_id=node_id, enable=True, drain=True))
     drained = draft.state
-    quorum = "" if can_transfer_vote(state, node_id, voters, up) else explain_quorum_loss(node_id, voters, up)
+    quorum = (
+        "" if would_drain_transfer_raft_vote(state, node_id, voters, up) else explain_quorum_loss(node_id, voters, up)
+    )
     holds = (hold.message for hold in list_drain_blockers(drained, node_id) if hold.blocked)
-    gaps = (quorum, *_describe_app_outages(drained, node_id), *holds, *_list_unserved_addresses(node_id, addresses))
+    gaps = (
+        quorum,
+        *_describe_app_outages(drained, node_id),
+        *holds,
+        *_describe_floating_ip_outages(node_id, addresses),
+    )
     return list(dict.fromkeys(filter(None, gaps)))
 
 
@@ -67,7 +74,7 @@ def explain_quorum_loss(node_id: str, voters: Collection[str], up: Collection[st
     return f"the cluster would lose its quorum: {cause}"
 
 
-def can_transfer_vote(state: State, node_id: str, voters: Collection[str], up: Collection[str]) -> bool:
+def would_drain_transfer_raft_vote(state: State, node_id: str, voters: Collection[str], up: Collection[str]) -> bool:
     """Return whether a drain would transfer the node's Raft vote to another node, as in a two-node cluster."""
     heirs = (node for node in _list_other_ready_nodes(state, node_id) if node.id in up and not node.draining)
     return node_id in voters and len(voters) < 3 and all(each in up for each in voters) and any(heirs)
@@ -77,7 +84,7 @@ def _list_other_ready_nodes(state: State, node_id: str) -> list[Node]:
     return [node for node in state.nodes.values() if node.id != node_id and node.status is NodeStatus.READY]
 
 
-def _list_unserved_addresses(node_id: str, addresses: Mapping[str, AddressHolders]) -> Iterator[str]:
+def _describe_floating_ip_outages(node_id: str, addresses: Mapping[str, AddressHolders]) -> Iterator[str]:
     for address, holders in addresses.items():
         if node_id in holders.held | holders.fit and not holders.fit - {node_id}:
             yield f"no other node is ready to hold the floating address {address}"
@@ -88,7 +95,7 @@ def _describe_app_outages(state: State, node_id: str) -> Iterator[str]:
 
     In `state`, the node must be draining.
     """
-    tasks = sorted(state.list_unfinished_tasks(node_id), key=lambda task: task.id)
+    tasks = sorted(state.list_tasks_to_drain(node_id), key=lambda task: task.id)
     running = [each for each in tasks if each.wanted and each.status.state is TaskState.RUNNING and not each.run]
     stuck: dict[str, list[str]] = defaultdict(list)
     for task, reason in _list_unmovable_tasks(state, [task for task in running if task.app in state.apps]):
@@ -98,10 +105,10 @@ def _describe_app_outages(state: State, node_id: str) -> Iterator[str]:
         left = count_serving_replicas(state, app) - len(reasons)
         if left < (1 if app.spec.is_global else max(1, app.spec.min_available_count)):
             loss = "stop" if left <= 0 else f"have only {left} of {app.spec.replicas} replicas"
-            yield f"app {_name(app)} would {loss}: {reasons[0]}"
+            yield f"app {_format_app_name(app)} would {loss}: {reasons[0]}"
 
 
-def _name(app: App) -> str:
+def _format_app_name(app: App) -> str:
     return app.name if "/" in app.name or app.spec.namespace == "default" else f"{app.spec.namespace}/{app.name}"
 
 
@@ -117,7 +124,7 @@ def _list_unmovable_tasks(state: State, tasks: list[Task]) -> Iterator[tuple[Tas
             volume = volumes[0]
             command = f"`hivemind volume update {format_for_command(volume.name, volume.namespace)} --copies 2`"
             advice = f" ({command} makes one)" if volume.type == "local" and not app.spec.is_global else ""
-            yield task, f"its volume {short(volume.name)} has no replica on another node{advice}"
+            yield task, f"its volume {strip_namespace(volume.name)} has no replica on another node{advice}"
         elif not state.serves(task):
             continue
         elif app.spec.is_global:
@@ -129,7 +136,9 @@ def _list_unmovable_tasks(state: State, tasks: list[Task]) -> Iterator[tuple[Tas
     pending = attach_scheduling_requirements(state, movable)
     wishes = [wish for _, wish in pending]
     placements = (
-        place(build_scheduler_snapshot(state, wishes, NodeMetrics(), ReservedCache()), wishes) if wishes else []
+        place_tasks(build_scheduler_snapshot(state, wishes, NodeLoadAndCoordinates(), ReservedResourcesCache()), wishes)
+        if wishes
+        else []
     )
     for (task, _), placement in zip(pending, placements, strict=True):
         if placement.node_id is None:
@@ -137,9 +146,9 @@ def _list_unmovable_tasks(state: State, tasks: list[Task]) -> Iterator[tuple[Tas
 
 
 def _explain_unmovable_volumes(state: State, group: VolumeGroup) -> str:
-    volume = f"its volume {short(group.volumes[0])}"
-    if not count_complete_copies(state, group):
+    volume = f"its volume {strip_namespace(group.volumes[0])}"
+    if not count_complete_mirrors(state, group):
         return f"{volume} has no complete replica on a ready node"
-    if not list_targets(state, group, MountLayout(state).make_host_evaluator(group.volumes)):
+    if not list_handover_target_nodes(state, group, CoMountedVolumesCache(state).make_host_evaluator(group.volumes)):
         return f"no other node can take {volume} and run its apps"
     return explain_min_available_block(state, group)

@@ -9,19 +9,19 @@ import structlog
 import trio
 
 from consensus.model.node import NodeStatus
-from consensus.queries.network.addresses import is_preferred_holder, list_candidate_nodes
+from consensus.queries.network.floating_addresses import is_preferred_holder, list_candidate_nodes
 from consensus.store.state import State
 from hivemind.reboots.downtime import AddressHolders
-from runtime.addresses.services import ADDRESS_STATUS
+from runtime.addresses.rpcs import ADDRESS_STATUS
 from runtime.container_access import GatewayError
-from runtime.peers.nodes import Nodes, Service
+from runtime.peers.rpc import NodeRpc, Service
 
 log = structlog.get_logger()
 
 R = TypeVar("R")
 
 
-async def query_nodes(nodes: Nodes, node_ids: Iterable[str], service: Service[None, R]) -> dict[str, R]:
+async def query_nodes(nodes: NodeRpc, node_ids: Iterable[str], service: Service[None, R]) -> dict[str, R]:
     """Call `service` on the nodes concurrently. Return the responses by node ID, omitting nodes that failed."""
     answers: dict[str, R] = {}
 
@@ -37,11 +37,11 @@ async def query_nodes(nodes: Nodes, node_ids: Iterable[str], service: Service[No
     return answers
 
 
-async def fetch_address_holders(nodes: Nodes, state: State) -> dict[str, AddressHolders]:
+async def fetch_address_holders(nodes: NodeRpc, state: State) -> dict[str, AddressHolders]:
     """Return, for each floating address, the nodes that hold it and the nodes that could take it."""
     candidates = {address: list_candidate_nodes(state, row) for address, row in sorted(state.addresses.items())}
     on_lan = (node for address, each in candidates.items() if not state.addresses[address].provider for node in each)
-    answers = await query_nodes(nodes, {node.id for node in on_lan if node.has_live_tasks}, ADDRESS_STATUS)
+    answers = await query_nodes(nodes, {node.id for node in on_lan if node.tasks_count_as_alive}, ADDRESS_STATUS)
     found = {}
     for address, members in candidates.items():
         row = state.addresses[address]

@@ -16,7 +16,7 @@ BACKUP_ERRORS = (StorageError, OSError, ValueError)
 
 def summarize_backup(file: Path) -> dict[str, Any]:
     """Read and verify a backup file, and return a summary for display. Raises ValueError or OSError."""
-    backup, image = read(file)
+    backup, image = read_backup(file)
     state = image.state
     return {
         "cluster": "" if state.cluster is None else state.cluster.id,
@@ -43,7 +43,7 @@ def find_backup_time_s(image: snapshot.StateSnapshot) -> float:
     return max((session.last_used_s for session in image.sessions), default=founded_s)
 
 
-def read(file: Path) -> tuple[Snapshot, snapshot.StateSnapshot]:
+def read_backup(file: Path) -> tuple[Snapshot, snapshot.StateSnapshot]:
     """Read and verify a whole backup file. Raises ValueError or OSError."""
     try:
         backup = read_snapshot(file)

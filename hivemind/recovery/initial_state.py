@@ -9,46 +9,60 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from consensus.apply import alert, copy_record, pipeline_run, restore, run, volume, volume_data
+from consensus.apply import (
+    alert,
+    job_run,
+    pipeline_run,
+    stack_restore,
+    volume,
+    volume_copy_tracking,
+    volume_data_replacement,
+)
 from consensus.apply.draft import Draft
 from consensus.commands import BeginRestore, DeleteVolume, ResetVolume
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup import Target
-from consensus.model.backup_policy import StateUploads
+from consensus.model.backup_policy import ClusterStateUploadStatus
 from consensus.model.cloud_machine import MACHINE_LABEL, POOL_LABEL, ZONE_LABEL
 from consensus.model.cluster import REHEARSAL
-from consensus.model.namespace import short
+from consensus.model.job_run import JobRunStatus
+from consensus.model.namespace import strip_namespace
 from consensus.model.pipeline_run import PipelineRunStatus
 from consensus.model.restore import PathRestore, Restore, RestoreSource, RestoreStatus
-from consensus.model.run import JobRunStatus
-from consensus.model.stack_contents import seal_contents
+from consensus.model.stack_backup_contents import encrypt_confidential_fields
 from consensus.outcomes import Refusal
 from consensus.queries.backups.restores import find_volume
-from consensus.queries.backups.stack_backups import list_covered_stacks, list_volumes_to_back_up, list_workloads
-from consensus.queries.stacks.stack_history import describe_reverted_deploys
-from consensus.store import lookups
+from consensus.queries.backups.stack_backups import (
+    list_stacks_covered_by_policy,
+    list_volumes_to_back_up,
+    list_workloads,
+)
+from consensus.queries.stacks.stack_history import describe_deploys_lost_by_restore
+from consensus.store import secondary_indexes
 from consensus.store.state import State
-from hivemind.recovery.cluster_plan import ClusterPlan
+from hivemind.recovery.cluster_restore_plan import ClusterRestorePlan
 
 _INTERRUPTED = "the cluster was restored from a backup"
 
 
 def prepare_initial_state(
-    plan: ClusterPlan, target: Target, seal: Callable[[bytes], bytes], node_id: str, draft: Draft
+    plan: ClusterRestorePlan, target: Target, seal: Callable[[bytes], bytes], node_id: str, draft: Draft
 ) -> None:
     """Turn the saved state in `draft` into the restored cluster's initial state, following `plan`.
 
     `target` is the repository's current location. Raises ValueError if a stack's restore is rejected.
     """
     if (policy := draft.state.backup_policy) is not None:
-        draft.put(replace(policy, access=replace(policy.access, target=target), uploads=StateUploads()))
+        draft.put(replace(policy, access=replace(policy.access, target=target), uploads=ClusterStateUploadStatus()))
     _end_unfinished_runs(draft)
-    _drop_unsaved_data(draft, plan)
-    if draft.state.is_rehearsal:
-        _suspend_schedules(draft)
+    _reset_data_without_backup(draft, plan)
+    if draft.state.is_restore_rehearsal:
+        _suspend_backup_schedules(draft)
     for stack in plan.stacks:
         point = stack.point
-        reverted = "" if stack.contents is None else describe_reverted_deploys(draft.state, point.name, point.at_s)
+        reverted = (
+            "" if stack.contents is None else describe_deploys_lost_by_restore(draft.state, point.name, point.at_s)
+        )
         row = Restore(
             stack=point.name,
             warnings=(f"this undoes {reverted}",) if reverted else (),
@@ -60,11 +74,11 @@ def prepare_initial_state(
                 PathRestore(path=each.host_path, node_id=node_id, is_file=each.is_file, size_bytes=each.data.size_bytes)
                 for each in stack.host_paths
             ),
-            contents=None if stack.contents is None else seal_contents(stack.contents, seal),
+            contents=None if stack.contents is None else encrypt_confidential_fields(stack.contents, seal),
         )
-        if isinstance(outcome := restore.begin(draft, BeginRestore(row)), Refusal):
+        if isinstance(outcome := stack_restore.begin(draft, BeginRestore(row)), Refusal):
             raise ValueError(f"stack {point.name} cannot be restored: {outcome.message}")
-    for name in sorted(set(list_covered_stacks(draft.state)) - {stack.point.name for stack in plan.stacks}):
+    for name in sorted(set(list_stacks_covered_by_policy(draft.state)) - {stack.point.name for stack in plan.stacks}):
         _block_apps_with_anonymous_volumes(draft, name)
 
 
@@ -75,7 +89,7 @@ def _block_apps_with_anonymous_volumes(draft: Draft, stack: str) -> None:
     """
     state = draft.state
     lost = (each.name for each in list_volumes_to_back_up(state, stack))
-    if not (held := state.find(lookups.APP_VOLUMES_BY_VOLUME, *lost)):
+    if not (held := state.find(secondary_indexes.APP_VOLUMES_BY_VOLUME, *lost)):
         return
     row = Restore(
         stack=stack,
@@ -84,7 +98,7 @@ def _block_apps_with_anonymous_volumes(draft: Draft, stack: str) -> None:
         status=RestoreStatus.FAILED,
         message="there is no complete and readable recovery point",
         lacks_data=True,
-        spared=tuple(short(each.name) for each in list_workloads(state, stack) if each.name not in held),
+        spared=tuple(strip_namespace(each.name) for each in list_workloads(state, stack) if each.name not in held),
         source=RestoreSource(stack=stack),
         created_at_s=draft.time_s,
         finished_at_s=draft.time_s,
@@ -92,7 +106,7 @@ def _block_apps_with_anonymous_volumes(draft: Draft, stack: str) -> None:
     draft.put(row)
 
 
-def list_restored_volumes(plan: ClusterPlan) -> set[str]:
+def list_restored_volumes(plan: ClusterRestorePlan) -> set[str]:
     names = ((stack.point.name, each.name) for stack in plan.stacks for each in stack.volumes)
     return {found.name for stack, name in names if (found := find_volume(plan.image.state, stack, name))}
 
@@ -107,7 +121,7 @@ def _end_unfinished_runs(draft: Draft) -> None:
         draft.put_job(replace(job, scheduled_until_s=draft.time_s))
         for each in state.list_runs(job.name):
             if not each.status.finished:
-                run.finish(draft, each, JobRunStatus.STOPPED, _INTERRUPTED)
+                job_run.finish(draft, each, JobRunStatus.STOPPED, _INTERRUPTED)
     for _, pipeline in sorted(state.pipelines.items()):
         draft.put(replace(pipeline, scheduled_until_s=draft.time_s))
     for _, build in sorted(state.pipeline_runs.items()):
@@ -117,26 +131,28 @@ def _end_unfinished_runs(draft: Draft) -> None:
         draft.put(replace(schedule, running=None, scheduled_until_s=draft.time_s))
 
 
-def _drop_unsaved_data(draft: Draft, plan: ClusterPlan) -> None:
+def _reset_data_without_backup(draft: Draft, plan: ClusterRestorePlan) -> None:
     """Remove snapshot records, and reset the volumes that were excluded from backups so that they start empty.
 
     Only the replicated state changes; no files are touched.
     """
     before = plan.image.state
-    needed = {each.name for stack in list_covered_stacks(before) for each in list_volumes_to_back_up(before, stack)}
+    needed = {
+        each.name for stack in list_stacks_covered_by_policy(before) for each in list_volumes_to_back_up(before, stack)
+    }
     needed |= list_restored_volumes(plan) | {each.spec.volume for each in before.backup_schedules.values()}
     for _, copy in sorted(draft.state.live_copies.items()):
         if (owner := draft.state.volumes.get(copy.volume)) is None or owner.node_id != copy.node_id:
-            copy_record.forget_live(draft, copy)
+            volume_copy_tracking.delete_live_copy_record(draft, copy)
     for name, row in sorted(draft.state.volumes.items()):
         # If the change is rejected, the volume stays missing and is reported to the user.
         if row.snapshot:
             volume.delete(draft, DeleteVolume(name))
         elif row.type == "local" and name not in needed:
-            volume_data.reset(draft, ResetVolume(name))
+            volume_data_replacement.reset(draft, ResetVolume(name))
 
 
-def _suspend_schedules(draft: Draft) -> None:
+def _suspend_backup_schedules(draft: Draft) -> None:
     for _, schedule in sorted(draft.state.backup_schedules.items()):
         draft.put(replace(schedule, spec=replace(schedule.spec, suspended=True)))
     message = f"{REHEARSAL}: scheduled jobs, backups, notifications and outbound traffic are suspended"

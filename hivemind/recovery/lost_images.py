@@ -10,10 +10,10 @@ from consensus.model.cluster_image import ImageVersion
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
-from runtime.backups.images import load_images, restore_lost_images
+from runtime.backups.registry_images import download_image_blobs, restore_lost_images
 from runtime.backups.repository.repository import Repository
-from runtime.registry.content import Content
-from runtime.registry.garbage_collection import is_ready
+from runtime.registry.cluster_store import Content
+from runtime.registry.maintenance_plan import is_ready
 
 _POLL_INTERVAL_S = 60.0
 
@@ -34,7 +34,7 @@ class LostImageReloader:
         self._content = content
         self.is_loading = False
 
-    async def lead(self, _term: int) -> None:
+    async def run_as_leader(self, _term: int) -> None:
         """Run until cancelled."""
         fsm, pauses = self._fsm, Backoff(first_s=10.0, last_s=3600.0)
         while True:
@@ -42,12 +42,14 @@ class LostImageReloader:
             self.is_loading = True
             try:
                 keys = list(fsm.state.cluster_images)
-                is_complete = await restore_lost_images(fsm, self._proposer, self._node_id, keys, self._load)
+                is_complete = await restore_lost_images(
+                    fsm, self._proposer, self._node_id, keys, self._load_images_from_repository
+                )
             finally:
                 self.is_loading = False
             if is_complete:
                 pauses.reset()
-            await trio.sleep(_POLL_INTERVAL_S if is_complete else pauses.next_s())
+            await trio.sleep(_POLL_INTERVAL_S if is_complete else pauses.next_delay_s())
 
-    async def _load(self, versions: Sequence[ImageVersion]) -> None:
-        await load_images(self._open(), self._content, versions)
+    async def _load_images_from_repository(self, versions: Sequence[ImageVersion]) -> None:
+        await download_image_blobs(self._open(), self._content, versions)

@@ -17,13 +17,13 @@ from nacl.exceptions import CryptoError
 from consensus.model.affinity import AffinityTerm, parse_affinity
 from consensus.model.cloud_machine import MachinePhase
 from consensus.model.cluster_image import ClusterImage, ImageVersion
-from consensus.model.namespace import DEFAULT, short
+from consensus.model.namespace import DEFAULT, strip_namespace
 from consensus.model.secret import Secret
-from consensus.model.versions import version_id
+from consensus.model.secret_and_config_versions import make_version_row_key
 from consensus.model.volume import FOLDER_IMAGES, Volume
-from consensus.queries.backups.recovery import find_recovery, format_archive_restore
-from consensus.queries.backups.stack_backups import list_covered_stacks, list_uncovered
-from consensus.queries.security import sealed
+from consensus.queries.backups.recovery_options import find_best_recovery_option, format_wal_restore_command
+from consensus.queries.backups.stack_backups import list_data_not_backed_up, list_stacks_covered_by_policy
+from consensus.queries.security import encrypted_values
 from consensus.store.state import State
 from hivemind.credentials.sealing import unseal
 
@@ -40,12 +40,12 @@ class MissingResource(Struct, frozen=True):
     command: str
 
 
-def list_lost_with_nodes(state: State, remaining: Collection[str]) -> Iterator[MissingResource]:
+def list_resources_lost_with_nodes(state: State, remaining: Collection[str]) -> Iterator[MissingResource]:
     """List the data, images, labels and taints that existed only on nodes other than `remaining`."""
-    for _, volume in _list_persistent_rows(state, state.volumes):
+    for _, volume in _list_rows_without_test_clones(state, state.volumes):
         if volume.is_bound and volume.node_id is not None and volume.node_id not in remaining:
             yield _describe_missing_volume(state, volume)
-    for _, image in _list_persistent_rows(state, state.cluster_images):
+    for _, image in _list_rows_without_test_clones(state, state.cluster_images):
         version = image.current
         if version is not None and not any(holder in remaining for holder in version.holders):
             lack = _describe_missing_image(image, version)
@@ -60,25 +60,30 @@ def list_lost_with_nodes(state: State, remaining: Collection[str]) -> Iterator[M
             yield MissingResource(f"the taints of node {node.id}", _format_hivemind_command("node taint NODE", *taints))
 
 
-def list_unrestored(state: State, volumes: Collection[str], blobs: Collection[str]) -> Iterator[MissingResource]:
+def list_unrestored_resources(
+    state: State, volumes: Collection[str], blobs: Collection[str]
+) -> Iterator[MissingResource]:
     """List what a restored cluster is still missing, given the `volumes` and image `blobs` in its repository."""
     for name, volume in sorted(state.volumes.items()):
         if volume.is_bound and volume.node_id is not None and name not in volumes:
-            if volume.type == "local" and find_recovery(state, volume, without_node=True, is_outdated=True) is None:
-                what = f"the data of volume {short(name)} in namespace {volume.namespace}, which has no complete backup"
-                reset = _format_hivemind_command("volume reset", short(name), namespace=volume.namespace)
+            if (
+                volume.type == "local"
+                and find_best_recovery_option(state, volume, without_node=True, is_outdated=True) is None
+            ):
+                what = f"the data of volume {strip_namespace(name)} in namespace {volume.namespace}, which has no complete backup"
+                reset = _format_hivemind_command("volume reset", strip_namespace(name), namespace=volume.namespace)
                 yield MissingResource(
                     what, f"{_format_hivemind_command('backup ls', volume.namespace)}    # or, to start empty: {reset}"
                 )
             else:
                 yield _describe_missing_volume(state, volume)
-    for stack in list_covered_stacks(state):
-        for path in (what for what, _ in list_uncovered(state, stack, read_only=True) if what.startswith("/")):
+    for stack in list_stacks_covered_by_policy(state):
+        for path in (what for what, _ in list_data_not_backed_up(state, stack, read_only=True) if what.startswith("/")):
             yield MissingResource(f"the host path {path} of stack {stack}", f"cp -a YOUR_COPY {shlex.quote(path)}")
     for _, image in sorted(state.cluster_images.items()):
         if image.current is not None and any(digest not in blobs for digest in image.current.blobs):
             yield _describe_missing_image(image, image.current)
-    for address in () if state.is_rehearsal else sorted(state.addresses):
+    for address in () if state.is_restore_rehearsal else sorted(state.addresses):
         yield MissingResource(
             f"the floating address {address}, which is suspended", _format_hivemind_command("address create", address)
         )
@@ -87,7 +92,7 @@ def list_unrestored(state: State, volumes: Collection[str], blobs: Collection[st
 def list_unrestored_host_paths(state: State, restored: Collection[str]) -> Iterator[MissingResource]:
     """List the host paths that have backups but are not among the `restored` paths."""
     for stack, row in sorted(state.stack_backups.items()):
-        for path in sorted(row.settings.included.difference(restored)):
+        for path in sorted(row.settings.included_host_paths.difference(restored)):
             command = _format_hivemind_command("backup restore", stack, "--host-path", path, "--only-host-paths")
             yield MissingResource(f"the host path {path} of stack {stack}, which is restored only on request", command)
 
@@ -120,14 +125,14 @@ def _describe_missing_image(image: ClusterImage, version: ImageVersion) -> Missi
 
 
 def _describe_missing_volume(state: State, volume: Volume) -> MissingResource:
-    name = short(volume.name)
+    name = strip_namespace(volume.name)
     what = f"the data of volume {name} in namespace {volume.namespace}, which was on node {volume.node_id}"
     if volume.type == "hostpath":
         return MissingResource(
             f"{what} in {volume.path}", f"hivemind daemon --name {volume.node_id}    # on a machine with it"
         )
     command = partial(_format_hivemind_command, namespace=volume.namespace)
-    recovery = find_recovery(state, volume, without_node=True, is_outdated=True)
+    recovery = find_best_recovery_option(state, volume, without_node=True, is_outdated=True)
     remark = f"or, if its machine joins again: {command('volume kept', 'ls')}"
     from_file = command("volume restore", name, "FILE", "--node", "NODE")
     if recovery is not None and recovery.schedule is not None and recovery.schedule.last_good is None:
@@ -135,7 +140,7 @@ def _describe_missing_volume(state: State, volume: Volume) -> MissingResource:
     if recovery is None:
         first = from_file
     elif recovery.kind == "archive":
-        first = format_archive_restore(recovery.database, volume.namespace)
+        first = format_wal_restore_command(recovery.database, volume.namespace)
         remark = f"to the last second of {recovery.source}; {remark}"
     elif recovery.kind == "point":
         first = _format_hivemind_command("backup restore", volume.namespace)
@@ -151,9 +156,9 @@ def _describe_missing_volume(state: State, volume: Volume) -> MissingResource:
     return MissingResource(what, f"{first}    # {remark}")
 
 
-def list_lost_with_identity(state: State) -> Iterator[MissingResource]:
+def list_resources_tied_to_old_cluster(state: State) -> Iterator[MissingResource]:
     """List what depended on the old cluster's ID and CA, which a restored cluster does not keep."""
-    if domains := sorted(short(name) for name, row in state.certificates.items() if row.source == "cluster"):
+    if domains := sorted(strip_namespace(name) for name, row in state.certificates.items() if row.source == "cluster"):
         what = f"the trust of clients in {', '.join(domains)}, whose new certificates are from the new CA"
         yield MissingResource(what, "hivemind admin ca > ca.pem")
     if state.join_tokens:
@@ -169,14 +174,16 @@ def list_lost_with_identity(state: State) -> Iterator[MissingResource]:
 def list_undecryptable_values(state: State, member_keys: Sequence[bytes]) -> Iterator[MissingResource]:
     """List the values in `state` that `member_keys` cannot decrypt, and that the cluster cannot regenerate."""
     lost = {key for key, row in state.data_keys.items() if not _can_decrypt(row.key_sealed, member_keys)}
-    for name, secret in _list_persistent_rows(state, state.secrets):
-        if state.secret_versions[version_id(name, secret.version)].data_key in lost:
-            command = _format_hivemind_command("secret update", short(name), "FILE", namespace=secret.namespace)
+    for name, secret in _list_rows_without_test_clones(state, state.secrets):
+        if state.secret_versions[make_version_row_key(name, secret.version)].data_key in lost:
+            command = _format_hivemind_command(
+                "secret update", strip_namespace(name), "FILE", namespace=secret.namespace
+            )
             yield MissingResource(f"the value of secret {name}", command)
     for name, row in sorted(state.certificates.items()):
         if row.source == "uploaded" and lost.intersection(row.data_keys):
             command = _format_hivemind_command(
-                "certificate update", short(name), "CERTIFICATE", "KEY", namespace=row.namespace
+                "certificate update", strip_namespace(name), "CERTIFICATE", "KEY", namespace=row.namespace
             )
             yield MissingResource(f"the key of certificate {name}", command)
     for user_id, factor in sorted(state.second_factors.items()):
@@ -184,8 +191,8 @@ def list_undecryptable_values(state: State, member_keys: Sequence[bytes]) -> Ite
             what = f"the 2FA secret of user {user_id}, whose recovery codes still work"
             yield MissingResource(what, _format_hivemind_command("totp reset", user_id))
     for name, share in sorted(state.volumes.items()):
-        if not all(_can_decrypt(value, member_keys) for value in sealed.list_encrypted_values(share)):
-            command = _format_hivemind_command("volume rm", short(name), namespace=share.namespace)
+        if not all(_can_decrypt(value, member_keys) for value in encrypted_values.list_encrypted_values(share)):
+            command = _format_hivemind_command("volume rm", strip_namespace(name), namespace=share.namespace)
             yield MissingResource(
                 f"the password of volume {name}", f"{command}    # then create it again; the server keeps the data"
             )
@@ -198,19 +205,19 @@ def list_undecryptable_values(state: State, member_keys: Sequence[bytes]) -> Ite
         options = []
         if spec.passphrase_sealed is not None and not _can_decrypt(spec.passphrase_sealed, member_keys):
             options += ["--passphrase-file", "FILE"]
-        if not all(_can_decrypt(value, member_keys) for value in sealed.list_encrypted_values(spec.target)):
+        if not all(_can_decrypt(value, member_keys) for value in encrypted_values.list_encrypted_values(spec.target)):
             options += ["--s3-access-key-id", "ID", "--s3-secret-key-file", "FILE"]
         if options:
             namespace = DEFAULT if volume is None else volume.namespace
             command = _format_hivemind_command(
-                "volume backup-schedule update", short(name), *options, namespace=namespace
+                "volume backup-schedule update", strip_namespace(name), *options, namespace=namespace
             )
             yield MissingResource(f"the keys of backup schedule {name}", command)
 
 
-def _list_persistent_rows(state: State, rows: Mapping[str, _Row]) -> list[tuple[str, _Row]]:
+def _list_rows_without_test_clones(state: State, rows: Mapping[str, _Row]) -> list[tuple[str, _Row]]:
     """Return the rows sorted by key, excluding the temporary copies made by restore tests."""
-    return [(key, row) for key, row in sorted(rows.items()) if not state.is_restore_test(row.namespace)]
+    return [(key, row) for key, row in sorted(rows.items()) if not state.is_restore_test_namespace(row.namespace)]
 
 
 def _can_decrypt(value: bytes, member_keys: Sequence[bytes]) -> bool:

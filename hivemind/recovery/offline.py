@@ -13,14 +13,14 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.raft import offline
-from consensus.raft.record import REGULAR, Entry
+from consensus.raft import offline_tools
+from consensus.raft.log_record import REGULAR, Entry
 from consensus.raft.snapshot import Snapshot, SnapshotHeader, write_snapshot
 from consensus.replica.failed_entry import FailedEntry
 from consensus.replica.state_machine import StateMachine
-from hivemind.credentials.renewal import reissue_certificate
+from hivemind.credentials.certificate_renewal import reissue_certificate
 from hivemind.peer.identity import Identity
-from hivemind.recovery.missing_resources import MissingResource, list_lost_with_nodes
+from hivemind.recovery.missing_resources import MissingResource, list_resources_lost_with_nodes
 from runtime.peers.errors import CertificateInvalid, IdentityBroken, IdentityMissing
 
 
@@ -31,7 +31,7 @@ class ReplayResult(Struct, frozen=True):
     failed: list[FailedEntry]
 
 
-class NodeDescription(Struct, frozen=True):
+class StoppedNodeReport(Struct, frozen=True):
     """A report on a stopped node.
 
     Attributes:
@@ -45,11 +45,11 @@ class NodeDescription(Struct, frozen=True):
     elsewhere: list[MissingResource]
 
 
-def describe(data_dir: Path) -> NodeDescription:
+def describe_stopped_node(data_dir: Path) -> StoppedNodeReport:
     """Inspect a stopped node's data directory. Raises `backup_file.BACKUP_ERRORS`."""
     raft_dir = find_raft_dir(data_dir)
-    about: dict[str, Any] = msgspec.to_builtins(offline.inspect(raft_dir))
-    replayed = replay_entries(*offline.read(raft_dir))
+    about: dict[str, Any] = msgspec.to_builtins(offline_tools.inspect(raft_dir))
+    replayed = replay_entries_skipping_failures(*offline_tools.read_snapshot_and_entries(raft_dir))
     state = replayed.fsm.state
     summary = about | {
         "voters": ", ".join(about["voters"]),
@@ -60,7 +60,7 @@ def describe(data_dir: Path) -> NodeDescription:
         "volumes": len(state.volumes),
         "failed_entries": [entry.index for entry in replayed.failed],
     }
-    return NodeDescription(summary, replayed.failed, list(list_lost_with_nodes(state, [about["node_id"]])))
+    return StoppedNodeReport(summary, replayed.failed, list(list_resources_lost_with_nodes(state, [about["node_id"]])))
 
 
 def back_up(data_dir: Path, file: Path) -> list[FailedEntry]:
@@ -69,21 +69,24 @@ def back_up(data_dir: Path, file: Path) -> list[FailedEntry]:
     Raises `backup_file.BACKUP_ERRORS`.
     """
     raft_dir = find_raft_dir(data_dir)
-    about, replayed = offline.inspect(raft_dir), replay_entries(*offline.read(raft_dir))
+    about, replayed = (
+        offline_tools.inspect(raft_dir),
+        replay_entries_skipping_failures(*offline_tools.read_snapshot_and_entries(raft_dir)),
+    )
     header = SnapshotHeader(about.last_index, about.last_term, about.voters)
     write_snapshot(file, header, replayed.fsm.image()())
     return replayed.failed
 
 
-def recover(data_dir: Path) -> NodeDescription:
+def recover(data_dir: Path) -> StoppedNodeReport:
     """Make the stopped node the cluster's only voter, and return a report on it.
 
-    See `consensus.raft.offline.make_sole_voter`. Raises `backup_file.BACKUP_ERRORS`.
+    See `consensus.raft.offline_tools.make_sole_voter`. Raises `backup_file.BACKUP_ERRORS`.
     """
     # Replay first, so that nothing is changed if this version cannot read the state.
     replay(find_raft_dir(data_dir))
-    offline.make_sole_voter(find_raft_dir(data_dir))
-    return describe(data_dir)
+    offline_tools.make_sole_voter(find_raft_dir(data_dir))
+    return describe_stopped_node(data_dir)
 
 
 def renew_certificate(data_dir: Path, now_s: float) -> Identity:
@@ -110,10 +113,10 @@ def find_raft_dir(data_dir: Path) -> Path:
 
 def replay(raft_dir: Path) -> StateMachine:
     """Return the replicated state at the end of the log. Raises `backup_file.BACKUP_ERRORS`."""
-    return replay_entries(*offline.read(raft_dir)).fsm
+    return replay_entries_skipping_failures(*offline_tools.read_snapshot_and_entries(raft_dir)).fsm
 
 
-def replay_entries(snapshot: Snapshot | None, entries: Iterable[Entry]) -> ReplayResult:
+def replay_entries_skipping_failures(snapshot: Snapshot | None, entries: Iterable[Entry]) -> ReplayResult:
     """Apply `entries` on top of `snapshot`, skipping entries that fail.
 
     Raises:

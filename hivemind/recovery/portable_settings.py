@@ -9,7 +9,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from consensus import durable
+from consensus import atomic_files
 from hivemind.config import ConfigError, DaemonConfig, load, read_file
 from hivemind.settings import SETTINGS, RateLimits
 
@@ -21,7 +21,7 @@ PORTABLE = (
 """The settings to carry over. All others are specific to a machine, or apply only to a node's first start."""
 
 
-def collect(config: DaemonConfig) -> dict[str, str]:
+def collect_portable_settings(config: DaemonConfig) -> dict[str, str]:
     """Return the portable settings that differ from their defaults."""
     if config.tls_cert is not None:
         # The certificate files are lost with the machine, but the restored API must still reject plain HTTP.
@@ -63,5 +63,5 @@ def add_missing(settings: Mapping[str, str], file: Path) -> dict[str, str]:
         except ConfigError:
             # For example, the file is written as JSON.
             return missing
-    durable.write(file.resolve(), text)
+    atomic_files.write(file.resolve(), text)
     return {}

@@ -5,14 +5,14 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.model.recovery_point import RecoveryPoint
-from hivemind.recovery.export.point import ExportError
-from hivemind.recovery.export.stacks import StackPoint
+from hivemind.recovery.export.exportable_point import ExportError
+from hivemind.recovery.export.stacks import StackRecoveryPoint
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.retries import StoreUnavailable
 from runtime.volumes.backups.store import StoreError
 
 
-async def add_project_snapshot(
+async def add_compose_project_snapshot(
     repository: Repository, point: RecoveryPoint, contents: bytes
 ) -> tuple[RecoveryPoint, str]:
     """Write the project snapshot, and return the updated recovery point and a warning or "".
@@ -20,8 +20,8 @@ async def add_project_snapshot(
     Hivemind's own restores do not need the snapshot, so most errors only produce the warning. Raises StoreUnavailable.
     """
     try:
-        files = await StackPoint(repository, point).build_restic_project(contents)
-        return replace(point, project=await repository.write_project(point, files)), ""
+        files = await StackRecoveryPoint(repository, point).build_restic_project(contents)
+        return replace(point, project=await repository.write_compose_project(point, files)), ""
     except StoreUnavailable:
         raise
     except (ExportError, StoreError) as error:

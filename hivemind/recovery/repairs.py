@@ -14,17 +14,17 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from consensus.raft.offline import StoppedLog, open_stopped_log
-from consensus.raft.record import REGULAR
+from consensus.raft.log_record import REGULAR
+from consensus.raft.offline_tools import StoppedNodeLog, open_stopped_log
 from consensus.replica import snapshot
 from consensus.replica.failed_entry import FailedEntry
 from consensus.replica.row_repair import DROPPABLE_TABLES, find_row_key, remove_row
-from hivemind.recovery.offline import find_raft_dir, replay_entries
+from hivemind.recovery.offline import find_raft_dir, replay_entries_skipping_failures
 
 _CATCH_UP_NOTE = "the node gets the rest from the others"
 
 
-class Position(Struct, frozen=True):
+class RaftLogPosition(Struct, frozen=True):
     """The position of a Raft log entry. Two logs with the same index and term are identical up to that entry."""
 
     index: int
@@ -47,7 +47,7 @@ class RepairResult(Struct, frozen=True, kw_only=True):
     message: str
     copy: Path | None = None
     failed: Sequence[FailedEntry] = ()
-    position: Position | None = None
+    position: RaftLogPosition | None = None
 
 
 def explain_failed_entry(entry: FailedEntry, data_dir: Path) -> str:
@@ -61,7 +61,7 @@ def explain_failed_entry(entry: FailedEntry, data_dir: Path) -> str:
     )
 
 
-def skip_entries(data_dir: Path, indexes: Sequence[int]) -> RepairResult:
+def skip_failing_log_entries(data_dir: Path, indexes: Sequence[int]) -> RepairResult:
     """Replace log entries that cannot be applied, and any retries of their commands, with empty entries.
 
     Raises:
@@ -70,7 +70,7 @@ def skip_entries(data_dir: Path, indexes: Sequence[int]) -> RepairResult:
     """
     raft_dir = find_raft_dir(data_dir)
     with open_stopped_log(raft_dir) as log:
-        failed = replay_entries(log.snapshot, log.entries).failed
+        failed = replay_entries_skipping_failures(log.snapshot, log.entries).failed
         chosen = [entry for entry in failed if entry.index in indexes]
         commands = {entry.index for entry in log.entries if entry.command[:1] == REGULAR}
         notes = []
@@ -90,7 +90,7 @@ def skip_entries(data_dir: Path, indexes: Sequence[int]) -> RepairResult:
     return RepairResult(message="\n".join((*lines, *notes)), copy=copy, failed=left)
 
 
-def _explain_nothing_to_skip(log: StoppedLog, index: int) -> str:
+def _explain_nothing_to_skip(log: StoppedNodeLog, index: int) -> str:
     if index > log.last_index:
         return f"Nothing to do for entry {index}: the log ends at {log.last_index}, and {_CATCH_UP_NOTE}."
     if log.snapshot is not None and index <= log.snapshot.header.index:
@@ -98,7 +98,7 @@ def _explain_nothing_to_skip(log: StoppedLog, index: int) -> str:
     return f"Nothing to do for entry {index}: it has no command, or was skipped before."
 
 
-def drop_row(data_dir: Path, table: str, key: str, at: Position | None) -> RepairResult:
+def drop_state_row(data_dir: Path, table: str, key: str, at: RaftLogPosition | None) -> RepairResult:
     """Remove a row from the state as of the committed entry `at`, by default this node's latest one.
 
     Raises:
@@ -121,11 +121,13 @@ def drop_row(data_dir: Path, table: str, key: str, at: Position | None) -> Repai
                     f"--at: entry {index} is of term {term} here: expected the value that the first node printed"
                 )
             return RepairResult(message=f"Nothing to do: the log does not have entry {at}, and {_CATCH_UP_NOTE}.")
-        replayed = replay_entries(log.snapshot, (entry for entry in log.entries if entry.index <= index))
+        replayed = replay_entries_skipping_failures(
+            log.snapshot, (entry for entry in log.entries if entry.index <= index)
+        )
         if replayed.failed:
             raise ValueError(explain_failed_entry(replayed.failed[0], data_dir))
         image = snapshot.decode(replayed.fsm.freeze()())
-        position = Position(index, term)
+        position = RaftLogPosition(index, term)
         is_repeated = index == snapshot_index and (at is not None or log.first_index < index)
         if is_repeated and table in DROPPABLE_TABLES and find_row_key(image, table, key) is None:
             # An earlier run may have been interrupted after writing the snapshot but before updating the log.
@@ -137,7 +139,7 @@ def drop_row(data_dir: Path, table: str, key: str, at: Position | None) -> Repai
     return RepairResult(message=f"Dropped {key!r} from {table}.", copy=copy, position=position)
 
 
-def _back_up_raft_dir(log: StoppedLog, raft_dir: Path, repair: str) -> Path:
+def _back_up_raft_dir(log: StoppedNodeLog, raft_dir: Path, repair: str) -> Path:
     """Back up the Raft directory to a new sibling folder, such as ``raft.before-skip-19``."""
     raft_dir = raft_dir.resolve()
     names = (f"{raft_dir.name}.before-{repair}{f'.{number}' if number else ''}" for number in itertools.count())

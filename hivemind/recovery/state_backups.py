@@ -13,7 +13,7 @@ from consensus import clock
 from consensus.commands import RecordStateUpload
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup_policy import StackBackup
-from consensus.queries.alerts import Problem, reconcile_alert
+from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert
 from consensus.queries.backups.stack_backups import (
     compute_next_backup_s,
     explain_exposed_repository,
@@ -26,13 +26,13 @@ from consensus.store.state import State
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.recovery import user_changes
 from runtime.backups.clusters import saved_states
-from runtime.backups.clusters.incarnations import SAVE_INTERVAL_S, find_duplicate_cluster
-from runtime.backups.clusters.saved_states import Incarnation, Lineage, SavedState
-from runtime.backups.images import prune_images, store_images
-from runtime.backups.repository.image_blobs import ImageBlobs
+from runtime.backups.clusters.incarnations import SAVE_INTERVAL_S, detect_duplicate_running_cluster
+from runtime.backups.clusters.saved_states import ClusterLineage, Incarnation, SavedState
+from runtime.backups.registry_images import prune_image_blobs, upload_image_blobs
+from runtime.backups.repository.image_blobs import ImageBlobReader
 from runtime.backups.repository.repository import Repository
-from runtime.registry.content import Content
-from runtime.registry.garbage_collection import is_orphaned
+from runtime.registry.cluster_store import Content
+from runtime.registry.maintenance_plan import is_orphaned
 from runtime.supervision.restarts import run_with_restarts
 from runtime.volumes.backups.store import StoreError
 
@@ -51,7 +51,7 @@ Retries are hourly, so this is a week.
 """
 
 
-class StateBackups:
+class StateBackupUploader:
     """Uploads the cluster's state and images, and prunes old ones.
 
     `open_repository` opens the backup policy's repository. `settings` are the daemon settings to save with the state.
@@ -75,7 +75,7 @@ class StateBackups:
         self._failing: set[str] = set()
         self._due_s = -math.inf
 
-    async def lead(self, _term: int) -> None:
+    async def run_as_leader(self, _term: int) -> None:
         """Run until cancelled, restarting whenever the backup policy's repository or credentials change."""
         while True:
             access = self._get_repository_access()
@@ -100,35 +100,42 @@ class StateBackups:
     def _has_repository_changed(self, access: object) -> bool:
         return self._get_repository_access() != access
 
-    def _find_requested_upload(self) -> int:
+    def _find_requested_upload_number(self) -> int:
         """Return the number of the upload that `backup run` is waiting for, or 0 if there is none."""
         policy = self._fsm.state.backup_policy
         return policy.uploads.requested if policy and policy.uploads.requested > policy.uploads.handled else 0
 
-    def _get_lineage(self) -> Lineage:
+    def _get_cluster_lineage(self) -> ClusterLineage:
         assert self._fsm.state.cluster is not None
-        return Lineage.of(self._fsm.state.cluster)
+        return ClusterLineage.of(self._fsm.state.cluster)
 
     async def _back_up_state_forever(self) -> None:
         before, self._due_s = user_changes.select_user_declared_tables(self._fsm.state), -math.inf
         while True:
-            now, request = user_changes.select_user_declared_tables(self._fsm.state), self._find_requested_upload()
+            now, request = (
+                user_changes.select_user_declared_tables(self._fsm.state),
+                self._find_requested_upload_number(),
+            )
             if exposure := explain_exposed_repository(self._fsm.state):
                 await self._report_backups_paused(exposure, request)
-            elif request or trio.current_time() >= self._due_s or user_changes.has_changed(before, now):
+            elif (
+                request
+                or trio.current_time() >= self._due_s
+                or user_changes.has_user_declared_data_changed(before, now)
+            ):
                 self._due_s = trio.current_time() + SAVE_INTERVAL_S
-                if error := await self._try_and_update_alert(
+                if error := await self._run_and_alert_on_repeated_error(
                     _STATE, "the cluster state cannot be backed up", self._save_state
                 ):
                     self._due_s = -math.inf
                 await retry_until_committed(self._proposer, RecordStateUpload(request, error))
             before = now
             with trio.move_on_after(BATCH_INTERVAL_S):
-                await self._fsm.watch.wait_until(self._find_requested_upload)
+                await self._fsm.watch.wait_until(self._find_requested_upload_number)
 
     async def _report_backups_paused(self, reason: str, request: int) -> None:
         self._due_s = -math.inf
-        await self._set_alert(AlertKind.BACKUP_FAILED, _STATE, Problem(Severity.WARNING, "cluster", reason))
+        await self._set_alert(AlertKind.BACKUP_FAILED, _STATE, ObservedProblem(Severity.WARNING, "cluster", reason))
         if (policy := self._fsm.state.backup_policy) is not None and (request or policy.uploads.error != reason):
             await retry_until_committed(self._proposer, RecordStateUpload(request, reason))
 
@@ -139,12 +146,12 @@ class StateBackups:
         encode, keys, at_s = self._fsm.image(), tuple(self._member_keys.all), clock.now_s()
         compressed = await trio.to_thread.run_sync(lambda: saved_states.compress(encode()))
         saved = SavedState(compressed=compressed, member_keys=keys, settings=self._settings)
-        await saved_states.write_state(self._open(), self._get_lineage(), saved, at_s)
+        await saved_states.write_state(self._open(), self._get_cluster_lineage(), saved, at_s)
 
     async def _back_up_images_forever(self) -> None:
         while True:
             images = self._fsm.state.cluster_images
-            error = await self._try_and_update_alert(
+            error = await self._run_and_alert_on_repeated_error(
                 _IMAGES, "the cluster's images cannot be backed up", self._save_images
             )
             await trio.sleep(BATCH_INTERVAL_S)
@@ -154,18 +161,22 @@ class StateBackups:
     async def _save_images(self) -> None:
         state = self._fsm.state
         versions = (each for row in state.cluster_images.values() for each in row.versions)
-        await store_images(self._open(), self._content, [each for each in versions if not is_orphaned(state, each)])
+        await upload_image_blobs(
+            self._open(), self._content, [each for each in versions if not is_orphaned(state, each)]
+        )
 
     async def _prune_forever(self) -> None:
         while True:
             await trio.sleep(SAVE_INTERVAL_S)
-            await self._try_and_update_alert(_PRUNING, "old cluster states and images cannot be deleted", self._prune)
+            await self._run_and_alert_on_repeated_error(
+                _PRUNING, "old cluster states and images cannot be deleted", self._prune
+            )
 
     async def _prune(self) -> None:
         repository, backups, images = self._open(), self._fsm.state.stack_backups, self._fsm.state.cluster_images
         if repository.is_append_only:
             return
-        points = await repository.list_all_points()
+        points = await repository.list_own_points_strictly()
         await saved_states.prune_states(repository, [point.at_s for point in points])
         needed = {digest for point in points for digest in point.image_blobs}
         needed.update(digest for row in images.values() for each in row.versions for digest in each.blobs)
@@ -178,13 +189,15 @@ class StateBackups:
         # resumed.
         state = self._fsm.state
         if not any(row.running or _will_backup_be_retried(state, row) for row in backups.values()):
-            await ImageBlobs(repository).require_blobs_present(points)
-            await prune_images(repository, self._content, is_needed)
+            await ImageBlobReader(repository).require_blobs_present(points)
+            await prune_image_blobs(repository, self._content, is_needed)
 
     async def _watch_for_duplicate_clusters(self) -> None:
         while True:
             try:
-                problem = find_duplicate_cluster(self._get_lineage(), await self._list_other_clusters(), clock.now_s())
+                problem = detect_duplicate_running_cluster(
+                    self._get_cluster_lineage(), await self._list_other_clusters(), clock.now_s()
+                )
             except StoreError as error:
                 # No alert here: the upload tasks already raise one for an unreachable repository.
                 log.info("other_clusters_not_checked", reason=str(error))
@@ -215,14 +228,16 @@ class StateBackups:
         found = [await saved_states.read_incarnation(repository, each, exact=False) for each in others]
         return [each for each in found if each is not None]
 
-    async def _try_and_update_alert(self, subject: str, headline: str, work: Callable[[], Awaitable[None]]) -> str:
+    async def _run_and_alert_on_repeated_error(
+        self, subject: str, headline: str, work: Callable[[], Awaitable[None]]
+    ) -> str:
         """Run `work`, and return its error message or "". The second consecutive error raises an alert."""
         try:
             await work()
         except StoreError as error:
             log.warning("cluster_backup_failed", subject=subject, reason=str(error))
             if subject in self._failing:
-                problem = Problem(Severity.WARNING, "cluster", f"{headline}: {error}")
+                problem = ObservedProblem(Severity.WARNING, "cluster", f"{headline}: {error}")
                 await self._set_alert(AlertKind.BACKUP_FAILED, subject, problem)
             self._failing.add(subject)
             return str(error)
@@ -230,7 +245,7 @@ class StateBackups:
         await self._set_alert(AlertKind.BACKUP_FAILED, subject, None)
         return ""
 
-    async def _set_alert(self, kind: AlertKind, subject: str, problem: Problem | None) -> None:
+    async def _set_alert(self, kind: AlertKind, subject: str, problem: ObservedProblem | None) -> None:
         await try_propose_all(self._proposer, reconcile_alert(self._fsm.state, kind, subject, problem, clock.now_s()))
 
 

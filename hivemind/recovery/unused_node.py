@@ -9,7 +9,7 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from consensus.durable import sync_directory
+from consensus.atomic_files import sync_directory
 from consensus.store.state import State
 from hivemind.cluster import known_peers
 from hivemind.lifecycle import post_join
@@ -21,7 +21,7 @@ _USER_TABLES = (
 )
 
 
-def require_unused(data_dir: Path) -> None:
+def require_no_cluster_in_use(data_dir: Path) -> None:
     """Check that `data_dir` contains no cluster, or only an empty one. Its daemon may be running.
 
     Raises:
@@ -50,13 +50,13 @@ def _list_nonempty_tables(state: State) -> list[str]:
     return [f"{name.replace('_', ' ')}: {len(rows)}" for name in tables if (rows := getattr(state, name))]
 
 
-def set_aside(data_dir: Path) -> None:
+def move_unused_cluster_aside(data_dir: Path) -> None:
     """Move the files of an unused cluster into a new subfolder. The caller must hold the directory's lock.
 
     Raises ValueError if the cluster is in use, and `backup_file.BACKUP_ERRORS` if its state cannot be read.
     """
-    require_unused(data_dir)
-    # This order ensures that `require_unused` still accepts the directory after an interruption.
+    require_no_cluster_in_use(data_dir)
+    # This order ensures that `require_no_cluster_in_use` still accepts the directory after an interruption.
     names = ("identity", "membership", known_peers.FILE, "raft", post_join.FILE)
     if not (paths := [data_dir / name for name in names if (data_dir / name).exists()]):
         return

@@ -28,7 +28,7 @@ DECLARED_FIELDS: Mapping[str, Callable[[Any], object]] = {
 """For tables whose rows also hold status, a function that selects the user-declared fields."""
 
 
-def _select_all(row: object) -> object:
+def _select_whole_row(row: object) -> object:
     return row
 
 
@@ -37,7 +37,7 @@ def select_user_declared_tables(state: State) -> dict[str, Any]:
     return {name: getattr(state, name) for name in ("cluster", *TABLES) if name not in OBSERVED_TABLES}
 
 
-def has_changed(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
+def has_user_declared_data_changed(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
     """Return whether the user-declared data differs between two results of `select_user_declared_tables`.
 
     Only rows written between the two are compared.
@@ -45,7 +45,7 @@ def has_changed(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
     if before["cluster"] != after["cluster"]:
         return True
     for name in TABLES.keys() - OBSERVED_TABLES:
-        old, new, select = before[name], after[name], DECLARED_FIELDS.get(name, _select_all)
+        old, new, select = before[name], after[name], DECLARED_FIELDS.get(name, _select_whole_row)
         if any(key not in old or key not in new or select(old[key]) != select(new[key]) for key in new.diff(old)):
             return True
     return False

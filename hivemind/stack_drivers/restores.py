@@ -10,10 +10,10 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from api.dispatch.call import Services
-from api.http.errors import Conflict, Timeout, Unavailable, translate, translate_refusal
+from api.dispatch.call import SharedApiServices
+from api.http.errors import Conflict, Timeout, Unavailable, to_api_error, translate_refusal
 from api.restores.request_identity import make_author_call
-from api.restores.swap import commit_swap, dry_run_swap
+from api.restores.stack_replacement import commit_swap, dry_run_swap
 from consensus import clock
 from consensus.commands import AdvanceRestore, AnyCommand, PlaceRestore, PushImage, ReleaseRestore
 from consensus.model.cluster_image import ImageVersion
@@ -22,13 +22,13 @@ from consensus.model.restore import Restore, RestoreStatus
 from consensus.outcomes import Refusal
 from consensus.queries.backups.backup_images import list_external_images
 from consensus.queries.backups.restores import map_missing_images
-from consensus.queries.stacks.claims import CLAIM_TABLES
+from consensus.queries.stacks.operation_claims import CLAIM_TABLES
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import list_keys
-from hivemind.orchestrator.leading import run_while_leader
+from hivemind.orchestrator.leader_only import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.orchestrator.stacks.restore_forecast import predict_restore
 from hivemind.orchestrator.stacks.restores import (
@@ -36,16 +36,16 @@ from hivemind.orchestrator.stacks.restores import (
     Decision,
     RestoreStep,
     decide_restore_step,
-    fail,
-    postpone_or_fail,
+    make_failure_command,
+    postpone_or_fail_restore,
 )
 from hivemind.orchestrator.stacks.stack_deploys import Wait
 from hivemind.stack_drivers.deploys import RETRY_S, run_decision_loop
-from runtime.backups.images import restore_lost_images
+from runtime.backups.registry_images import restore_lost_images
 from runtime.container_access import GatewayError
-from runtime.images.node import ENSURE
-from runtime.registry.garbage_collection import COPIES
-from runtime.supervision.workers import Workers
+from runtime.images.rpc_services import ENSURE
+from runtime.registry.maintenance_plan import COPIES
+from runtime.supervision.workers import KeyedTaskSet
 from runtime.tasks.image_pulls import ImageRequest
 from runtime.volumes.backups.store import StoreError
 
@@ -70,7 +70,7 @@ class RestoreDriver:
     def __init__(
         self,
         node_id: str,
-        services: Services,
+        services: SharedApiServices,
         proposer: Proposer,
         raft: RaftView,
         load_images: LoadImages,
@@ -87,11 +87,11 @@ class RestoreDriver:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await run_while_leader(self._raft, lambda _term: self._lead())
+        await run_while_leader(self._raft, lambda _term: self._run_as_leader())
 
-    async def _lead(self) -> None:
+    async def _run_as_leader(self) -> None:
         async with trio.open_nursery() as nursery:
-            workers = Workers(nursery)
+            workers = KeyedTaskSet(nursery)
             while True:
                 workers.update(
                     {
@@ -100,7 +100,7 @@ class RestoreDriver:
                             partial(run_decision_loop, self._deps, inputs, partial(self._advance_restore, key)),
                         )
                         for trait, inputs in (("open", _WATCHED_TABLES), ("undoable", ("restores", "settings")))
-                        for key in self._fsm.state.get_indexed_keys(lookups.RESTORES_BY_TRAIT, trait)
+                        for key in self._fsm.state.get_indexed_keys(secondary_indexes.RESTORES_BY_TRAIT, trait)
                     }
                 )
                 await self._fsm.wait_for_change(restores=self._fsm.state.restores)
@@ -127,7 +127,11 @@ class RestoreDriver:
             )
         if isinstance(decision, AdvanceRestore) and decision.status is RestoreStatus.SUCCEEDED:
             await self._sync_proxies()
-        await (self._try_step(row, decision) if isinstance(decision, RestoreStep) else self._propose(decision))
+        await (
+            self._run_step_handling_errors(row, decision)
+            if isinstance(decision, RestoreStep)
+            else self._propose_or_back_off(decision)
+        )
         return None
 
     async def _decide_next_step(self, state: State, row: Restore) -> Decision:
@@ -140,16 +144,16 @@ class RestoreDriver:
         apps = (
             row.contents.objects.apps
             if row.contents
-            else state.get_indexed_keys(lookups.IN_NAMESPACE["apps"], row.stack)
+            else state.get_indexed_keys(secondary_indexes.IN_NAMESPACE["apps"], row.stack)
         )
         return make() if len(apps) < _MIN_APPS_FOR_THREAD else await trio.to_thread.run_sync(make)
 
-    async def _try_step(self, row: Restore, step: RestoreStep) -> None:
+    async def _run_step_handling_errors(self, row: Restore, step: RestoreStep) -> None:
         seen = _list_stack_object_keys(self._fsm.state, row.stack)
         try:
-            await self._execute(row, step)
+            await self._execute_step(row, step)
         except Exception as raised:
-            error = translate(raised)
+            error = to_api_error(raised)
             log.info("restore_step_failed", restore=row.id, step=step.name, reason=error.message)
             # Retry only temporary errors. Any other error ends the restore, so that a stopped stack runs again.
             is_late = step is RestoreStep.SWAP and self._deps.now_s() > row.step_at_s + STOP_LIMIT_S
@@ -161,25 +165,27 @@ class RestoreDriver:
             if (isinstance(error, Unavailable | Timeout) or is_outdated) and not is_late:
                 await trio.sleep(RETRY_S)
             elif await self._decide_next_step(self._fsm.state, row) is step:
-                await self._propose(fail(row, error.message.removesuffix("; nothing was done")))
+                await self._propose_or_back_off(
+                    make_failure_command(row, error.message.removesuffix("; nothing was done"))
+                )
 
-    async def _execute(self, row: Restore, step: RestoreStep) -> None:
+    async def _execute_step(self, row: Restore, step: RestoreStep) -> None:
         if step is RestoreStep.LOAD_IMAGES:
             for name, version in map_missing_images(self._fsm.state, row).items():
-                await self._load_image(row, name, version)
+                await self._load_image_by_digest(row, name, version)
         elif step is RestoreStep.STOP:
             # Fetching may have taken hours, so dry-run the swap again. The stack must not be stopped for a swap that
             # would now be rejected.
             await dry_run_swap(make_author_call(self._services, row), row)
             await self._pull_images_to_two_nodes(row)
             if obstacle := await self._pull_images(row):
-                waiting = postpone_or_fail(row, obstacle, self._deps.now_s())
+                waiting = postpone_or_fail_restore(row, obstacle, self._deps.now_s())
                 if isinstance(waiting, Wait):
                     await trio.sleep(_PULL_RETRY_S)
                 else:
-                    await self._propose(waiting)
+                    await self._propose_or_back_off(waiting)
             elif await self._decide_next_step(self._fsm.state, row) is step:
-                await self._propose(AdvanceRestore(row.id, row.version, RestoreStatus.STOPPING))
+                await self._propose_or_back_off(AdvanceRestore(row.id, row.version, RestoreStatus.STOPPING))
         else:
             await commit_swap(make_author_call(self._services, row), row)
 
@@ -226,11 +232,11 @@ class RestoreDriver:
             for node_id in sorted(usable, key=lambda each: (each not in homes, each))[:COPIES]:
                 nursery.start_soon(pull, node_id)
 
-    async def _load_image(self, row: Restore, name: str, version: ImageVersion) -> None:
+    async def _load_image_by_digest(self, row: Restore, name: str, version: ImageVersion) -> None:
         """Load an image and store it by digest only. Its tag is updated later, when the restored version replaces the
         stack.
         """
-        held = self._fsm.state.find_held_image(name, row.source.stack)
+        held = self._fsm.state.find_registry_image(name, row.source.stack)
         if held is None or not held.holders:
             try:
                 await self._load_images(row.source.access, [version])
@@ -240,10 +246,10 @@ class RestoreDriver:
         outcome = (await self._proposer.propose(PushImage(row.stack, name, held))).outcome
         if isinstance(outcome, Refusal):
             raise translate_refusal(outcome)
-        if self._fsm.state.find_held_image(name, row.stack) is None:
+        if self._fsm.state.find_registry_image(name, row.stack) is None:
             raise Conflict(f"the recovery point has an invalid image name: {name!r:.200}")
 
-    async def _propose(self, command: AnyCommand) -> None:
+    async def _propose_or_back_off(self, command: AnyCommand) -> None:
         if not (await try_propose(self._proposer, command)).is_accepted:
             await trio.sleep(RETRY_S)
 

@@ -6,9 +6,9 @@ printing.py       prints responses: tables for people, JSON and YAML for program
 progress.py       progress on standard error: a bar on a terminal, otherwise a line for each change
 status_lines.py   lines that are updated in place, one for each object
 raw_streams.py    passes keys and bytes between the standard streams and another program
-readable.py       human-readable sizes, times and ports
-remarks.py        remarks and warnings on standard error, and exit codes
+human_formats.py  human-readable sizes, times and ports
+notes_and_exit_codes.py  remarks and warnings on standard error, and exit codes
 table.py          text in columns, aligned by the width of characters in terminals
-terminal_text.py  keeps the text of charts, logs and other users from controlling the terminal
+control_escaping.py  keeps the text of charts, logs and other users from controlling the terminal
 failure_impact.py  prints what stops if a node fails
 """

@@ -8,14 +8,14 @@ from typing import Any
 
 import click
 
-from hivemind.terminal.printing import show
-from hivemind.terminal.terminal_text import escape_controls
+from hivemind.terminal.control_escaping import escape_control_sequences
+from hivemind.terminal.printing import print_in_output_format
 
 
 def print_failure_impact(output: str, answer: Mapping[str, Any], *, is_qualified: bool) -> None:
     """Print the impact of each node's failure. With `is_qualified`, names include their namespaces."""
     if output != "table":
-        show(output, answer)
+        print_in_output_format(output, answer)
         return
     lines = [] if answer["fates"] else ["Nothing stops, because nothing runs there."]
     for node_id, fates in groupby(
@@ -32,4 +32,4 @@ def print_failure_impact(output: str, answer: Mapping[str, Any], *, is_qualified
                 )
             if fate["remedy"]:
                 lines.append(f"  {'':9} Next: {fate['remedy']}")
-    click.echo("\n".join(map(escape_controls, lines)))
+    click.echo("\n".join(map(escape_control_sequences, lines)))

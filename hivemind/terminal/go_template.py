@@ -16,7 +16,7 @@ from gotpl.errors import SandboxViolationError, TemplateExecutionError, Template
 from gotpl.runtime.gofmt import sprintf
 from gotpl.runtime.values import UNTYPED_NIL
 
-from hivemind.terminal.json_path import MISSING_FIELD_HINTS, add_kubernetes_fields
+from hivemind.terminal.json_path import MISSING_FIELD_HINTS, convert_to_kubernetes_layout
 
 
 class _MissingValue(frozenset[Any]):
@@ -65,7 +65,7 @@ def render_template(template: str, data: Any) -> str:
     """
     prepared = parse_template(template)
     try:
-        return prepared.render(_wrap_for_template(data, add_kubernetes_fields(data)))
+        return prepared.render(_wrap_for_template(data, convert_to_kubernetes_layout(data)))
     except TemplateExecutionError as error:
         # The engine's sandbox blocks access to the Python methods of lists and strings.
         is_leaf = isinstance(error, SandboxViolationError)
@@ -109,7 +109,7 @@ def _describe_value_type(value: Any) -> str:
     return "nothing" if _is_missing(value) else next((kinds[each] for each in kinds if isinstance(value, each)), "text")
 
 
-def _equals_any(first: Any, second: Any, *others: Any) -> bool:
+def _go_eq(first: Any, second: Any, *others: Any) -> bool:
     """Compare as Go's ``eq`` does. A missing value equals only another missing value."""
     return any(_are_values_equal(first, each) for each in (second, *others))
 
@@ -122,7 +122,7 @@ def _are_values_equal(left: Any, right: Any) -> bool:
     return bool(left == right)
 
 
-def _index(value: Any, *keys: Any) -> Any:
+def _go_index(value: Any, *keys: Any) -> Any:
     """Look up a value as Go's ``index`` does, as in ``index .labels "tier"``."""
     for key in keys:
         if isinstance(value, _TemplateObject) and isinstance(key, str):
@@ -136,15 +136,15 @@ def _index(value: Any, *keys: Any) -> Any:
     return value
 
 
-def _exists(value: Any, *keys: Any) -> bool:
+def _has_value_at_keys(value: Any, *keys: Any) -> bool:
     """Return whether ``index`` would find a value for these keys."""
     try:
-        return not _is_missing(_index(value, *keys))
+        return not _is_missing(_go_index(value, *keys))
     except (ValueError, TemplateExecutionError):
         return False
 
 
-def _measure_length(value: Any) -> int:
+def _go_len(value: Any) -> int:
     if not isinstance(value, str | list | dict):
         raise ValueError(f"{_describe_value_type(value)} has no length")
     return len(value.encode() if isinstance(value, str) else value)
@@ -169,10 +169,10 @@ def _decode_base64(text: Any) -> str:
 
 _FUNCTIONS: Mapping[str, Callable[..., Any]] = {
     "base64decode": _decode_base64,
-    "eq": _equals_any,
-    "exists": _exists,
-    "index": _index,
-    "len": _measure_length,
+    "eq": _go_eq,
+    "exists": _has_value_at_keys,
+    "index": _go_index,
+    "len": _go_len,
     "ne": lambda left, right: not _are_values_equal(left, right),
     "printf": _printf,
     "println": _println,

@@ -104,18 +104,18 @@ def _join_values(values: Sequence[Any], separator: str) -> str:
 def _find_path_values(data: Any, path: str) -> list[Any]:
     """Return the values at `path`. Raises ValueError if `data` has no such field."""
     try:
-        return _collect_values(data, path)
+        return _walk_path(data, path)
     except LookupError:
         pass
     try:
-        return _collect_values(add_kubernetes_fields(data), path)
+        return _walk_path(convert_to_kubernetes_layout(data), path)
     except LookupError as error:
         step = error.args[0]
         advice = MISSING_FIELD_HINTS.get(step, "`-o json` shows the fields")
         raise ValueError(f"there is no {step!r} for {path!r}; {advice}") from None
 
 
-def _collect_values(data: Any, path: str) -> list[Any]:
+def _walk_path(data: Any, path: str) -> list[Any]:
     """Return the values at `path`. Raises LookupError with the first step of the path that matches nothing."""
     values, end = [data], 0
     left = path.strip().removeprefix("$").removeprefix("@")
@@ -134,7 +134,7 @@ def _apply_path_step(values: Sequence[Any], step: re.Match[str]) -> list[Any]:
         return [item for value in values for item in (value.values() if isinstance(value, Mapping) else value or ())]
     if step["path"]:
         items = [item for value in values for item in value or ()]
-        return [item for item in items if _join_values(_collect_values(item, step["path"]), " ") == step["value"]]
+        return [item for item in items if _join_values(_walk_path(item, step["path"]), " ") == step["value"]]
     key: Any = int(step["place"]) if step["place"] else step["key"] or re.sub(r"\\(.)", r"\1", step["name"])
     found = list[Any]()
     for value in values:
@@ -150,12 +150,12 @@ def _apply_path_step(values: Sequence[Any], step: re.Match[str]) -> list[Any]:
     return found
 
 
-def add_kubernetes_fields(data: Any) -> Any:
+def convert_to_kubernetes_layout(data: Any) -> Any:
     """Convert an API response to the Kubernetes layout, with only the fields that scripts use most."""
     if not isinstance(data, Mapping):
         return data
     if isinstance(data.get("items"), list):
-        return {"items": [add_kubernetes_fields(item) for item in data["items"]]}
+        return {"items": [convert_to_kubernetes_layout(item) for item in data["items"]]}
     row = {"name": data["id"], **data} if "id" in data else data
 
     def given(**fields: str) -> dict[str, Any]:

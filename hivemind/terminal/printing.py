@@ -11,10 +11,16 @@ from typing import Any
 
 import click
 
-from hivemind.terminal.readable import format_age, format_with_unit
-from hivemind.terminal.remarks import warn
-from hivemind.terminal.table import choose_columns, compute_column_widths, escape_controls, lay_out_row, measure_width
-from hivemind.terminal.terminal_text import measure_terminal_width
+from hivemind.terminal.control_escaping import measure_terminal_width
+from hivemind.terminal.human_formats import format_if_byte_size_field, format_relative_time
+from hivemind.terminal.notes_and_exit_codes import warn
+from hivemind.terminal.table import (
+    choose_columns_that_fit,
+    compute_column_widths,
+    escape_control_characters,
+    lay_out_row,
+    measure_display_width,
+)
 
 _UNLIMITED_WIDTH = 2**31 - 1
 _GAP = 2
@@ -23,7 +29,7 @@ _COMMANDS = ("args", "command", "entrypoint")
 _WORD = re.compile(r"[^\s,]+")
 
 
-def show(
+def print_in_output_format(
     output: str, data: Any, columns: Mapping[str, str] | None = None, *, headers: bool = True, wide: bool = False
 ) -> None:
     """Print `data`, a dict or a list of dicts, in the format `output` (see `Session`).
@@ -50,7 +56,7 @@ def show(
     else:
         # Print the warnings in a write's response separately. For an object that was read, they are an ordinary field.
         _print_details(
-            print_warnings(output, dict(data))
+            extract_and_print_warnings(output, dict(data))
             if isinstance(data, dict) and "message" in data and "status" not in data
             else data
         )
@@ -77,7 +83,7 @@ def _print_with_template(output: str, data: Any, headers: bool) -> None:
         raise click.UsageError(f"-o {kind}: {error}") from None
 
 
-def print_warnings(output: str, answer: dict[str, Any]) -> dict[str, Any]:
+def extract_and_print_warnings(output: str, answer: dict[str, Any]) -> dict[str, Any]:
     """For table output, remove the response's warnings and print them to standard error. Return the response.
 
     JSON and YAML output keep the warnings as a field.
@@ -105,11 +111,14 @@ def _print_table(rows: Sequence[Mapping[str, Any]], columns: Mapping[str, str], 
     if len({row.get("namespace") for row in rows} - {None}) > 1:
         columns = {"NAMESPACE": "namespace", **columns}
     cells = [list(columns), *([_format_field(row, path) for path in columns.values()] for row in rows)]
-    width = None if wide else _get_width()
+    width = None if wide else _get_terminal_width()
     if width is not None:
         now_s = time.time()
         cells[1:] = [
-            [cell if header == "TIME" else format_age(cell, now_s) for header, cell in zip(columns, row, strict=True)]
+            [
+                cell if header == "TIME" else format_relative_time(cell, now_s)
+                for header, cell in zip(columns, row, strict=True)
+            ]
             for row in cells[1:]
         ]
     head, *lines = _lay_out_table(cells, width)
@@ -122,7 +131,7 @@ def _print_table(rows: Sequence[Mapping[str, Any]], columns: Mapping[str, str], 
 def _lay_out_table(cells: Sequence[Sequence[str]], width: int | None) -> list[list[str]]:
     """Return the printed lines of each row. If `width` is given, include only the columns that fit."""
     if width is not None:
-        kept = choose_columns(cells, width, _GAP)
+        kept = choose_columns_that_fit(cells, width, _GAP)
         cells = [[row[place] for place in kept] for row in cells]
     widths = compute_column_widths(cells, None if width is None else width - _GAP * (len(cells[0]) - 1))
     return [[(" " * _GAP).join(line).rstrip() for line in lay_out_row(row, widths)] for row in cells]
@@ -131,10 +140,10 @@ def _lay_out_table(cells: Sequence[Sequence[str]], width: int | None) -> list[li
 def _print_details(data: Mapping[str, Any]) -> None:
     """Print an object's non-empty fields, or all its fields if all are empty."""
     data = _drop_empty_fields(data) or data
-    first = max(map(measure_width, data), default=0)
-    room = None if (width := _get_width()) is None else width - first - _GAP
+    first = max(map(measure_display_width, data), default=0)
+    room = None if (width := _get_terminal_width()) is None else width - first - _GAP
     for key, value in data.items():
-        text = _format_detail(key, value, room)
+        text = _format_detail_view_field(key, value, room)
         widths = [first, *compute_column_widths([[text]], room)]
         _print_lines(["  ".join(line).rstrip() for line in lay_out_row([key, text], widths)])
 
@@ -143,26 +152,28 @@ def _drop_empty_fields(data: Mapping[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in data.items() if value is not None and value not in ("", [], {})}
 
 
-def _format_detail(name: str, value: Any, room: int | None) -> str:
+def _format_detail_view_field(name: str, value: Any, room: int | None) -> str:
     """Format a field for the detail view: a list of mappings as a table, a mapping as lines, the rest as YAML."""
     if isinstance(value, dict):
-        lines = [(key, format_with_unit(key, item)) for key, item in (_drop_empty_fields(value) or value).items()]
+        lines = [
+            (key, format_if_byte_size_field(key, item)) for key, item in (_drop_empty_fields(value) or value).items()
+        ]
         if all(_is_scalar_or_flat_list(item) for _, item in lines):
-            return "\n".join(f"{escape_controls(key)}: {format_cell(item)}" for key, item in lines)
-        return escape_controls(format_yaml(dict(lines)).strip())
+            return "\n".join(f"{escape_control_characters(key)}: {format_cell(item)}" for key, item in lines)
+        return escape_control_characters(format_yaml(dict(lines)).strip())
     if isinstance(value, list) and value:
         if all(isinstance(row, dict) and all(map(_is_scalar_or_flat_list, row.values())) for row in value):
             names = list(dict.fromkeys(key for row in value for key in _drop_empty_fields(row)))
-            rows = [[format_cell(format_with_unit(key, row.get(key))) for key in names] for row in value]
+            rows = [[format_cell(format_if_byte_size_field(key, row.get(key))) for key in names] for row in value]
             header = [key.removesuffix("_id").replace("_count", "s").replace("_", " ").upper() for key in names]
             return "\n".join(line for lines in _lay_out_table([header, *rows], room) for line in lines)
         if name in _COMMANDS:
             import shlex
 
-            return escape_controls(shlex.join(map(str, value)))
+            return escape_control_characters(shlex.join(map(str, value)))
         if not all(isinstance(item, str) and _WORD.fullmatch(item) for item in value):
-            return escape_controls(format_yaml(value).strip())
-    return format_status(value) if name == "status" else format_cell(format_with_unit(name, value))
+            return escape_control_characters(format_yaml(value).strip())
+    return format_status(value) if name == "status" else format_cell(format_if_byte_size_field(name, value))
 
 
 def _is_scalar_or_flat_list(value: Any) -> bool:
@@ -170,21 +181,21 @@ def _is_scalar_or_flat_list(value: Any) -> bool:
     return not any(isinstance(item, dict | list) for item in (value if isinstance(value, list) else [value]))
 
 
-def _get_width() -> int | None:
+def _get_terminal_width() -> int | None:
     """Return the terminal's width, or None for a pipe, where lines are not wrapped."""
     return measure_terminal_width() if sys.stdout.isatty() else None
 
 
-def _get_encoding() -> str:
+def _get_stdout_encoding() -> str:
     return sys.stdout.encoding or "utf-8"
 
 
 def _print_lines(lines: Sequence[str]) -> None:
     """Print lines, replacing characters that the terminal's encoding lacks with question marks."""
-    click.echo("\n".join(lines).encode(_get_encoding(), "replace").decode(_get_encoding()))
+    click.echo("\n".join(lines).encode(_get_stdout_encoding(), "replace").decode(_get_stdout_encoding()))
 
 
-def get_field(row: Mapping[str, Any], path: str) -> Any:
+def get_dotted_field(row: Mapping[str, Any], path: str) -> Any:
     """Return the value at the dotted `path`. After a list, the component `count` gives its length."""
     value: Any = row
     for part in path.split("."):
@@ -195,7 +206,7 @@ def get_field(row: Mapping[str, Any], path: str) -> Any:
 
 
 def _format_field(row: Mapping[str, Any], path: str) -> str:
-    value = get_field(row, path)
+    value = get_dotted_field(row, path)
     return format_status(value) if path == "status" else format_cell(value)
 
 
@@ -214,12 +225,12 @@ def format_cell(value: Any) -> str:
         return ", ".join(map(format_cell, value))
     if isinstance(value, dict):
         return ", ".join(f"{key}={item}" for key, item in value.items())
-    return escape_controls(str(value))
+    return escape_control_characters(str(value))
 
 
 def print_sentence_or_fields(output: str, answer: Any, sentence: str) -> None:
     """Print `sentence` for table output on a terminal. Otherwise print the response's fields, for scripts."""
     if output == "table" and sys.stdout.isatty():
-        click.echo(escape_controls(sentence))
+        click.echo(escape_control_characters(sentence))
     else:
-        show(output, answer)
+        print_in_output_format(output, answer)

@@ -10,7 +10,7 @@ from rich.cells import cell_len
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
-from hivemind.terminal.terminal_text import escape_controls, get_unfiltered_stream
+from hivemind.terminal.control_escaping import escape_control_sequences, get_unfiltered_stream
 
 
 class ProgressBar:
@@ -25,7 +25,7 @@ class ProgressBar:
 
         The line includes the counts, unless `has_counts` says that the description already does.
         """
-        description = description and escape_controls(description)
+        description = description and escape_control_sequences(description)
         self._progress.update(self._task, completed=done, total=total, description=description)
         is_new = description not in (None, self._description)
         self._description = description or self._description
@@ -40,11 +40,13 @@ class ProgressBar:
 
     def move(self, done: int, total: int, description: str) -> None:
         """Update the bar without ever printing a line."""
-        self._progress.update(self._task, completed=done, total=total, description=escape_controls(description))
+        self._progress.update(
+            self._task, completed=done, total=total, description=escape_control_sequences(description)
+        )
 
     def say(self, line: str) -> None:
         """Print a line above the bar, or on its own without a terminal."""
-        self._progress.console.print(escape_controls(line), highlight=False, markup=False, soft_wrap=True)
+        self._progress.console.print(escape_control_sequences(line), highlight=False, markup=False, soft_wrap=True)
 
 
 @contextmanager

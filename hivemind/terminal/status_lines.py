@@ -14,7 +14,7 @@ from rich.spinner import Spinner
 from rich.table import Table
 from rich.text import Text
 
-from hivemind.terminal.terminal_text import escape_controls, get_unfiltered_stream
+from hivemind.terminal.control_escaping import escape_control_sequences, get_unfiltered_stream
 
 Mark = Literal["busy", "good", "bad", "quiet"]
 _STYLES: dict[Mark, str] = {"busy": "cyan", "good": "green", "bad": "red", "quiet": "dim"}
@@ -36,7 +36,7 @@ def _open_console() -> Console:
     return Console(file=get_unfiltered_stream(sys.stderr))
 
 
-def is_interactive() -> bool:
+def can_stderr_redraw_lines() -> bool:
     """Return whether standard error is a terminal that can update lines."""
     return sys.stderr.isatty() and _open_console().is_interactive
 
@@ -56,8 +56,10 @@ def show_status_lines() -> Iterator[DrawStatusLines]:
         table.add_column(overflow="fold")
         for line in lines:
             symbol = spinner if line.mark == "busy" else Text(symbols[line.mark], _STYLES[line.mark])
-            table.add_row(symbol, Text(escape_controls(line.name) + " "), Text(escape_controls(line.text)))
-        parts: list[RenderableType] = [table, Text(escape_controls(footer), "dim")] if footer else [table]
+            table.add_row(
+                symbol, Text(escape_control_sequences(line.name) + " "), Text(escape_control_sequences(line.text))
+            )
+        parts: list[RenderableType] = [table, Text(escape_control_sequences(footer), "dim")] if footer else [table]
         live.update(Group(*parts), refresh=True)
 
     with Live(console=console, refresh_per_second=8) as live:

@@ -39,7 +39,7 @@ def compute_column_widths(rows: Sequence[Sequence[str]], room: int | None) -> li
     )
 
 
-def choose_columns(rows: Sequence[Sequence[str]], width: int, gap: int) -> list[int]:
+def choose_columns_that_fit(rows: Sequence[Sequence[str]], width: int, gap: int) -> list[int]:
     """Return the indexes of the columns that fit in `width`, with `gap` spaces between them.
 
     A column fits if no word or header must be broken, and no cell wraps to many lines. Empty columns are dropped first,
@@ -48,7 +48,7 @@ def choose_columns(rows: Sequence[Sequence[str]], width: int, gap: int) -> list[
     least = [
         max(
             word,
-            measure_width(column[0]),
+            measure_display_width(column[0]),
             min(_MAX_WORD_WIDTH, max(map(_measure_widest_line, column)) // _MAX_CELL_LINES),
         )
         for word, column in zip(_measure_word_widths(rows), zip(*rows, strict=True), strict=True)
@@ -63,7 +63,7 @@ def choose_columns(rows: Sequence[Sequence[str]], width: int, gap: int) -> list[
 def _measure_word_widths(rows: Sequence[Sequence[str]]) -> list[int]:
     """Return the width of each column's longest word, capped at `_MAX_WORD_WIDTH`. Longer words may be broken."""
     return [
-        min(_MAX_WORD_WIDTH, max(max(map(measure_width, cell.split()), default=0) for cell in column))
+        min(_MAX_WORD_WIDTH, max(max(map(measure_display_width, cell.split()), default=0) for cell in column))
         for column in zip(*rows, strict=True)
     ]
 
@@ -77,19 +77,19 @@ def lay_out_row(row: Sequence[str], widths: Sequence[int]) -> list[list[str]]:
         for cell, width in zip(row, widths, strict=True)
     ]
     return [
-        [part + " " * (width - measure_width(part)) for part, width in zip(parts, widths, strict=True)]
+        [part + " " * (width - measure_display_width(part)) for part, width in zip(parts, widths, strict=True)]
         for parts in zip_longest(*columns, fillvalue="")
     ]
 
 
-def escape_controls(text: str) -> str:
+def escape_control_characters(text: str) -> str:
     """Escape control characters, which could move the cursor or change colours. Tabs become spaces."""
     if text.isprintable():
         return text
     return _CONTROL.sub(lambda match: " " if match[0] == "\t" else ascii(match[0])[1:-1], text)
 
 
-def measure_width(text: str) -> int:
+def measure_display_width(text: str) -> int:
     """Return the display width of `text`.
 
     Most East Asian characters count as two, and combining accents as zero.
@@ -102,7 +102,7 @@ def measure_width(text: str) -> int:
 
 
 def _measure_widest_line(cell: str) -> int:
-    return max(map(measure_width, cell.split("\n"))) if "\n" in cell else measure_width(cell)
+    return max(map(measure_display_width, cell.split("\n"))) if "\n" in cell else measure_display_width(cell)
 
 
 def _shrink_widest_columns(widths: list[int], room: int) -> list[int]:
@@ -120,15 +120,15 @@ def _shrink_widest_columns(widths: list[int], room: int) -> list[int]:
 
 def _wrap_line(line: str, width: int) -> Iterator[str]:
     """Break `line` between words, and within words that are too long."""
-    if measure_width(line) <= width:
+    if measure_display_width(line) <= width:
         yield line
         return
     kept = ""
     for word in _WORDS.findall(line):
-        if kept and measure_width(kept + word.rstrip()) > width:
+        if kept and measure_display_width(kept + word.rstrip()) > width:
             yield kept.rstrip()
             kept = ""
-        while measure_width(word.rstrip()) > width:
+        while measure_display_width(word.rstrip()) > width:
             head = _take_fitting_prefix(word, width)
             yield head
             word = word[len(head) :]
@@ -139,6 +139,6 @@ def _wrap_line(line: str, width: int) -> Iterator[str]:
 def _take_fitting_prefix(word: str, width: int) -> str:
     """Return the longest prefix of `word` that fits into `width`, but at least one character."""
     end = 1
-    while end < len(word) and measure_width(word[: end + 1]) <= width:
+    while end < len(word) and measure_display_width(word[: end + 1]) <= width:
         end += 1
     return word[:end]

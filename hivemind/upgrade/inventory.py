@@ -9,10 +9,10 @@ from hivemind.installation.services import INSTALLATION, Installation
 from hivemind.upgrade.plan import ClusterInventory
 from runtime.container_access import NodeUnreachable
 from runtime.peers.errors import PeerRefusal
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
 
 
-async def fetch_cluster_inventory(fsm: StateMachine, raft: RaftNode, nodes: Nodes) -> ClusterInventory:
+async def fetch_cluster_inventory(fsm: StateMachine, raft: RaftNode, nodes: NodeRpc) -> ClusterInventory:
     """Return the cluster's state and each node's installation.
 
     An unresponsive node causes no error, and is listed in the result's `silent` field.

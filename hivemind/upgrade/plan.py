@@ -14,7 +14,7 @@ from consensus.model.node import Node, NodeStatus, format_node_ids
 from consensus.queries.nodes.reboots import find_running_reboot
 from consensus.store.state import State
 from hivemind.installation.services import Installation, Method, SwapState
-from hivemind.upgrade.commands import explain_manual_upgrade
+from hivemind.upgrade.manual_upgrade_commands import explain_manual_upgrade
 
 
 class ClusterInventory(Struct, frozen=True, kw_only=True):
@@ -38,7 +38,7 @@ class ClusterInventory(Struct, frozen=True, kw_only=True):
         return [(node_id, each) for node_id, each in sorted(self.installations.items()) if each is not None]
 
 
-def choose_source_node(survey: ClusterInventory, preferred: str) -> str:
+def choose_newest_version_node(survey: ClusterInventory, preferred: str) -> str:
     """Choose a node that runs the newest build: by feature level, then version, then first installation time.
 
     If several nodes run that build, choose `preferred` if possible. Raises UpgradeRefused if two builds tie.
@@ -49,7 +49,8 @@ def choose_source_node(survey: ClusterInventory, preferred: str) -> str:
     for _, each in survey.list_known_installations():
         first_s[each.digest] = min(first_s.get(each.digest, math.inf), _get_installed_at_s(each))
     ranks = {
-        node_id: (*_rank_version(each), first_s[each.digest]) for node_id, each in survey.list_known_installations()
+        node_id: (*_make_version_sort_key(each), first_s[each.digest])
+        for node_id, each in survey.list_known_installations()
     }
     if not ranks:
         raise UpgradeRefused("no node reports its version")
@@ -65,7 +66,7 @@ def choose_source_node(survey: ClusterInventory, preferred: str) -> str:
     return preferred if digests.get(preferred) == digests[newest[0]] else newest[0]
 
 
-def _rank_version(installed: Installation) -> tuple[int, tuple[int, ...]]:
+def _make_version_sort_key(installed: Installation) -> tuple[int, tuple[int, ...]]:
     release = re.match(r"\d+(\.\d+)*", installed.version)
     return installed.feature_level, tuple(map(int, release[0].split("."))) if release else ()
 
@@ -106,7 +107,7 @@ def list_unconfirmed_upgrades(survey: ClusterInventory) -> Iterator[str]:
             yield f"node {node_id} is still verifying its new version"
 
 
-def list_downgrades(survey: ClusterInventory, source: str, program: Installation) -> Iterator[str]:
+def list_downgrade_blockers(survey: ClusterInventory, source: str, program: Installation) -> Iterator[str]:
     """Yield a message if installing the version `program` would downgrade a node to a lower feature level.
 
     That version could not read data that was stored at the higher level.

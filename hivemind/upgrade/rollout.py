@@ -13,13 +13,13 @@ from api.interfaces.upgrade import NodeUpgradeStatus, Upgrade, UpgradeStatus
 from consensus import clock
 from consensus.encoding.timestamp import format_utc
 from consensus.model.node import format_node_ids
-from consensus.model.operation import Step
-from consensus.queries.stacks.operations import list_node_conflicts
+from consensus.model.operation import OperationStep
+from consensus.queries.stacks.operation_conflicts import list_node_conflicts
 from hivemind.installation.services import BEGIN_SWAP, INSTALLATION, MAX_SWAP_DURATION_S, Swap, SwapRequest, SwapState
 from hivemind.upgrade import plan
 from hivemind.upgrade.plan import ClusterInventory
 from runtime.container_access import GatewayError, NodeUnreachable
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
 
 log = structlog.get_logger()
 
@@ -38,7 +38,7 @@ class _Cancelled(Exception):
     """A user cancelled the upgrade, and no node is in the middle of its swap."""
 
 
-def end_upgrade(upgrade: Upgrade, status: UpgradeStatus, message: str) -> Upgrade:
+def mark_upgrade_ended(upgrade: Upgrade, status: UpgradeStatus, message: str) -> Upgrade:
     """Return `upgrade` marked as ended.
 
     A node that is still upgrading counts as failed, since its outcome is unknown.
@@ -52,14 +52,16 @@ def end_upgrade(upgrade: Upgrade, status: UpgradeStatus, message: str) -> Upgrad
     return replace(upgrade, status=status, message=message, finished_at=format_utc(clock.now_s()), nodes=nodes)
 
 
-def end_upgrade_normally(upgrade: Upgrade) -> Upgrade:
+def mark_completed_or_incomplete(upgrade: Upgrade) -> Upgrade:
     """Return `upgrade` marked as completed, or as incomplete if some nodes need a manual upgrade."""
     if manual := [each.node_id for each in upgrade.nodes if each.status is NodeUpgradeStatus.MANUAL]:
-        return end_upgrade(upgrade, UpgradeStatus.INCOMPLETE, f"{format_node_ids(manual)} must be upgraded manually")
-    return end_upgrade(upgrade, UpgradeStatus.COMPLETED, f"all nodes run the version of {upgrade.source}")
+        return mark_upgrade_ended(
+            upgrade, UpgradeStatus.INCOMPLETE, f"{format_node_ids(manual)} must be upgraded manually"
+        )
+    return mark_upgrade_ended(upgrade, UpgradeStatus.COMPLETED, f"all nodes run the version of {upgrade.source}")
 
 
-class Rollout:
+class RollingUpgrade:
     """Executes one rolling upgrade. `upgrade` holds its current state.
 
     Args:
@@ -70,7 +72,7 @@ class Rollout:
     def __init__(
         self,
         upgrade: Upgrade,
-        nodes: Nodes,
+        nodes: NodeRpc,
         *,
         survey: Callable[[], Awaitable[ClusterInventory]],
         store: Callable[[Upgrade], Awaitable[None]],
@@ -92,15 +94,15 @@ class Rollout:
         """Run the upgrade until it ends for any reason. An unexpected error marks it as failed and is re-raised."""
         try:
             await self._upgrade_nodes()
-            self.upgrade = end_upgrade_normally(self.upgrade)
+            self.upgrade = mark_completed_or_incomplete(self.upgrade)
         except _Stopped as error:
-            self.upgrade = end_upgrade(self.upgrade, UpgradeStatus.FAILED, str(error))
+            self.upgrade = mark_upgrade_ended(self.upgrade, UpgradeStatus.FAILED, str(error))
         except _Cancelled:
-            self.upgrade = end_upgrade(self.upgrade, UpgradeStatus.CANCELLED, "the upgrade was cancelled")
+            self.upgrade = mark_upgrade_ended(self.upgrade, UpgradeStatus.CANCELLED, "the upgrade was cancelled")
         except Exception:
             # Otherwise the upgrade would appear to be running forever, and block new ones.
             message = f"an internal error: see the log of node {self.upgrade.source}"
-            self.upgrade = end_upgrade(self.upgrade, UpgradeStatus.FAILED, message)
+            self.upgrade = mark_upgrade_ended(self.upgrade, UpgradeStatus.FAILED, message)
             await self._store(self.upgrade)
             raise
         report = log.warning if self.upgrade.status is UpgradeStatus.FAILED else log.info
@@ -129,7 +131,7 @@ class Rollout:
         while True:
             survey = await self._survey()
             swaps = list(plan.list_unconfirmed_upgrades(survey))
-            reasons = [*plan.list_restart_blockers(survey), *self._list_new_errors(survey), *swaps]
+            reasons = [*plan.list_restart_blockers(survey), *self._list_errors_new_since_upgrade(survey), *swaps]
             claims = [] if reasons else self._list_conflicting_operations(survey)
             if not reasons and not claims:
                 self._set_message("")
@@ -152,10 +154,10 @@ class Rollout:
         return [
             f"node {node_id} is needed for {claim.describe()}"
             for node_id in (plan.order_nodes_for_upgrade(turns, survey)[:1] if turns else ())
-            for claim in list_node_conflicts(survey.state, Step.DAEMON_RESTART, node_id)
+            for claim in list_node_conflicts(survey.state, OperationStep.DAEMON_RESTART, node_id)
         ]
 
-    def _list_new_errors(self, survey: ClusterInventory) -> list[str]:
+    def _list_errors_new_since_upgrade(self, survey: ClusterInventory) -> list[str]:
         return [
             f"since the upgrade of node {node_id}, {trouble}"
             for node_id, before in self._troubles_before.items()

@@ -12,7 +12,7 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from api.containers.upgrades import find_running_upgrade
+from api.containers.cluster_upgrades import find_running_upgrade
 from api.interfaces.upgrade import (
     CANCEL_UPGRADE,
     READ_UPGRADE,
@@ -27,18 +27,18 @@ from api.interfaces.upgrade import (
 from consensus import clock
 from consensus.encoding.timestamp import format_utc
 from consensus.log.errors import ConsensusError, Unavailable
-from consensus.model.operation import Activity, Step
+from consensus.model.operation import OperationStage, OperationStep
 from consensus.raft import RaftNode
-from consensus.replica.operation_lock import TurnRefused, hold_operation_lock, make_operation
+from consensus.replica.operation_lock import TurnRefused, hold_operation_lock, make_operation_row
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.upgrade import plan
-from hivemind.upgrade.commands import make_install_command
 from hivemind.upgrade.inventory import fetch_cluster_inventory
+from hivemind.upgrade.manual_upgrade_commands import make_install_command
 from hivemind.upgrade.plan import ClusterInventory
-from hivemind.upgrade.record import UpgradeStore
-from hivemind.upgrade.rollout import Rollout, end_upgrade, end_upgrade_normally
-from runtime.peers.nodes import Nodes
+from hivemind.upgrade.rollout import RollingUpgrade, mark_completed_or_incomplete, mark_upgrade_ended
+from hivemind.upgrade.upgrade_store import UpgradeStore
+from runtime.peers.rpc import NodeRpc
 from runtime.supervision.error_boundary import catch_and_report
 
 log = structlog.get_logger()
@@ -58,7 +58,7 @@ class Upgrader:
         self,
         fsm: StateMachine,
         raft: RaftNode,
-        nodes: Nodes,
+        nodes: NodeRpc,
         data_dir: Path,
         *,
         proposer: Proposer,
@@ -73,28 +73,30 @@ class Upgrader:
         self._read_barrier = read_barrier
         self._get_public_key_pin = get_public_key_pin
         self._survey = partial(fetch_cluster_inventory, fsm, raft, nodes)
-        self._rollout: Rollout | None = None
-        self._begin, self._begun = trio.open_memory_channel[Rollout](math.inf)
-        nodes.serve(START_UPGRADE, self._start)
-        nodes.serve(READ_UPGRADE, self._read)
-        nodes.serve(CANCEL_UPGRADE, self._cancel)
+        self._rollout: RollingUpgrade | None = None
+        self._begin, self._begun = trio.open_memory_channel[RollingUpgrade](math.inf)
+        nodes.serve(START_UPGRADE, self._handle_start_upgrade)
+        nodes.serve(READ_UPGRADE, self._handle_read_upgrade)
+        nodes.serve(CANCEL_UPGRADE, self._handle_cancel_upgrade)
 
     async def run(self) -> None:
         """Execute upgrades as they are started, until cancelled."""
         async with trio.open_nursery() as nursery:
             async for rollout in self._begun:
                 with catch_and_report("upgrade"):
-                    await self._run_as_operation(rollout, nursery)
+                    await self._run_as_registered_operation(rollout, nursery)
 
-    async def _run_as_operation(self, rollout: Rollout, nursery: trio.Nursery) -> None:
+    async def _run_as_registered_operation(self, rollout: RollingUpgrade, nursery: trio.Nursery) -> None:
         """Run an upgrade while it is registered as a cluster operation, so that the state machine rejects reboots."""
         title, own = "an upgrade of the cluster", self._nodes.node_id
-        row = make_operation(self._fsm.state, own, Step.CLUSTER_MAINTENANCE, Activity.CLUSTER_UPGRADE, title)
+        row = make_operation_row(
+            self._fsm.state, own, OperationStep.CLUSTER_MAINTENANCE, OperationStage.CLUSTER_UPGRADE, title
+        )
         try:
             async with hold_operation_lock(self._fsm, self._proposer, row, nursery.start_soon):
                 await rollout.run()
         except (TurnRefused, ConsensusError) as error:
-            rollout.upgrade = end_upgrade(rollout.upgrade, UpgradeStatus.FAILED, str(error))
+            rollout.upgrade = mark_upgrade_ended(rollout.upgrade, UpgradeStatus.FAILED, str(error))
             await self._record.write(rollout.upgrade)
 
     @cached_property
@@ -103,48 +105,50 @@ class Upgrader:
         upgrade = self._record.read()
         if upgrade is None or upgrade.status is not UpgradeStatus.RUNNING:
             return upgrade
-        ended = end_upgrade(upgrade, UpgradeStatus.FAILED, f"the daemon of its source {upgrade.source} was restarted")
+        ended = mark_upgrade_ended(
+            upgrade, UpgradeStatus.FAILED, f"the daemon of its source {upgrade.source} was restarted"
+        )
         return replace(ended, finished_at=None)
 
-    async def _read(self, request: None) -> LastUpgrade:
+    async def _handle_read_upgrade(self, request: None) -> LastUpgrade:
         return LastUpgrade(self._last_recorded_upgrade if self._rollout is None else self._rollout.upgrade)
 
-    def _get_running_rollout(self) -> Rollout | None:
+    def _get_running_rollout(self) -> RollingUpgrade | None:
         rollout = self._rollout
         return rollout if rollout is not None and rollout.upgrade.status is UpgradeStatus.RUNNING else None
 
-    async def _cancel(self, request: None) -> Upgrade:
+    async def _handle_cancel_upgrade(self, request: None) -> Upgrade:
         if (rollout := self._get_running_rollout()) is None:
             raise UpgradeRefused("no upgrade runs")
         rollout.cancel()
         return rollout.upgrade
 
-    async def _start(self, request: UpgradeRequest) -> Upgrade:
+    async def _handle_start_upgrade(self, request: UpgradeRequest) -> Upgrade:
         own = self._nodes.node_id
         await self._refuse_concurrent_upgrade()
         survey = await self._survey()
         _refuse_if_blocked(list(plan.list_restart_blockers(survey)))
-        source = request.source or plan.choose_source_node(survey, own)
+        source = request.source or plan.choose_newest_version_node(survey, own)
         if survey.installations.get(source) is None:
             raise UpgradeRefused(f"the version of node {source} cannot upgrade other nodes")
         if source != own:
             return await self._nodes.call(source, START_UPGRADE, replace(request, source=source))
-        planned = self._plan(survey)
+        planned = self._plan_upgrade(survey)
         if request.dry_run:
             return planned
         upgrade = replace(planned, id=secrets.token_hex(4), status=UpgradeStatus.RUNNING)
         is_current = all(each.status is NodeUpgradeStatus.CURRENT for each in upgrade.nodes)
         if is_current and not any(plan.list_unconfirmed_upgrades(survey)):
             # Do not record a no-op upgrade, because the record of the last real one has the path of its backup.
-            return end_upgrade_normally(upgrade)
-        return await self._begin_rollout(upgrade)
+            return mark_completed_or_incomplete(upgrade)
+        return await self._back_up_and_start_rollout(upgrade)
 
-    def _plan(self, survey: ClusterInventory) -> Upgrade:
+    def _plan_upgrade(self, survey: ClusterInventory) -> Upgrade:
         """Plan an upgrade of the cluster to this node's version. Raises UpgradeRefused."""
         own = self._nodes.node_id
         program = survey.installations[own]
         assert program is not None
-        _refuse_if_blocked(list(plan.list_downgrades(survey, own, program)))
+        _refuse_if_blocked(list(plan.list_downgrade_blockers(survey, own, program)))
         command = make_install_command(survey.state.nodes[own].facts, self._get_public_key_pin())
         nodes = plan.plan_node_upgrades(survey, program, command)
         return Upgrade(
@@ -158,12 +162,12 @@ class Upgrader:
             nodes=nodes,
         )
 
-    async def _begin_rollout(self, upgrade: Upgrade) -> Upgrade:
+    async def _back_up_and_start_rollout(self, upgrade: Upgrade) -> Upgrade:
         """Back up the state, and pass the upgrade to `run`. Raises UpgradeRefused."""
         if (running := self._get_running_rollout()) is not None:
             raise _make_concurrent_upgrade_error(running.upgrade)
         previous = self._rollout
-        rollout = self._rollout = Rollout(upgrade, self._nodes, survey=self._survey, store=self._record.write)
+        rollout = self._rollout = RollingUpgrade(upgrade, self._nodes, survey=self._survey, store=self._record.write)
         try:
             # Check again now that this upgrade is visible to others, so that if two start at once, at least one sees
             # the other.

@@ -9,23 +9,29 @@ from collections.abc import Collection
 
 import trio
 
-from runtime.addresses import kernel
-from runtime.addresses.controls import ControlFiles
+from runtime.addresses import interface_addresses
+from runtime.addresses.control_files import ControlFiles
 from runtime.addresses.keepalived import Keepalived
 from runtime.data_mounts.memory_folder import MemoryFolder, node_memory_folder
 
 
-def find_folder(cluster_id: str, node_id: str) -> MemoryFolder:
+def get_address_state_folder(cluster_id: str, node_id: str) -> MemoryFolder:
     return node_memory_folder(cluster_id, f"addresses-{node_id}")
 
 
-async def release_addresses(keepalived: Keepalived, addresses: Collection[str]) -> list[kernel.OwnAddress]:
+async def stop_keepalived_and_drop_addresses(
+    keepalived: Keepalived, addresses: Collection[str]
+) -> list[interface_addresses.InterfaceAddress]:
     """Stop keepalived, then remove and return any of `addresses` that it left behind. Raises OSError."""
     await keepalived.stop()
-    own = await trio.to_thread.run_sync(kernel.read_addresses)
-    orphans = [each for each in own if each.ip in addresses and each.is_single and each.interface != kernel.LOOPBACK]
+    own = await trio.to_thread.run_sync(interface_addresses.read_addresses)
+    orphans = [
+        each
+        for each in own
+        if each.ip in addresses and each.is_host_address and each.interface != interface_addresses.LOOPBACK
+    ]
     for each in orphans:
-        await trio.to_thread.run_sync(kernel.remove_address, each.ip, each.interface)
+        await trio.to_thread.run_sync(interface_addresses.remove_address, each.ip, each.interface)
     return orphans
 
 
@@ -33,5 +39,5 @@ async def remove_all(folder: MemoryFolder) -> None:
     """Remove keepalived, its addresses and its files, after the daemon has exited permanently. Raises OSError."""
     controls = ControlFiles(folder)
     if controls.is_open:
-        await release_addresses(Keepalived(folder.path), controls.load().instances)
+        await stop_keepalived_and_drop_addresses(Keepalived(folder.path), controls.load_vrrp_state().instances)
         controls.remove()

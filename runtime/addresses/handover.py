@@ -14,13 +14,13 @@ from collections.abc import Callable, Sequence
 import structlog
 import trio
 
-from runtime.addresses import connections, kernel
-from runtime.addresses.services import ADDRESS_FORWARD, ADDRESS_STATUS, ForwardRequest
-from runtime.addresses.sites import VrrpSource, find_held_address
-from runtime.addresses.vrrp import Weight
+from runtime.addresses import connection_forwarding, interface_addresses
+from runtime.addresses.keepalived_config import PriorityAdjustment
+from runtime.addresses.rpcs import ADDRESS_FORWARD, ADDRESS_STATUS, ForwardRequest
+from runtime.addresses.vrrp_sources import VrrpSource, find_held_address
 from runtime.container_access import GatewayError
 from runtime.network.nft.errors import NftError
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
 
 log = structlog.get_logger()
 
@@ -28,12 +28,12 @@ TAKEOVER_S = 5.0
 """How long the successor keeps its raised priority, and how long the holder waits for it."""
 MAX_LINGER_S = 600.0
 """The maximum time that open connections are kept on the former holder."""
-_RENEW_S = connections.LEASE_S / 4
+_RENEW_S = connection_forwarding.LEASE_S / 4
 _POLL_S = 0.02
 _CONNECTION_POLL_S = 0.5
 
 
-class Handover:
+class AddressHandover:
     """Runs one handover of a floating address, on the node that currently holds it.
 
     Args:
@@ -47,7 +47,7 @@ class Handover:
         ended: set when this node has no more connections on the address.
     """
 
-    def __init__(self, nodes: Nodes, address: str, site: VrrpSource, on_change: Callable[[], None]) -> None:
+    def __init__(self, nodes: NodeRpc, address: str, site: VrrpSource, on_change: Callable[[], None]) -> None:
         self._nodes = nodes
         self._address = address
         self._site = site
@@ -64,7 +64,7 @@ class Handover:
         """Hand the address to the first of `successors` that accepts it. If none does, VRRP priorities alone decide."""
         try:
             with self.scope:
-                if await self._find_successor(successors):
+                if await self._ask_successors_to_take_address(successors):
                     await self._move_to_successor(on_moved)
         except (GatewayError, NftError, OSError, trio.TooSlowError) as error:
             log.warning("address_handover_failed", address=self._address, reason=str(error) or "it took too long")
@@ -73,10 +73,10 @@ class Handover:
             self.ended.set()
             self._set_weight(None)
 
-    async def _find_successor(self, successors: Sequence[str]) -> bool:
+    async def _ask_successors_to_take_address(self, successors: Sequence[str]) -> bool:
         for node_id in successors:
             try:
-                await self._nodes.call(node_id, ADDRESS_FORWARD, self._make_request(take=True))
+                await self._nodes.call(node_id, ADDRESS_FORWARD, self._make_forward_request(take=True))
             except GatewayError as error:
                 log.info("address_not_taken", address=self._address, node=node_id, reason=str(error))
             else:
@@ -84,12 +84,12 @@ class Handover:
                 return True
         return False
 
-    def _make_request(self, *, take: bool) -> ForwardRequest:
+    def _make_forward_request(self, *, take: bool) -> ForwardRequest:
         return ForwardRequest(self._address, self._site.source, take)
 
     async def _move_to_successor(self, on_moved: Callable[[], None]) -> None:
         try:
-            await connections.keep_on_loopback(self._address, self._site)
+            await connection_forwarding.keep_on_loopback(self._address, self._site)
             with trio.fail_after(TAKEOVER_S):
                 await self._give_up_address()
             log.info("address_handed_over", address=self._address, to=self._successor)
@@ -97,39 +97,42 @@ class Handover:
             self.moved.set()
             on_moved()
             with trio.move_on_after(MAX_LINGER_S):
-                await self._keep_connections()
+                await self._serve_until_connections_end()
         finally:
             with trio.move_on_after(TAKEOVER_S, shield=True):
-                await connections.remove_from_loopback(self._address)
+                await connection_forwarding.remove_from_loopback(self._address)
 
     async def _give_up_address(self) -> None:
-        self._set_weight(Weight.RESIGNED)
-        while await self._is_held():  # noqa: ASYNC110 - another process removes it
+        self._set_weight(PriorityAdjustment.RESIGNED)
+        while await self._is_address_held_locally():  # noqa: ASYNC110 - another process removes it
             await trio.sleep(_POLL_S)
         # From here on, this node takes the address back if the successor fails to take it.
         self._set_weight(None)
-        while not await self._is_held_by(self._successor):  # noqa: ASYNC110 - another machine adds it
+        while not await self._is_address_held_by_node(self._successor):  # noqa: ASYNC110 - another machine adds it
             await trio.sleep(_POLL_S)
 
-    async def _keep_connections(self) -> None:
+    async def _serve_until_connections_end(self) -> None:
         """Renew the leases until the last connection has ended, or this node holds the address again."""
         renew_at_s = -math.inf
         while True:
             # Sleep even before the first check, since clients may not have learned of the successor yet.
             await trio.sleep(_CONNECTION_POLL_S)
-            if await self._is_held() or not await trio.to_thread.run_sync(
-                connections.has_open_connections, self._address
+            if await self._is_address_held_locally() or not await trio.to_thread.run_sync(
+                connection_forwarding.has_open_connections, self._address
             ):
                 return
             if trio.current_time() >= renew_at_s:
-                await self._nodes.call(self._successor, ADDRESS_FORWARD, self._make_request(take=False))
-                await connections.keep_on_loopback(self._address, self._site)
+                await self._nodes.call(self._successor, ADDRESS_FORWARD, self._make_forward_request(take=False))
+                await connection_forwarding.keep_on_loopback(self._address, self._site)
                 renew_at_s = trio.current_time() + _RENEW_S
 
-    async def _is_held(self) -> bool:
-        return find_held_address(self._address, await trio.to_thread.run_sync(kernel.read_addresses)) is not None
+    async def _is_address_held_locally(self) -> bool:
+        return (
+            find_held_address(self._address, await trio.to_thread.run_sync(interface_addresses.read_addresses))
+            is not None
+        )
 
-    async def _is_held_by(self, node_id: str) -> bool:
+    async def _is_address_held_by_node(self, node_id: str) -> bool:
         status = (await self._nodes.call(node_id, ADDRESS_STATUS, None)).get(self._address)
         return status is not None and status.held
 

@@ -16,21 +16,28 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from consensus.model.address import FloatingAddress
+from consensus.model.floating_address import FloatingAddress
 from consensus.model.node import Node, NodeStatus
-from consensus.queries.network.addresses import is_preferred_holder, list_candidate_nodes
 from consensus.queries.network.domains import has_domains
+from consensus.queries.network.floating_addresses import is_preferred_holder, list_candidate_nodes
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from runtime.addresses import connections, kernel, probe
-from runtime.addresses.cleanup import release_addresses, remove_all
-from runtime.addresses.controls import ControlFiles, SavedVrrpState
-from runtime.addresses.gateways import GatewayWatch
-from runtime.addresses.handover import TAKEOVER_S, Handover
-from runtime.addresses.keepalived import Keepalived, KeepalivedError, check_program, find_program
-from runtime.addresses.kernel import OwnAddress
-from runtime.addresses.listeners import AddressChanges
-from runtime.addresses.services import (
+from runtime.addresses import conflict_probe, connection_forwarding, interface_addresses
+from runtime.addresses.cleanup import remove_all, stop_keepalived_and_drop_addresses
+from runtime.addresses.connection_reset import ConnectionResetter
+from runtime.addresses.control_files import ControlFiles, SavedVrrpState
+from runtime.addresses.gateway_monitor import GatewayWatch
+from runtime.addresses.handover import TAKEOVER_S, AddressHandover
+from runtime.addresses.interface_addresses import InterfaceAddress
+from runtime.addresses.keepalived import (
+    Keepalived,
+    KeepalivedError,
+    check_keepalived_compatibility,
+    find_keepalived_executable,
+)
+from runtime.addresses.keepalived_config import PriorityAdjustment, VrrpInstance, render_config
+from runtime.addresses.listeners import FloatingAddressWatcher
+from runtime.addresses.rpcs import (
     ADDRESS_FORWARD,
     ADDRESS_MEET,
     ADDRESS_PROBE,
@@ -41,14 +48,18 @@ from runtime.addresses.services import (
     ProbeResult,
     Sources,
 )
-from runtime.addresses.sites import VrrpSource, add_former_peers, choose_vrrp_source, find_held_address, list_peers
-from runtime.addresses.takeover import ConnectionResetter
-from runtime.addresses.vrrp import Instance, Weight, render_config
+from runtime.addresses.vrrp_sources import (
+    VrrpSource,
+    add_former_peers,
+    choose_vrrp_source,
+    find_held_address,
+    list_vrrp_peer_addresses,
+)
 from runtime.backoff import Backoff
 from runtime.container_access import EngineRefusal, GatewayError
 from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.network.nft.errors import NftError
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
 
 log = structlog.get_logger()
 
@@ -75,7 +86,7 @@ class Proxy(Protocol):
 
     def is_alive(self) -> bool: ...
 
-    def end_keep_alives(self) -> None:
+    def close_keep_alive_connections(self) -> None:
         """Close each client connection after its next response."""
 
 
@@ -88,7 +99,7 @@ class AddressHolder:
 
     def __init__(
         self,
-        nodes: Nodes,
+        nodes: NodeRpc,
         fsm: StateMachine,
         folder: MemoryFolder,
         proxy: Proxy,
@@ -97,23 +108,23 @@ class AddressHolder:
         self._nodes = nodes
         self._node_id = nodes.node_id
         self._fsm = fsm
-        self._changes = AddressChanges(fsm)
+        self._changes = FloatingAddressWatcher(fsm)
         self._proxy = proxy
         self._caught_up = caught_up
         self._folder = folder
         self._controls = ControlFiles(folder)
         self._keepalived = Keepalived(folder.path)
-        self._gateways = GatewayWatch(self._list_gateway_paths, self._write_weights)
+        self._gateways = GatewayWatch(self._list_gateway_paths, self._write_vrrp_weights)
         self._updating = trio.Lock()
         self._woken, self._sources_changed = trio.Event(), trio.Event()
         self._nursery: trio.Nursery | None = None
         """Set while the local state is up to date and this node has addresses to manage."""
-        self._own: list[OwnAddress] = []
-        self._instances: dict[str, Instance] = {}
+        self._own: list[InterfaceAddress] = []
+        self._instances: dict[str, VrrpInstance] = {}
         self._told: dict[str, dict[str, str]] = {}
         self._introduced: dict[str, str] = {}
         """The VRRP source addresses that this node has tried to announce to all other candidates."""
-        self._handovers: dict[str, Handover] = {}
+        self._handovers: dict[str, AddressHandover] = {}
         self._succeeding_until_s: dict[str, float] = {}
         self._forwarding_until_s: dict[str, float] = {}
         self._expects_proxy_at_s = -math.inf
@@ -123,13 +134,13 @@ class AddressHolder:
         self._backoff, self._retry_at_s = Backoff(first_s=1.0, last_s=10.0), -math.inf
         self._takeovers = ConnectionResetter(
             nodes,
-            list_held=lambda: [address for address, is_held in self.list_held() if is_held],
+            list_held=lambda: [address for address, is_held in self.list_address_hold_states() if is_held],
             list_others=self._list_ready_candidates,
             is_handed_over=self._forwarding_until_s.__contains__,
         )
         nodes.serve(ADDRESS_STATUS, self._report_address_statuses)
-        nodes.serve(ADDRESS_PROBE, _probe)
-        nodes.serve(ADDRESS_MEET, self._exchange_sources)
+        nodes.serve(ADDRESS_PROBE, _probe_address_and_check_keepalived)
+        nodes.serve(ADDRESS_MEET, self._exchange_vrrp_sources)
         nodes.serve(ADDRESS_FORWARD, self._handle_forward_request)
 
     async def run(self) -> None:
@@ -139,7 +150,7 @@ class AddressHolder:
                 await self._wait_for_change()
                 continue
             try:
-                await self._hold()
+                await self._manage_keepalived()
             finally:
                 self._nursery, self._handovers = None, {}
 
@@ -148,23 +159,23 @@ class AddressHolder:
 
     async def _wait_for_change(self) -> None:
         """Wait until the floating addresses change or, if any are on LANs, until the nodes change."""
-        inputs = self._fsm.state.select("addresses", "nodes")
+        inputs = self._fsm.state.select_fields("addresses", "nodes")
         if not _list_lan_addresses(self._fsm.state):
-            await self._changes.watch().wait()
+            await self._changes.get_next_change_event().wait()
         await self._fsm.wait_for_change(**inputs)
 
-    async def _hold(self) -> None:
+    async def _manage_keepalived(self) -> None:
         """Manage keepalived until this node is no longer a candidate for any address, and holds none."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._renew_lease)
+            nursery.start_soon(self._renew_daemon_lease_forever)
             # A stale state may contain an address that has since been deleted and given to another machine.
             await self._caught_up()
-            record = self._controls.load()
+            record = self._controls.load_vrrp_state()
             self._instances, self._told = record.instances, {**record.told, **self._told}
             self._introduced = {address: each.source for address, each in record.instances.items()}
             self._nursery = nursery
             await self._reconcile()
-            for work in (self._announce_sources, self._gateways.run, self._watch_state, self._takeovers.run):
+            for work in (self._announce_vrrp_sources, self._gateways.run, self._watch_state, self._takeovers.run):
                 nursery.start_soon(work)
             while self._has_work():
                 with trio.move_on_after(POLL_S):
@@ -181,10 +192,10 @@ class AddressHolder:
             await self._wait_for_change()
             self._wake()
 
-    async def _renew_lease(self) -> None:
+    async def _renew_daemon_lease_forever(self) -> None:
         while True:
             if self._controls.is_open:
-                self._controls.renew_lease(self._lease_s)
+                self._controls.renew_daemon_lease(self._lease_s)
             await trio.sleep(POLL_S)
 
     def _list_eligible_addresses(self) -> list[FloatingAddress]:
@@ -207,39 +218,41 @@ class AddressHolder:
             else [node.id for node in self._list_other_candidates(row) if node.status is NodeStatus.READY]
         )
 
-    def _find_sites(self, own: Sequence[OwnAddress]) -> dict[str, VrrpSource]:
+    def _choose_vrrp_sources(self, own: Sequence[InterfaceAddress]) -> dict[str, VrrpSource]:
         return {
             row.address: site
             for row in self._list_eligible_addresses()
-            if (site := self._find_site(row, own)) is not None
+            if (site := self._choose_vrrp_source(row, own)) is not None
         }
 
-    def _find_site(self, row: FloatingAddress, own: Sequence[OwnAddress]) -> VrrpSource | None:
+    def _choose_vrrp_source(self, row: FloatingAddress, own: Sequence[InterfaceAddress]) -> VrrpSource | None:
         state = self._fsm.state
         return choose_vrrp_source(
             row, own, state.nodes[self._node_id].facts.address, {*state.addresses, *self._instances}
         )
 
-    def _list_sources(self, own: Sequence[OwnAddress]) -> dict[str, str]:
-        return {address: site.source for address, site in self._find_sites(own).items()}
+    def _map_vrrp_sources(self, own: Sequence[InterfaceAddress]) -> dict[str, str]:
+        return {address: site.source for address, site in self._choose_vrrp_sources(own).items()}
 
     def _list_gateway_paths(self) -> set[tuple[str, bool]]:
         return {(each.interface, ":" in each.address) for each in self._instances.values()}
 
-    async def _announce_sources(self) -> None:
+    async def _announce_vrrp_sources(self) -> None:
         """Send this node's VRRP source addresses to every other candidate, and again whenever they change."""
         known: dict[str, dict[str, str]] = {}
 
         async def meet(node_id: str, sources: dict[str, str]) -> None:
             try:
-                self._record_sources(await self._nodes.call(node_id, ADDRESS_MEET, Sources(self._node_id, sources)))
+                self._record_peer_vrrp_sources(
+                    await self._nodes.call(node_id, ADDRESS_MEET, Sources(self._node_id, sources))
+                )
             except GatewayError as error:
                 log.debug("candidate_not_met", node=node_id, reason=str(error))
             else:
                 known[node_id] = sources
 
         while True:
-            self._sources_changed, sources = trio.Event(), self._list_sources(self._own)
+            self._sources_changed, sources = trio.Event(), self._map_vrrp_sources(self._own)
             others = {node.id for row in self._list_eligible_addresses() for node in self._list_other_candidates(row)}
             known = {node_id: named for node_id, named in known.items() if node_id in others and named == sources}
             async with trio.open_nursery() as nursery:
@@ -251,7 +264,7 @@ class AddressHolder:
             with trio.move_on_after(_EXCHANGE_RETRY_S):
                 await self._sources_changed.wait()
 
-    def _record_sources(self, sources: Sources) -> None:
+    def _record_peer_vrrp_sources(self, sources: Sources) -> None:
         """Record another node's VRRP source addresses.
 
         A source that is no longer listed is kept, since the node's link may be down only briefly.
@@ -260,53 +273,57 @@ class AddressHolder:
         kept = {address: source for address, source in known.items() if address in self._fsm.state.addresses}
         self._told[sources.node_id] = kept | sources.by_address
 
-    async def _exchange_sources(self, sources: Sources) -> Sources:
-        self._record_sources(sources)
+    async def _exchange_vrrp_sources(self, sources: Sources) -> Sources:
+        self._record_peer_vrrp_sources(sources)
         await self._reconcile()
-        return Sources(self._node_id, self._list_sources(await trio.to_thread.run_sync(kernel.read_addresses)))
+        return Sources(
+            self._node_id, self._map_vrrp_sources(await trio.to_thread.run_sync(interface_addresses.read_addresses))
+        )
 
     async def _reconcile(self) -> None:
         """Bring keepalived in sync with the state. A failure is recorded as the problem of all addresses."""
         async with self._updating:
             if self._nursery is None or self._is_removed:
                 return
-            self._own = await trio.to_thread.run_sync(kernel.read_addresses)
+            self._own = await trio.to_thread.run_sync(interface_addresses.read_addresses)
             if trio.current_time() < self._retry_at_s:
                 return
             try:
-                await self._apply(self._nursery)
+                await self._apply_keepalived_config(self._nursery)
             except (KeepalivedError, NftError, OSError) as error:
                 if str(error) != self._problem:
                     log.warning("addresses_not_held", reason=str(error))
-                self._problem, self._retry_at_s = str(error), trio.current_time() + self._backoff.next_s()
+                self._problem, self._retry_at_s = str(error), trio.current_time() + self._backoff.next_delay_s()
             else:
                 self._problem = ""
                 self._backoff.reset()
 
-    async def _apply(self, nursery: trio.Nursery) -> None:
+    async def _apply_keepalived_config(self, nursery: trio.Nursery) -> None:
         if not self._keepalived.is_running():
-            await self._release()
+            await self._release_addresses()
         self._start_handovers(nursery)
-        instances = self._plan()
+        instances = self._plan_vrrp_instances()
         if not instances:
             await self._stop_and_remove_files()
             return
-        find_program()
+        find_keepalived_executable()
         self._controls.open()
-        self._controls.renew_lease(self._lease_s)
-        self._controls.set_proxy_pid_file(self._proxy.pid_file if self._expects_proxy() else None)
-        self._controls.set_weights({address: self._compute_weight(each) for address, each in instances.items()})
+        self._controls.renew_daemon_lease(self._lease_s)
+        self._controls.set_proxy_pid_file(self._proxy.pid_file if self._should_proxy_be_running() else None)
+        self._controls.set_priority_weights(
+            {address: self._compute_vrrp_weight(each) for address, each in instances.items()}
+        )
         # Save the record first, so that the next daemon knows every address that keepalived may have added.
         self._told = {node_id: told for node_id, told in self._told.items() if node_id in self._fsm.state.nodes}
-        self._controls.save(SavedVrrpState(self._instances | instances, self._told))
-        await self._keepalived.use(render_config(list(instances.values()), self._controls.path))
+        self._controls.save_vrrp_state(SavedVrrpState(self._instances | instances, self._told))
+        await self._keepalived.start_or_reload(render_config(list(instances.values()), self._controls.path))
         self._instances = instances
-        self._keepalived.truncate_messages()
-        await self._end_forwarding(trio.current_time())
+        self._keepalived.truncate_log()
+        await self._delete_expired_forwarding_rules(trio.current_time())
 
-    def _plan(self) -> dict[str, Instance]:
+    def _plan_vrrp_instances(self) -> dict[str, VrrpInstance]:
         state, instances = self._fsm.state, {}
-        for address, site in self._find_sites(self._own).items():
+        for address, site in self._choose_vrrp_sources(self._own).items():
             row = state.addresses[address]
             # keepalived would take away an address that is the machine's own.
             if self._find_unmanaged_address(address, self._own) is not None:
@@ -314,8 +331,8 @@ class AddressHolder:
             if self._introduced.get(address) != site.source:
                 self._sources_changed.set()
                 continue
-            peers = list_peers(address, site, self._list_other_candidates(row), self._told, self._own)
-            instances[address] = Instance(
+            peers = list_vrrp_peer_addresses(address, site, self._list_other_candidates(row), self._told, self._own)
+            instances[address] = VrrpInstance(
                 address=address,
                 router_id=row.router_id,
                 interface=site.interface,
@@ -326,20 +343,20 @@ class AddressHolder:
         moving = (address for address, handover in self._handovers.items() if not handover.moved.is_set())
         return {address: self._instances[address] for address in moving if address in self._instances} | instances
 
-    def _find_unmanaged_address(self, address: str, own: Sequence[OwnAddress]) -> OwnAddress | None:
+    def _find_unmanaged_address(self, address: str, own: Sequence[InterfaceAddress]) -> InterfaceAddress | None:
         """Return this machine's interface entry for the floating address if something other than this node's keepalived
         added it, or else None.
         """
         holding = find_held_address(address, own)
         # Until the previous daemon's saved state is loaded, any address without a subnet may be keepalived's.
         may_be_ours = address in self._instances or self._nursery is None
-        return None if holding is None or (holding.is_single and may_be_ours) else holding
+        return None if holding is None or (holding.is_host_address and may_be_ours) else holding
 
-    async def _release(self) -> None:
+    async def _release_addresses(self) -> None:
         """Stop keepalived. If it was killed, remove its leftover addresses, which another node holds by now."""
-        for orphan in await release_addresses(self._keepalived, self._instances):
+        for orphan in await stop_keepalived_and_drop_addresses(self._keepalived, self._instances):
             log.warning("orphaned_address_removed", address=orphan.ip, interface=orphan.interface)
-        self._own = await trio.to_thread.run_sync(kernel.read_addresses)
+        self._own = await trio.to_thread.run_sync(interface_addresses.read_addresses)
 
     async def _stop_and_remove_files(self) -> None:
         """Stop keepalived.
@@ -347,13 +364,13 @@ class AddressHolder:
         Its files are kept while a handover has open connections, so this component keeps running.
         """
         if self._controls.is_open:
-            await self._release()
+            await self._release_addresses()
             self._instances = {}
-            await self._end_forwarding(math.inf)
+            await self._delete_expired_forwarding_rules(math.inf)
             if all(handover.ended.is_set() for handover in self._handovers.values()):
                 self._controls.remove()
 
-    def _expects_proxy(self) -> bool:
+    def _should_proxy_be_running(self) -> bool:
         if not has_domains(self._fsm.state):
             self._expects_proxy_at_s = trio.current_time() + _PROXY_START_S
         elif self._proxy.is_alive():
@@ -364,24 +381,28 @@ class AddressHolder:
         is_candidate = any(row.address == address for row in self._list_eligible_addresses())
         return is_candidate and not self._is_stopping and is_preferred_holder(self._fsm.state.nodes[self._node_id])
 
-    def _compute_weight(self, instance: Instance) -> int:
+    def _compute_vrrp_weight(self, instance: VrrpInstance) -> int:
         handover = self._handovers.get(instance.address)
         if handover is not None and handover.weight is not None:
             return handover.weight
-        weight = Weight.NO_GATEWAY if self._gateways.is_lost((instance.interface, ":" in instance.address)) else 0
+        weight = (
+            PriorityAdjustment.NO_GATEWAY
+            if self._gateways.is_router_unreachable((instance.interface, ":" in instance.address))
+            else 0
+        )
         if not self._is_willing_to_hold(instance.address):
-            return weight + Weight.UNWILLING
+            return weight + PriorityAdjustment.UNWILLING
         is_successor = trio.current_time() < self._succeeding_until_s.get(instance.address, -math.inf)
-        return weight + (Weight.SUCCESSOR if is_successor else 0)
+        return weight + (PriorityAdjustment.SUCCESSOR if is_successor else 0)
 
-    def _write_weights(self) -> None:
+    def _write_vrrp_weights(self) -> None:
         if self._controls.is_open:
-            self._controls.set_weights(
-                {address: self._compute_weight(each) for address, each in self._instances.items()}
+            self._controls.set_priority_weights(
+                {address: self._compute_vrrp_weight(each) for address, each in self._instances.items()}
             )
 
     def _on_handover_change(self) -> None:
-        self._write_weights()
+        self._write_vrrp_weights()
         self._wake()
 
     def _start_handovers(self, nursery: trio.Nursery) -> None:
@@ -405,37 +426,39 @@ class AddressHolder:
                     each.id for each in others if is_preferred_holder(each) and each.status is NodeStatus.READY
                 ]
                 site = VrrpSource(instance.interface, instance.source)
-                self._handovers[address] = handover = Handover(self._nodes, address, site, self._on_handover_change)
-                nursery.start_soon(handover.run, successors, self._proxy.end_keep_alives)
+                self._handovers[address] = handover = AddressHandover(
+                    self._nodes, address, site, self._on_handover_change
+                )
+                nursery.start_soon(handover.run, successors, self._proxy.close_keep_alive_connections)
 
     async def _handle_forward_request(self, request: ForwardRequest) -> None:
         address, instance = request.address, self._instances.get(request.address)
         if instance is None:
             raise EngineRefusal(f"node {self._node_id} is not a candidate for {address}")
         try:
-            if request.take and (problem := next(self._list_problems(address, self._own), "")):
+            if request.take and (problem := next(self._list_reasons_not_to_hold(address, self._own), "")):
                 raise EngineRefusal(problem)
             async with self._updating:
-                await connections.forward(address, instance.interface, request.source)
-                self._forwarding_until_s[address] = trio.current_time() + connections.LEASE_S
+                await connection_forwarding.forward_to_former_holder(address, instance.interface, request.source)
+                self._forwarding_until_s[address] = trio.current_time() + connection_forwarding.LEASE_S
             if request.take:
                 self._succeeding_until_s[address] = trio.current_time() + TAKEOVER_S
-                self._write_weights()
+                self._write_vrrp_weights()
         except (NftError, OSError) as error:
             raise EngineRefusal(str(error)) from error
 
-    async def _end_forwarding(self, until_s: float) -> None:
+    async def _delete_expired_forwarding_rules(self, until_s: float) -> None:
         """Delete the forwarding rules whose lease has ended by `until_s`."""
         for address in [address for address, end_s in self._forwarding_until_s.items() if end_s <= until_s]:
             del self._forwarding_until_s[address]
             self._succeeding_until_s.pop(address, None)
-            await connections.end_forwarding(address)
+            await connection_forwarding.end_forwarding(address)
 
     async def _report_address_statuses(self, _: None) -> dict[str, AddressStatus]:
         if not (self._instances or _list_lan_addresses(self._fsm.state)):
             return {}
-        own = await trio.to_thread.run_sync(kernel.read_addresses)
-        sites, report = self._find_sites(own), {}
+        own = await trio.to_thread.run_sync(interface_addresses.read_addresses)
+        sites, report = self._choose_vrrp_sources(own), {}
         candidacies = {row.address for row in self._list_eligible_addresses()}
         for address in {*self._instances, *(row.address for row in _list_lan_addresses(self._fsm.state))}:
             holding = find_held_address(address, own)
@@ -444,11 +467,11 @@ class AddressHolder:
                 report[address] = AddressStatus(
                     held=holding is not None,
                     interface="" if place is None else place.interface,
-                    problem=next(self._list_problems(address, own), ""),
+                    problem=next(self._list_reasons_not_to_hold(address, own), ""),
                 )
         return report
 
-    def _list_problems(self, address: str, own: Sequence[OwnAddress]) -> Iterator[str]:
+    def _list_reasons_not_to_hold(self, address: str, own: Sequence[InterfaceAddress]) -> Iterator[str]:
         """Yield the reasons why this node cannot hold the address, or should hold it only as a last resort. The worst
         reason comes first.
         """
@@ -456,7 +479,7 @@ class AddressHolder:
         if row is None:
             yield "the node is not a candidate"
             return
-        site, foreign = self._find_site(row, own), self._find_unmanaged_address(address, own)
+        site, foreign = self._choose_vrrp_source(row, own), self._find_unmanaged_address(address, own)
         if foreign is not None:
             yield f"the machine has {foreign.address} as an address of its own on {foreign.interface}"
         if site is None:
@@ -465,18 +488,18 @@ class AddressHolder:
             return
         if self._problem:
             yield self._problem
-        if not kernel.has_carrier(site.interface):
+        if not interface_addresses.has_carrier(site.interface):
             yield f"the link of {site.interface} is down"
         if address not in self._instances or not self._keepalived.is_running():
             yield "keepalived is starting"
         if has_domains(self._fsm.state) and not self._proxy.is_alive():
             yield "HAProxy does not run"
-        if self._gateways.is_lost((site.interface, row.is_ipv6)):
+        if self._gateways.is_router_unreachable((site.interface, row.is_ipv6)):
             yield f"the router on {site.interface} no longer responds"
         if not self._is_willing_to_hold(address):
             yield "the node is drained, in maintenance or shutting down"
 
-    def list_held(self) -> list[tuple[str, bool]]:
+    def list_address_hold_states(self) -> list[tuple[str, bool]]:
         """Return (address, was held at the last poll) for each address for which this node is a candidate."""
         return [
             (row.address, find_held_address(row.address, self._own) is not None)
@@ -487,13 +510,13 @@ class AddressHolder:
     def is_in_election(self) -> bool:
         return bool(self._instances or self._handovers)
 
-    def announce_restart(self, grace_s: float) -> None:
+    def keep_addresses_through_restart(self, grace_s: float) -> None:
         """Keep the addresses for `grace_s` after this daemon exits, to cover a planned restart."""
         self._lease_s = max(grace_s, DAEMON_LEASE_S)
         if self._controls.is_open:
-            self._controls.renew_lease(self._lease_s)
+            self._controls.renew_daemon_lease(self._lease_s)
 
-    async def hand_over(self) -> None:
+    async def hand_over_all_addresses(self) -> None:
         """Hand over all addresses and let open requests finish, before the machine shuts down or leaves the cluster."""
         self._is_stopping = True
         await self._reconcile()
@@ -507,7 +530,7 @@ class AddressHolder:
 
     async def remove(self) -> None:
         """Stop keepalived permanently and remove its addresses and files, after this node has left the cluster."""
-        await self.hand_over()
+        await self.hand_over_all_addresses()
         async with self._updating:
             self._is_removed = True
             for handover in self._handovers.values():
@@ -515,7 +538,7 @@ class AddressHolder:
                 await handover.ended.wait()
             try:
                 await remove_all(self._folder)
-                await self._end_forwarding(math.inf)
+                await self._delete_expired_forwarding_rules(math.inf)
             except (NftError, OSError) as error:
                 log.warning("addresses_not_removed", reason=str(error))
             self._instances = {}
@@ -525,10 +548,10 @@ def _list_lan_addresses(state: State) -> list[FloatingAddress]:
     return [row for _, row in sorted(state.addresses.items()) if row.provider is None]
 
 
-async def _probe(request: ProbeRequest) -> ProbeResult:
-    result = await probe.probe(request)
+async def _probe_address_and_check_keepalived(request: ProbeRequest) -> ProbeResult:
+    result = await conflict_probe.probe_for_address_conflict(request)
     try:
-        await check_program()
+        await check_keepalived_compatibility()
     except (KeepalivedError, OSError) as error:
         return replace(result, problem=str(error))
     return result

@@ -17,8 +17,8 @@ from pathlib import Path
 
 import trio
 
-from runtime.addresses import vrrp
-from runtime.proxy.haproxy import write_private
+from runtime.addresses import keepalived_config
+from runtime.proxy.haproxy import write_private_file
 
 _PATH = "/usr/local/sbin:/usr/sbin:/sbin"
 _START = 'pid=$1; shift; "$@" & echo $! >"$pid"'
@@ -31,7 +31,7 @@ class KeepalivedError(Exception):
     """keepalived is missing, does not start, or rejects a configuration."""
 
 
-def find_program() -> str:
+def find_keepalived_executable() -> str:
     """Return the path of keepalived. Raises KeepalivedError if it is missing or this user cannot run it."""
     path = shutil.which("keepalived", path=f"{os.environ.get('PATH', '')}:{_PATH}")
     if path is None:
@@ -41,17 +41,17 @@ def find_program() -> str:
     return path
 
 
-async def check_program() -> None:
+async def check_keepalived_compatibility() -> None:
     """Check that this machine has a keepalived that accepts Hivemind's configuration.
 
     Raises KeepalivedError or OSError.
     """
-    program = find_program()
-    example = vrrp.Instance(address="127.0.0.2", router_id=1, interface="example", source="127.0.0.1")
+    program = find_keepalived_executable()
+    example = keepalived_config.VrrpInstance(address="127.0.0.2", router_id=1, interface="example", source="127.0.0.1")
     with tempfile.TemporaryDirectory(dir="/run") as name:
         folder = Path(name)
-        write_private(folder / vrrp.make_weight_file_name(example.address), "0\n")
-        write_private(folder / "keepalived.conf", vrrp.render_config([example], folder))
+        write_private_file(folder / keepalived_config.make_weight_file_name(example.address), "0\n")
+        write_private_file(folder / "keepalived.conf", keepalived_config.render_config([example], folder))
         await _check_config(program, folder / "keepalived.conf")
 
 
@@ -80,9 +80,9 @@ class Keepalived:
         )
 
     def is_running(self) -> bool:
-        return self._find(self._started_pid) is not None
+        return self._read_live_pid(self._started_pid) is not None
 
-    def _find(self, pid_file: Path) -> int | None:
+    def _read_live_pid(self, pid_file: Path) -> int | None:
         """Return the pid from the file.
 
         Return None if that process has exited, or if the pid now belongs to another program.
@@ -94,18 +94,18 @@ class Keepalived:
             return None
         return pid if os.fsencode(self._config) in arguments else None
 
-    async def use(self, config: str) -> None:
+    async def start_or_reload(self, config: str) -> None:
         """Start keepalived with `config`, or reload it if its configuration differs. A reload moves no address.
 
         Raises KeepalivedError or OSError, in which case a running keepalived continues unchanged.
         """
         if self.is_running() and self._config.read_text() == config:
             return
-        program, new = find_program(), self._config.with_suffix(".new")
-        write_private(new, config)
+        program, new = find_keepalived_executable(), self._config.with_suffix(".new")
+        write_private_file(new, config)
         await _check_config(program, new)
         new.replace(self._config)
-        if (pid := self._find(self._started_pid)) is not None:
+        if (pid := self._read_live_pid(self._started_pid)) is not None:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGHUP)
                 return
@@ -129,7 +129,7 @@ class Keepalived:
             )
         # Until the child exists, the reload signal would terminate the parent.
         with trio.move_on_after(_TIMEOUT_S):
-            while self._find(self._child_pid) is None:  # noqa: ASYNC110 - another process starts
+            while self._read_live_pid(self._child_pid) is None:  # noqa: ASYNC110 - another process starts
                 await trio.sleep(_POLL_S)
             return
         await self.stop()
@@ -139,17 +139,17 @@ class Keepalived:
         """Stop keepalived, which gives up its addresses and notifies the other candidates."""
         pid_files = (self._started_pid, self._child_pid)
         for ending in (signal.SIGTERM, signal.SIGKILL):
-            for pid in filter(None, map(self._find, pid_files)):
+            for pid in filter(None, map(self._read_live_pid, pid_files)):
                 with suppress(ProcessLookupError):
                     os.kill(pid, ending)
             with trio.move_on_after(_TIMEOUT_S):
-                while any(map(self._find, pid_files)):  # noqa: ASYNC110 - another process ends
+                while any(map(self._read_live_pid, pid_files)):  # noqa: ASYNC110 - another process ends
                     await trio.sleep(_POLL_S)
         # keepalived refuses to start if any process has the pid in its pid file.
         for path in (*pid_files, self._parent_pid):
             path.unlink(missing_ok=True)
 
-    def truncate_messages(self) -> None:
+    def truncate_log(self) -> None:
         """Truncate keepalived's log file if it has grown too large."""
         with suppress(FileNotFoundError):
             if self._messages.stat().st_size > _MAX_MESSAGES_BYTES:

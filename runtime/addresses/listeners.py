@@ -17,14 +17,14 @@ from consensus.replica.state_machine import StateMachine, WrittenRows
 from consensus.store.state import State
 from runtime.backoff import Backoff
 from runtime.supervision.problems import record_problem
-from runtime.supervision.workers import Workers
+from runtime.supervision.workers import KeyedTaskSet
 
 log = structlog.get_logger()
 
 _MAX_PAUSE_S = 30.0
 
 
-def list_uncovered(state: State, listening: Collection[str]) -> tuple[str, ...]:
+def list_unbound_addresses(state: State, listening: Collection[str]) -> tuple[str, ...]:
     """Return the floating addresses that are not covered by sockets bound to the addresses in `listening`.
 
     ``0.0.0.0`` and ``::`` each cover one IP version. A server that listens only on loopback stays private, so the
@@ -39,7 +39,7 @@ def list_uncovered(state: State, listening: Collection[str]) -> tuple[str, ...]:
     return tuple(sorted(key for key in state.addresses if ipaddress.ip_address(key).version not in versions))
 
 
-class AddressChanges:
+class FloatingAddressWatcher:
     """Wakes tasks when the table of floating addresses changes, but not on other log entries."""
 
     def __init__(self, fsm: StateMachine) -> None:
@@ -54,7 +54,7 @@ class AddressChanges:
             self._changed.set()
             self._changed = trio.Event()
 
-    def watch(self) -> trio.Event:
+    def get_next_change_event(self) -> trio.Event:
         """Return an event that is set at the next change."""
         return self._changed
 
@@ -68,14 +68,16 @@ class AddressChanges:
         retried.
         """
         async with trio.open_nursery() as nursery:
-            workers = Workers(nursery)
+            workers = KeyedTaskSet(nursery)
             while True:
-                changed, wanted = self.watch(), list_uncovered(self._fsm.state, listening)
-                workers.update({each: (f"address {each}", partial(_keep_serving, each, serve)) for each in wanted})
+                changed, wanted = self.get_next_change_event(), list_unbound_addresses(self._fsm.state, listening)
+                workers.update(
+                    {each: (f"address {each}", partial(_serve_with_retries, each, serve)) for each in wanted}
+                )
                 await changed.wait()
 
 
-async def _keep_serving(address: str, serve: Callable[[str], Awaitable[None]]) -> None:
+async def _serve_with_retries(address: str, serve: Callable[[str], Awaitable[None]]) -> None:
     backoff, reason = Backoff(first_s=0.5, last_s=_MAX_PAUSE_S), ""
     while True:
         try:
@@ -85,4 +87,4 @@ async def _keep_serving(address: str, serve: Callable[[str], Awaitable[None]]) -
                 reason = str(error)
                 log.warning("floating_port_not_open", address=address, reason=reason)
             record_problem("floating_port_not_open", reason, subject=address, again_s=_MAX_PAUSE_S)
-        await trio.sleep(backoff.next_s())
+        await trio.sleep(backoff.next_delay_s())

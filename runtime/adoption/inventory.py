@@ -12,18 +12,22 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.adoption import AdoptedContainer
 from consensus.model.app_spec import STACK_LABEL
-from consensus.model.architecture import architecture
+from consensus.model.architecture import normalize_architecture
+from consensus.model.compose_adoption import AdoptedContainer
 from consensus.model.image import ImageFound
 from consensus.model.published_port import PublishedPort
 from runtime import labels
-from runtime.adoption.inspection import list_configured_host_tokens, list_linked_containers, map_networks
-from runtime.adoption.moved_sources import list_moved_sources
+from runtime.adoption.inspect_output import (
+    list_configured_host_tokens,
+    list_linked_containers,
+    map_dns_names_by_network,
+)
+from runtime.adoption.moved_bind_sources import list_moved_sources
 from runtime.container_access import EngineRefusal, EngineTrouble, LayerData
-from runtime.engine.base import ContainerState, Engine, ForeignContainerDetails, Inspection, Mount
+from runtime.engine.base import ContainerInspection, ContainerState, Engine, ForeignContainerDetails, Mount
 from runtime.engine.errors import ContainerNotFound, EngineError, ImageNotFound
-from runtime.peers.nodes import Nodes, Service
+from runtime.peers.rpc import NodeRpc, Service
 
 log = structlog.get_logger()
 
@@ -100,12 +104,12 @@ class ProjectSurvey(Struct, frozen=True, kw_only=True):
     writers: dict[str, str]
     images: dict[str, ImageFound]
     neighbours: list[ProjectContainer] = []
-    inspections: dict[str, Inspection] = {}
+    inspections: dict[str, ContainerInspection] = {}
     places: dict[str, str] = {}
     layer_data: dict[str, list[LayerData]] = {}
     moved_sources: dict[str, list[str]] = {}
 
-    def locate(self, source: str) -> str:
+    def get_real_path(self, source: str) -> str:
         """Return the real location of a mounted path or volume."""
         return self.places.get(source, source)
 
@@ -126,7 +130,7 @@ def paths_overlap(one: str, other: str) -> bool:
     return PurePosixPath(one).is_relative_to(other) or PurePosixPath(other).is_relative_to(one)
 
 
-def _get_project(state: ContainerState) -> str:
+def _get_compose_project_name(state: ContainerState) -> str:
     is_of_compose = labels.CLUSTER not in state.labels and any(name in state.labels for name in _CONTAINER_LABELS)
     return state.labels.get(PROJECT_LABEL, "") if is_of_compose else ""
 
@@ -136,7 +140,7 @@ def _belongs_to_project(container: ProjectContainer, project: str) -> bool:
 
 
 def _make_project_container(state: ContainerState, setup: ForeignContainerDetails) -> ProjectContainer:
-    number, project = state.labels.get(_NUMBER_LABEL, ""), _get_project(state)
+    number, project = state.labels.get(_NUMBER_LABEL, ""), _get_compose_project_name(state)
     return ProjectContainer(
         engine_id=state.engine_id,
         name=state.name,
@@ -150,7 +154,7 @@ def _make_project_container(state: ContainerState, setup: ForeignContainerDetail
         project=project,
         directory=state.labels.get(_DIRECTORY_LABEL, "") if project else "",
         stack=state.labels.get(STACK_LABEL) or state.labels[labels.APP] if labels.APP in state.labels else "",
-        networks=map_networks(setup.document),
+        networks=map_dns_names_by_network(setup.document),
         joins=list_linked_containers(setup.document),
         ports=tuple(sorted({port for port, _ in setup.host_ports})),
     )
@@ -167,9 +171,11 @@ async def _inspect_containers(
     return found
 
 
-async def list_containers(engine: Engine, project: str) -> list[ProjectContainer]:
+async def list_project_containers(engine: Engine, project: str) -> list[ProjectContainer]:
     """Return a project's containers sorted by name, except finished one-off ones. Raises EngineError."""
-    found = await _inspect_containers(engine, filter(_get_project, await engine.list({PROJECT_LABEL: project})))
+    found = await _inspect_containers(
+        engine, filter(_get_compose_project_name, await engine.list({PROJECT_LABEL: project}))
+    )
     return [container for container, _ in found if _belongs_to_project(container, project)]
 
 
@@ -194,7 +200,7 @@ async def _resolve_real_paths(paths: dict[str, str]) -> dict[str, str]:
     )
 
 
-async def describe_port_holder(engine: Engine, port: PublishedPort) -> str:
+async def describe_container_using_port(engine: Engine, port: PublishedPort) -> str:
     """Describe the compose container that publishes a port, or return "" if none is found."""
     try:
         with trio.move_on_after(_HOLDER_TIMEOUT_S):
@@ -216,28 +222,30 @@ class ProjectInspector:
         self._engine = engine
         self._is_local = is_local
 
-    def serve(self, nodes: Nodes) -> None:
+    def register_rpcs(self, nodes: NodeRpc) -> None:
         nodes.serve(FIND_PROJECT, self._find_project_containers)
         nodes.serve(FIND_VOLUMES, self._find_volumes)
         nodes.serve(SURVEY_PROJECT, self._inventory_project)
 
     async def _find_project_containers(self, project: str) -> list[ProjectContainer]:
-        with _translate_errors():
+        with _translate_engine_errors():
             if not project.startswith("/"):
-                return await list_containers(self._engine, project)
-            found = await _inspect_containers(self._engine, filter(_get_project, await self._engine.list({})))
+                return await list_project_containers(self._engine, project)
+            found = await _inspect_containers(
+                self._engine, filter(_get_compose_project_name, await self._engine.list({}))
+            )
         members = [each for each, _ in found if each.directory and _belongs_to_project(each, each.project)]
         places = await _resolve_real_paths({path: path for path in (project, *(each.directory for each in members))})
         return [each for each in members if places[each.directory] == places[project]]
 
     async def _find_volumes(self, project: str) -> list[str]:
-        with _translate_errors():
+        with _translate_engine_errors():
             return sorted(each.name for each in await self._engine.list_volumes({PROJECT_LABEL: project}))
 
     async def _inventory_project(self, project: str) -> ProjectSurvey:
         if not self._is_local:
             raise EngineRefusal("its container engine is on another machine, whose files it cannot copy")
-        with _translate_errors():
+        with _translate_engine_errors():
             # Exclude the cluster's temporary helper containers.
             states = [
                 it for it in await self._engine.list({}) if labels.APP in it.labels or labels.CLUSTER not in it.labels
@@ -262,7 +270,7 @@ class ProjectInspector:
                 with suppress(ImageNotFound):
                     present = await self._engine.ensure_image(image, policy="never")
                     if present.digest is not None:
-                        images[image] = ImageFound(present.digest, [architecture(present.architecture)])
+                        images[image] = ImageFound(present.digest, [normalize_architecture(present.architecture)])
             places = await resolve_mount_sources(self._engine, [*containers, *neighbours])
         running = (each for each in neighbours if each.is_running)
         return ProjectSurvey(
@@ -273,7 +281,7 @@ class ProjectInspector:
             neighbours=neighbours,
             inspections=inspections,
             places=places,
-            layer_data=await self._scan_layers(containers),
+            layer_data=await self._scan_writable_layers(containers),
             moved_sources=await trio.to_thread.run_sync(
                 lambda: {
                     each.engine_id: list_moved_sources(each.mounts, inspections[each.engine_id])
@@ -284,8 +292,8 @@ class ProjectInspector:
             ),
         )
 
-    async def _scan_layers(self, containers: Sequence[ProjectContainer]) -> dict[str, list[LayerData]]:
-        from runtime.volumes.layers.layer_rules import find_layer_data
+    async def _scan_writable_layers(self, containers: Sequence[ProjectContainer]) -> dict[str, list[LayerData]]:
+        from runtime.volumes.layers.data_detection import find_layer_data
 
         found = {}
         with trio.move_on_after(_SCAN_TIMEOUT_S):
@@ -302,15 +310,15 @@ class ProjectInspector:
                 ]
         return found
 
-    async def _inspect_with_image(self, setup: ForeignContainerDetails) -> Inspection:
+    async def _inspect_with_image(self, setup: ForeignContainerDetails) -> ContainerInspection:
         try:
-            return Inspection(setup.document, await self._engine.inspect_image(setup.document["Image"]))
+            return ContainerInspection(setup.document, await self._engine.inspect_image(setup.document["Image"]))
         except ImageNotFound:
-            return Inspection(setup.document, {})
+            return ContainerInspection(setup.document, {})
 
 
 @contextmanager
-def _translate_errors() -> Iterator[None]:
+def _translate_engine_errors() -> Iterator[None]:
     try:
         yield
     except EngineError as error:

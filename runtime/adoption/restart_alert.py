@@ -11,13 +11,13 @@ import structlog
 import trio
 
 from consensus import clock
-from consensus.log.features import ALERT_KINDS_SINCE
-from consensus.model.adoption import AdoptedProject
+from consensus.log.feature_levels import ALERT_KINDS_SINCE
 from consensus.model.alert import AlertKind, Severity
+from consensus.model.compose_adoption import AdoptedProject
 from consensus.model.mounts import BindMount
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.volume import COMPOSE_NAME_LABEL
-from consensus.queries.alerts import Problem, reconcile_alert
+from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert
 from consensus.queries.backups.host_path_backups import map_host_paths_to_nodes
 from consensus.queries.stacks.adoptions import map_adopted_projects
 from consensus.replica.background_proposals import try_propose_all
@@ -25,7 +25,7 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from consensus.store.tables import list_keys
-from runtime.adoption.inventory import ProjectContainer, list_containers, paths_overlap, resolve_mount_sources
+from runtime.adoption.inventory import ProjectContainer, list_project_containers, paths_overlap, resolve_mount_sources
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
 
@@ -37,7 +37,7 @@ _TIME_ZONE = ("/etc/localtime", "/etc/timezone")
 """These files are often mounted without `:ro`, but are never written."""
 
 
-def list_shared_data(
+def list_data_shared_with_stack(
     state: State, stack: str, containers: Sequence[ProjectContainer], places: Mapping[str, str] = {}
 ) -> list[str]:
     """Return the stack's host paths and non-local volumes that the containers write to.
@@ -45,20 +45,26 @@ def list_shared_data(
     `places` maps paths to their real locations, as in `ProjectSurvey`.
     """
     written = {mount.source for each in containers for mount in each.mounts if not mount.read_only}
-    paths = (it for it in map_host_paths_to_nodes(state, stack) if BindMount(host_path=it, mount_path="/").holds_data)
+    paths = (
+        it
+        for it in map_host_paths_to_nodes(state, stack)
+        if BindMount(host_path=it, mount_path="/").may_hold_corruptible_data
+    )
     shared = {
         path
         for path in paths
         if path not in _TIME_ZONE and any(paths_overlap(places.get(path, path), places.get(it, it)) for it in written)
     }
     for volume in (state.volumes[key] for key in list_keys(state, "volumes", stack)):
-        name = volume.labels.get(COMPOSE_NAME_LABEL, short(volume.name))
+        name = volume.labels.get(COMPOSE_NAME_LABEL, strip_namespace(volume.name))
         if (volume.is_remote or volume.type == "hostpath") and name in written:
             shared.add(volume.path or name)
     return sorted(shared)
 
 
-def advise_removal(stack: str, containers: Sequence[ProjectContainer], shared: Sequence[str]) -> str:
+def advise_removing_project_containers(
+    stack: str, containers: Sequence[ProjectContainer], shared: Sequence[str]
+) -> str:
     """Explain whether a project shares data with its stack, and how to remove its running containers safely.
 
     The commands name individual containers, because `docker compose down` can also remove the containers of another
@@ -112,13 +118,13 @@ class ProjectRestartWatch:
         state = self._fsm.state
         adopted = map_adopted_projects(state)
         # Any node may resolve the alert of a stack that no longer exists or whose node is gone.
-        problems: dict[str, Problem | None] = {
+        problems: dict[str, ObservedProblem | None] = {
             alert.subject: None for alert in state.list_alerts(_KIND) if alert.subject not in adopted
         }
         for stack, project in adopted.items():
             if project.node_id == self._node_id:
                 try:
-                    problems[stack] = await self._find_problem(stack, project)
+                    problems[stack] = await self._detect_restarted_project(stack, project)
                 except EngineError as error:
                     log.debug("project_not_listed", stack=stack, reason=str(error))
         del state
@@ -127,14 +133,14 @@ class ProjectRestartWatch:
                 self._proposer, list(reconcile_alert(self._fsm.state, _KIND, stack, problem, clock.now_s()))
             )
 
-    async def _find_problem(self, stack: str, project: AdoptedProject) -> Problem | None:
-        found = await list_containers(self._engine, project.name)
+    async def _detect_restarted_project(self, stack: str, project: AdoptedProject) -> ObservedProblem | None:
+        found = await list_project_containers(self._engine, project.name)
         if not (running := [each for each in found if each.is_running and each.directory not in project.namesakes]):
             return None
         places = await resolve_mount_sources(self._engine, running, map_host_paths_to_nodes(self._fsm.state, stack))
-        shared = list_shared_data(self._fsm.state, stack, running, places)
+        shared = list_data_shared_with_stack(self._fsm.state, stack, running, places)
         message = (
             f"compose project {project.name} runs again on node {self._node_id}, although stack {stack} has replaced"
-            f" it. {advise_removal(stack, running, shared)}"
+            f" it. {advise_removing_project_containers(stack, running, shared)}"
         )
-        return Problem(Severity.CRITICAL, f"node/{self._node_id}", message)
+        return ObservedProblem(Severity.CRITICAL, f"node/{self._node_id}", message)

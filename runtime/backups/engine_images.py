@@ -16,35 +16,35 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.architecture import architecture
-from consensus.model.image import digest_in, repository
+from consensus.model.architecture import normalize_architecture
+from consensus.model.image import get_digest_from_reference, repository
 from consensus.model.node import NodeFacts
 from consensus.model.recovery_point import RecoveryPoint, SavedImage
-from consensus.queries.backups.backup_images import advise_other_image
-from consensus.queries.backups.restores import find_newest_restore, find_open_restore
+from consensus.queries.backups.backup_images import advise_on_missing_restore_image
+from consensus.queries.backups.restores import find_newest_restore, find_restore_in_progress
 from consensus.store.state import State
 from runtime.backups.image_archives import (
     LayersMissing,
-    build_archive,
-    list_layers,
-    store_archive,
+    build_docker_load_archive,
+    list_layer_digests,
+    store_image_archive_as_blobs,
     store_layer,
 )
-from runtime.backups.opening import Repositories
-from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
+from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobReader
 from runtime.backups.repository.repository import Repository
+from runtime.backups.repository_opener import RepositoryOpener
 from runtime.container_access import EngineTrouble
 from runtime.engine.base import Engine, ImageRef, PullProgress
 from runtime.engine.errors import EngineError, ImageNotFound, ImagePullFailed
-from runtime.engine.registry_access import open_registry
 from runtime.engine.registry_client import MAX_DOCUMENT_BYTES, RegistryError
+from runtime.engine.registry_connection import open_registry
 from runtime.engine.registry_login import RegistryLogins
-from runtime.images.needs import reference
-from runtime.images.records import ImageRecords
-from runtime.peers.nodes import Nodes, Service
-from runtime.tasks.image_pulls import ImagePulls, ImageRequest, Listener
+from runtime.images.needed_images import normalize_reference
+from runtime.images.usage_records import ImageRecords
+from runtime.peers.rpc import NodeRpc, Service
+from runtime.tasks.image_pulls import ImagePuller, ImageRequest, Listener
 from runtime.volumes.archives.archive import ArchiveError
-from runtime.volumes.backups.retries import fail_fast
+from runtime.volumes.backups.retries import limit_retries_to_seconds
 from runtime.volumes.backups.store import StoreError
 
 _STALL_S = 900.0
@@ -58,14 +58,14 @@ Without the cache, a task's first retries would repeat the search within fractio
 """
 
 
-class StoreRequest(Struct, frozen=True):
+class ImageBackupRequest(Struct, frozen=True):
     """A request to back up an image. `known` lists intact images of that name from the stack's earlier backups."""
 
     image: ImageRequest
     known: tuple[SavedImage, ...] = ()
 
 
-class StoreResult(Struct, frozen=True):
+class ImageBackupResult(Struct, frozen=True):
     """The result of backing up an image.
 
     `image` is None if the node does not have it. `has_images` is False for an engine that runs plain processes.
@@ -75,7 +75,7 @@ class StoreResult(Struct, frozen=True):
     has_images: bool = True
 
 
-STORE_IMAGE = Service("backup.store_image", StoreRequest, StoreResult, timeout_s=24 * 3600.0)
+STORE_IMAGE = Service("backup.store_image", ImageBackupRequest, ImageBackupResult, timeout_s=24 * 3600.0)
 
 
 class EngineImageDeps(Struct, frozen=True, kw_only=True):
@@ -89,43 +89,43 @@ class EngineImageDeps(Struct, frozen=True, kw_only=True):
     facts: NodeFacts
     engine: Engine
     load: Callable[[AsyncIterator[bytes], str, str], Awaitable[None]] | None
-    pulls: ImagePulls
+    pulls: ImagePuller
     records: ImageRecords
     logins: RegistryLogins
-    repositories: Repositories
+    repositories: RepositoryOpener
     scratch: Path
 
 
 class ImageSaver:
-    def __init__(self, deps: EngineImageDeps, nodes: Nodes) -> None:
+    def __init__(self, deps: EngineImageDeps, nodes: NodeRpc) -> None:
         self._deps = deps
         self._one_at_a_time = trio.Lock()
         nodes.serve(STORE_IMAGE, self.store)
 
-    async def store(self, request: StoreRequest) -> StoreResult:
+    async def store(self, request: ImageBackupRequest) -> ImageBackupResult:
         """Back up an image, unless the repository already has it. Raises EngineTrouble."""
         deps, wanted = self._deps, request.image
         if deps.load is None:
-            return StoreResult(has_images=False)
+            return ImageBackupResult(has_images=False)
         try:
             try:
                 with trio.fail_after(_PULL_S):
                     found = await deps.pulls.ensure(wanted, lambda _: None, restores=wanted.policy != "never")
             except ImageNotFound:
                 if wanted.policy == "never":
-                    return StoreResult()
+                    return ImageBackupResult()
                 raise
             saved = next((each for each in request.known if each.image_id == found.image_id), None)
-            return StoreResult(saved or await self._upload(wanted, found))
+            return ImageBackupResult(saved or await self._upload_engine_image(wanted, found))
         except trio.TooSlowError:
             raise EngineTrouble("the engine or the registry did not respond in time") from None
         except (EngineError, StoreError, ArchiveError, OSError) as error:
             raise EngineTrouble(str(error)) from error
 
-    async def _upload(self, request: ImageRequest, found: ImageRef) -> SavedImage:
+    async def _upload_engine_image(self, request: ImageRequest, found: ImageRef) -> SavedImage:
         deps = self._deps
         # The containerd store reports no architecture for an image that it cannot export.
-        found = replace(found, architecture=found.architecture or architecture(deps.facts.architecture))
+        found = replace(found, architecture=found.architecture or normalize_architecture(deps.facts.architecture))
         # Upload one image at a time, because stacks share layers and each upload uses memory.
         async with self._one_at_a_time:
             folder = await BlobFolder.open(deps.repositories.open())
@@ -134,7 +134,7 @@ class ImageSaver:
                     deps.engine.export_image(found.image_id) as pieces,
                     aclosing(_fail_on_stall(pieces)) as archive,
                 ):
-                    blobs = await store_archive(folder, archive)
+                    blobs = await store_image_archive_as_blobs(folder, archive)
             except LayersMissing as error:
                 try:
                     blobs = await self._copy_from_registry(folder, request, found)
@@ -159,7 +159,7 @@ class ImageSaver:
         Raises ArchiveError, StoreError and RegistryError.
         """
         deps, (host, _, path) = self._deps, repository(request.image).partition("/")
-        if not (digest := digest_in(request.image) or found.digest):
+        if not (digest := get_digest_from_reference(request.image) or found.digest):
             raise RegistryError("is unknown")
         login = await deps.logins.login_for(request.image, request.namespace)
         async with open_registry(host, login, deps.engine) as registry:
@@ -179,7 +179,7 @@ class ImageSaver:
                         await registry.stream_blob(path, layer, trio.wrap_file(file).write)
                     file.seek(0)
                     layers.append(await store_layer(folder, file))
-        if [digest for digest, _ in layers] != list_layers(config):
+        if [digest for digest, _ in layers] != list_layer_digests(config):
             raise RegistryError("sent layers that do not match the image")
         return [await store_layer(folder, io.BytesIO(config)), *layers]
 
@@ -194,11 +194,11 @@ class ImageLoader:
         self._deps = deps
         self._misses: dict[tuple[str, str, object], tuple[float, str]] = {}
 
-    def advise(self, namespace: str) -> str:
-        return advise_other_image(self._deps.get_state(), namespace)
+    def advise_on_missing_image(self, namespace: str) -> str:
+        return advise_on_missing_restore_image(self._deps.get_state(), namespace)
 
     def is_restoring(self, namespace: str) -> bool:
-        return find_open_restore(self._deps.get_state(), namespace) is not None
+        return find_restore_in_progress(self._deps.get_state(), namespace) is not None
 
     async def load(self, request: ImageRequest, name: str, on_progress: Listener, *, is_present: bool) -> bool | None:
         state, now_s = self._deps.get_state(), trio.current_time()
@@ -208,11 +208,11 @@ class ImageLoader:
         if key not in self._misses:
             try:
                 # Otherwise an unreachable repository would hide the registry's error for minutes.
-                with fail_fast():
+                with limit_retries_to_seconds():
                     found = await self._find_saved_image(state, request)
                 if found is not None:
                     if not is_present:
-                        await self._load(*found, name, on_progress)
+                        await self._load_into_engine(*found, name, on_progress)
                     return found[1].is_private
                 problem = ""
             except (StoreError, EngineError) as error:
@@ -226,7 +226,7 @@ class ImageLoader:
         deps, stack = self._deps, request.namespace
         if deps.load is None:
             return None
-        row = find_newest_restore(state, stack) if stack in state.clones else find_open_restore(state, stack)
+        row = find_newest_restore(state, stack) if stack in state.clones else find_restore_in_progress(state, stack)
         if row is not None and row.source.point and (row.source.access or state.backup_policy):
             source, opened = row.source, deps.repositories.open(row.source.access)
             points = (await opened.list_points(source.stack, source.incarnation)).points
@@ -241,17 +241,22 @@ class ImageLoader:
         return None if (image := self._choose_runnable_image(points, request.image)) is None else (opened, image)
 
     def _choose_runnable_image(self, points: list[RecoveryPoint], name: str) -> SavedImage | None:
-        images = (each for point in points for each in point.engine_images if reference(each.name) == reference(name))
+        images = (
+            each
+            for point in points
+            for each in point.images_outside_cluster_registry
+            if normalize_reference(each.name) == normalize_reference(name)
+        )
         return next((each for each in images if self._deps.facts.runs(each.architecture)), None)
 
-    async def _load(self, opened: Repository, image: SavedImage, name: str, on_progress: Listener) -> None:
+    async def _load_into_engine(self, opened: Repository, image: SavedImage, name: str, on_progress: Listener) -> None:
         load, failures = self._deps.load, list[StoreError]()
         assert load is not None
 
         async def send() -> AsyncGenerator[bytes, None]:
             progress = PullProgress(status="Downloading", current_bytes=0, total_bytes=sum(image.sizes))
             try:
-                async with aclosing(build_archive(ImageBlobs(opened), image)) as pieces:
+                async with aclosing(build_docker_load_archive(ImageBlobReader(opened), image)) as pieces:
                     async for piece in pieces:
                         sent_bytes = min(progress.total_bytes, progress.current_bytes + len(piece))
                         on_progress(progress := replace(progress, current_bytes=sent_bytes))

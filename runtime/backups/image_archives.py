@@ -22,12 +22,12 @@ import zstandard
 from msgspec import Struct
 
 from consensus.model.recovery_point import SavedImage
-from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
-from runtime.backups.repository.names import make_blob_name
+from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobReader
+from runtime.backups.repository.object_names import make_blob_name
 from runtime.registry.manifests import MAX_BYTES
-from runtime.tar_headers import SizeLimitedTarInfo
+from runtime.tar_header_limits import SizeLimitedTarInfo
 from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError, PeekableReader, translate_archive_errors
-from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
+from runtime.volumes.thread_streams import BlockingChunkReader, iterate_in_thread
 
 MANIFEST = "manifest.json"
 _GZIP, _ZSTD = b"\x1f\x8b\x08", b"\x28\xb5\x2f\xfd"
@@ -66,7 +66,7 @@ def encode_manifest(images: Iterable[tuple[str, Sequence[str]]]) -> bytes:
     )
 
 
-def list_layers(config: bytes) -> list[str]:
+def list_layer_digests(config: bytes) -> list[str]:
     """Return the digests of an image's uncompressed layers. Raises ArchiveError."""
     try:
         return msgspec.json.decode(config, type=_ImageConfig).rootfs.diff_ids or []
@@ -74,14 +74,14 @@ def list_layers(config: bytes) -> list[str]:
         raise ArchiveError(f"the image's configuration is invalid: {error}") from error
 
 
-async def store_archive(folder: BlobFolder, archive: AsyncIterator[bytes]) -> list[tuple[str, int]]:
+async def store_image_archive_as_blobs(folder: BlobFolder, archive: AsyncIterator[bytes]) -> list[tuple[str, int]]:
     """Store one image's archive, and return the (digest, size) of its configuration and of each layer.
 
     The archive's files come in any order, so layers are stored before it is known which image they belong to. Raises
     ArchiveError, StoreError and any error from `archive`.
     """
     documents, sizes = dict[str, bytes](), dict[str, int]()
-    members = _read_members(cast(IO[bytes], ThreadReader(archive, gathers=True)))
+    members = _read_tar_members(cast(IO[bytes], BlockingChunkReader(archive, gathers=True)))
     with translate_archive_errors():
         while (member := await trio.to_thread.run_sync(next, members, None)) is not None:
             name, content = member
@@ -91,8 +91,8 @@ async def store_archive(folder: BlobFolder, archive: AsyncIterator[bytes]) -> li
                     raise ArchiveError("the image has too much metadata")
             else:
                 sizes.update([await store_layer(folder, content)])
-    config = _find_config(documents)
-    if config is None or not sizes.keys() >= set(layers := list_layers(config)):
+    config = _find_image_config(documents)
+    if config is None or not sizes.keys() >= set(layers := list_layer_digests(config)):
         raise LayersMissing("the engine does not export all its layers")
     return [await store_layer(folder, io.BytesIO(config)), *((digest, sizes[digest]) for digest in layers)]
 
@@ -107,7 +107,7 @@ async def store_layer(folder: BlobFolder, layer: IO[bytes]) -> tuple[str, int]:
             return await folder.write(pieces)
 
 
-def _find_config(documents: dict[str, bytes]) -> bytes | None:
+def _find_image_config(documents: dict[str, bytes]) -> bytes | None:
     try:
         entries = msgspec.json.decode(documents.get(MANIFEST, b"null"), type=list[_ManifestEntry] | None)
     except msgspec.MsgspecError as error:
@@ -115,7 +115,7 @@ def _find_config(documents: dict[str, bytes]) -> bytes | None:
     return documents.get(entries[0].config) if entries else None
 
 
-def _read_members(source: IO[bytes]) -> Iterator[tuple[str, bytes | IO[bytes]]]:
+def _read_tar_members(source: IO[bytes]) -> Iterator[tuple[str, bytes | IO[bytes]]]:
     """Yield each file in the archive by name: metadata documents as bytes, and layers as streams."""
     with tarfile.open(fileobj=source, mode="r|", bufsize=CHUNK_BYTES, tarinfo=SizeLimitedTarInfo) as tar:
         for member in tar:
@@ -143,23 +143,23 @@ def _decompress(layer: IO[bytes]) -> Iterator[bytes]:
     yield from iter(partial(plain.read, CHUNK_BYTES), b"")
 
 
-async def build_archive(blobs: ImageBlobs, image: SavedImage) -> AsyncGenerator[bytes, None]:
+async def build_docker_load_archive(blobs: ImageBlobReader, image: SavedImage) -> AsyncGenerator[bytes, None]:
     """Yield a `docker load` archive of the image, without a tag.
 
     The manifest comes last, so that no engine loads a truncated archive.
     """
     for digest, size in dict(zip(image.blobs, image.sizes, strict=True)).items():
-        yield _encode_header(make_blob_name(digest), size)
+        yield _encode_tar_header(make_blob_name(digest), size)
         async with aclosing(blobs.read(digest)) as pieces:
             async for piece in pieces:
                 yield piece
         yield bytes(-size % tarfile.BLOCKSIZE)
     manifest = encode_manifest([("", image.blobs)])
-    yield _encode_header(MANIFEST, len(manifest)) + manifest
+    yield _encode_tar_header(MANIFEST, len(manifest)) + manifest
     yield bytes(-len(manifest) % tarfile.BLOCKSIZE + 2 * tarfile.BLOCKSIZE)
 
 
-def _encode_header(name: str, size: int) -> bytes:
+def _encode_tar_header(name: str, size: int) -> bytes:
     member = tarfile.TarInfo(name)
     member.size = size
     return member.tobuf()

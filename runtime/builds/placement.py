@@ -6,10 +6,10 @@ import hashlib
 from collections import Counter
 from collections.abc import Sequence
 
-from consensus.model.architecture import architecture, parse_architecture
+from consensus.model.architecture import normalize_architecture, parse_architecture
 from consensus.model.node import Node
+from consensus.store.quota_usage import find_tenant_with_compute_quota
 from consensus.store.state import State
-from consensus.store.tenancy import find_tenant_with_compute_quota
 from runtime.container_access import GatewayError
 
 _BUILDERS = ("docker", "podman")
@@ -36,7 +36,9 @@ def choose_build_node(
     cannot occupy all of the cluster's builders.
     """
     owner = state.find_required_tenant_label(namespace)
-    builders = [node for node in state.nodes.values() if node.facts.engine in _BUILDERS and node.belongs_to(owner)]
+    builders = [
+        node for node in state.nodes.values() if node.facts.engine in _BUILDERS and node.is_dedicated_to_tenant(owner)
+    ]
     if needs_docker and (dockers := [node for node in builders if node.facts.engine == "docker" and node.schedulable]):
         builders = dockers
     able = sorted(node.id for node in choose_builders(builders, platform))
@@ -47,7 +49,7 @@ def choose_build_node(
     tenant = find_tenant_with_compute_quota(state, namespace)
     if tenant is not None:
         return min(able, key=lambda node_id: hashlib.blake2s(f"{tenant.id} {node_id}".encode()).digest())
-    if image and (current := state.find_held_image(image, namespace)) is not None and current.built_by in able:
+    if image and (current := state.find_registry_image(image, namespace)) is not None and current.built_by in able:
         return current.built_by
     others = [node_id for node_id in able if node_id != own_id]
     if own_id in able and not (is_busy and others):
@@ -58,7 +60,7 @@ def choose_build_node(
 def choose_platform(state: State, platforms: Sequence[str]) -> str:
     """Return the entry of `platforms` that the most builder nodes have. Ties go to the first."""
     nodes = (node for node in state.nodes.values() if node.facts.engine in _BUILDERS)
-    counts = Counter(architecture(node.facts.architecture) for node in nodes)
+    counts = Counter(normalize_architecture(node.facts.architecture) for node in nodes)
     return max(platforms, key=lambda platform: counts[parse_architecture(platform)])
 
 
@@ -72,8 +74,8 @@ def choose_builders(nodes: Sequence[Node], platform: str = "") -> list[Node]:
     able = [node for node in nodes if node.schedulable]
     wanted = parse_architecture(platform)
     if not wanted:
-        counts = Counter(architecture(node.facts.architecture) for node in nodes)
-        ready = {architecture(node.facts.architecture) for node in able}
+        counts = Counter(normalize_architecture(node.facts.architecture) for node in nodes)
+        ready = {normalize_architecture(node.facts.architecture) for node in able}
         wanted = min(ready, key=lambda each: (-counts[each], each), default="")
-    native = [node for node in able if architecture(node.facts.architecture) == wanted]
+    native = [node for node in able if normalize_architecture(node.facts.architecture) == wanted]
     return native or [node for node in able if node.facts.runs(wanted)] or able

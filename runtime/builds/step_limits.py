@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from consensus.model.quantity import memory_bytes
+from consensus.model.sizes_and_durations import memory_bytes
+from consensus.store.quota_usage import find_tenant_with_compute_quota
 from consensus.store.state import State
-from consensus.store.tenancy import find_tenant_with_compute_quota
-from runtime.engine.docker.step_cgroups import StepLimits
+from runtime.engine.docker.build_step_cgroups import StepLimits
 
 MIN_LIMITS = StepLimits(cpu_cores=0.1, memory_bytes=128 * 1024**2)
 """The minimum limits. Smaller ones would kill every command immediately, and Docker treats 0 as unlimited."""

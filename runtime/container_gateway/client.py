@@ -13,22 +13,22 @@ from runtime.container_access import (
     ExecStream,
     HealthReport,
     LayerData,
-    LayerRequest,
     LogLines,
     LogSearch,
+    WritableLayerScanRequest,
 )
 from runtime.container_gateway.exec import EXEC, PORT, ExecRequest, PortRequest
-from runtime.container_gateway.local import (
+from runtime.container_gateway.local_handlers import (
     HEALTH,
     LAYER_DATA,
     READ_FILES,
     STATS,
     WRITE_FILES,
     FileRequest,
-    NodeContainers,
+    LocalContainerHandlers,
 )
 from runtime.container_gateway.logs import LOGS, LogRequest
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
 
 
 class ContainerGateway:
@@ -38,9 +38,9 @@ class ContainerGateway:
     methods raise GatewayError.
     """
 
-    def __init__(self, nodes: Nodes, local: NodeContainers) -> None:
+    def __init__(self, nodes: NodeRpc, local: LocalContainerHandlers) -> None:
         self._nodes = nodes
-        local.serve(nodes)
+        local.register_rpcs(nodes)
 
     async def stats(self, task: Task, *, container: str = "") -> ContainerStats:
         return await self._nodes.call(_require_node_id(task), STATS, _get_container_id(task, container))
@@ -50,8 +50,10 @@ class ContainerGateway:
         return await self._nodes.call(_require_node_id(task), HEALTH, _get_container_id(task, container))
 
     async def find_layer_data(self, task: Task, *, wait_s: float, is_fresh: bool) -> list[LayerData]:
-        """Find databases and upload folders stored in the main container's writable layer. See `LayerRequest`."""
-        request = LayerRequest(task_id=task.id, wait_s=wait_s, is_fresh=is_fresh)
+        """Find databases and upload folders stored in the main container's writable layer. See
+        `WritableLayerScanRequest`.
+        """
+        request = WritableLayerScanRequest(task_id=task.id, wait_s=wait_s, is_fresh=is_fresh)
         return await self._nodes.call(_require_node_id(task), LAYER_DATA, request)
 
     @asynccontextmanager

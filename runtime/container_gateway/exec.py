@@ -1,7 +1,8 @@
 """Run commands in containers on other nodes and connect to their ports, over the peer channel.
 
-Both appear to the caller as an `ExecStream`. The client sends `_Input` frames. The container's node sends `Response`
-frames: first an empty frame or an error, and then `_Output` frames, the last of which has the exit code.
+Both appear to the caller as an `ExecStream`. The client sends `_InputFrame` frames. The container's node sends
+`Response` frames: first an empty frame or an error, and then `_OutputFrame` frames, the last of which has the exit
+code.
 """
 
 from __future__ import annotations
@@ -18,8 +19,8 @@ from runtime.container_access import ExecStream, GatewayError, LogStreamName
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader, send_frame
-from runtime.peers.nodes import Nodes, StreamingService
 from runtime.peers.responses import GATEWAY_ERRORS, Response
+from runtime.peers.rpc import NodeRpc, StreamingService
 
 Q = TypeVar("Q")
 _Command: TypeAlias = AbstractAsyncContextManager[ExecStream]
@@ -46,7 +47,7 @@ class PortRequest(Struct, frozen=True, kw_only=True):
     port: int
 
 
-class _Input(Struct, frozen=True, omit_defaults=True):
+class _InputFrame(Struct, frozen=True, omit_defaults=True):
     """An input frame with exactly one of: stdin data, end of stdin, or a new terminal size as (columns, rows)."""
 
     data: bytes = b""
@@ -54,7 +55,7 @@ class _Input(Struct, frozen=True, omit_defaults=True):
     size: tuple[int, int] | None = None
 
 
-class _Output(Struct, frozen=True, omit_defaults=True):
+class _OutputFrame(Struct, frozen=True, omit_defaults=True):
     """A chunk of output, or the end with the exit code."""
 
     stream: LogStreamName = "stdout"
@@ -72,25 +73,25 @@ class RemoteExec:
         self._frames = FrameReader(stream)
         self._exit_code: int | None = None
 
-    async def begin(self) -> None:
+    async def wait_until_started(self) -> None:
         """Return once the command has started."""
-        await GATEWAY_ERRORS.require(self._frames, self._node_id)
+        await GATEWAY_ERRORS.require_response(self._frames, self._node_id)
 
     async def send(self, data: bytes) -> None:
-        await self._send_input(_Input(data=data))
+        await self._send_input(_InputFrame(data=data))
 
     async def send_eof(self) -> None:
-        await self._send_input(_Input(eof=True))
+        await self._send_input(_InputFrame(eof=True))
 
     async def resize(self, *, columns: int, rows: int) -> None:
-        await self._send_input(_Input(size=(columns, rows)))
+        await self._send_input(_InputFrame(size=(columns, rows)))
 
     async def receive(self) -> tuple[LogStreamName, bytes]:
         while True:
             response = await GATEWAY_ERRORS.read(self._frames, self._node_id)
             if response is None:
                 return "stdout", b""
-            output = msgspec.convert(response.value, _Output)
+            output = msgspec.convert(response.value, _OutputFrame)
             if output.ended:
                 self._exit_code = output.exit_code
                 return "stdout", b""
@@ -100,8 +101,8 @@ class RemoteExec:
     async def exit_code(self) -> int | None:
         return self._exit_code
 
-    async def _send_input(self, message: _Input) -> None:
-        with GATEWAY_ERRORS.translate(self._node_id):
+    async def _send_input(self, message: _InputFrame) -> None:
+        with GATEWAY_ERRORS.translate_peer_errors(self._node_id):
             await send_frame(self._stream, message)
 
 
@@ -113,16 +114,16 @@ def _declare(name: str, request_type: type[Q], *, discards_input: bool) -> Strea
     """
 
     @asynccontextmanager
-    async def connect(nodes: Nodes, node_id: str, request: Q) -> AsyncIterator[ExecStream]:
-        with GATEWAY_ERRORS.translate(node_id, decodes=False):
+    async def connect(nodes: NodeRpc, node_id: str, request: Q) -> AsyncIterator[ExecStream]:
+        with GATEWAY_ERRORS.translate_peer_errors(node_id, decodes=False):
             async with nodes.open_stream(node_id, name, request) as stream:
                 remote = RemoteExec(node_id, stream)
-                await remote.begin()
+                await remote.wait_until_started()
                 try:
                     yield remote
                 finally:
                     if discards_input:
-                        stream.discard_unsent()
+                        stream.discard_unsent_on_close()
 
     async def respond(handler: Callable[[Q], _Command], peer: str, body: Any, stream: PeerStream) -> None:
         with suppress(PeerError):
@@ -131,7 +132,7 @@ def _declare(name: str, request_type: type[Q], *, discards_input: bool) -> Strea
                     await send_frame(stream, Response())
                     await _relay_input_and_output(command, stream)
             except GatewayError as error:
-                await send_frame(stream, GATEWAY_ERRORS.encode(error))
+                await send_frame(stream, GATEWAY_ERRORS.encode_error(error))
 
     return StreamingService(name, connect, respond)
 
@@ -160,7 +161,7 @@ async def _receive_input(command: ExecStream, stream: PeerStream, scope: trio.Ca
     frames = FrameReader(stream)
     with suppress(FrameError, msgspec.MsgspecError, PeerError):
         while (data := await frames.next()) is not None:
-            message = msgspec.msgpack.decode(data, type=_Input)
+            message = msgspec.msgpack.decode(data, type=_InputFrame)
             # A command that has exited or closed its stdin accepts no input, but its output still matters.
             with suppress(GatewayError, OSError, trio.BrokenResourceError, trio.ClosedResourceError):
                 await _apply_input(command, message)
@@ -183,12 +184,12 @@ async def _send_output(command: ExecStream, stream: PeerStream) -> None:
         name, data = await command.receive()
         if not data:
             break
-        await send_frame(stream, Response(value=_Output(name, data)))
-    await send_frame(stream, Response(value=_Output(ended=True, exit_code=await command.exit_code())))
+        await send_frame(stream, Response(value=_OutputFrame(name, data)))
+    await send_frame(stream, Response(value=_OutputFrame(ended=True, exit_code=await command.exit_code())))
     await stream.send_eof()
 
 
-async def _apply_input(command: ExecStream, message: _Input) -> None:
+async def _apply_input(command: ExecStream, message: _InputFrame) -> None:
     if message.size is not None:
         await command.resize(columns=message.size[0], rows=message.size[1])
     elif message.eof:

@@ -15,8 +15,8 @@ from runtime.logs.search import MatchingLines
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameReader, send_frame
-from runtime.peers.nodes import Nodes, StreamingService
 from runtime.peers.responses import GATEWAY_ERRORS, Response
+from runtime.peers.rpc import NodeRpc, StreamingService
 
 _FRAME_BYTES = 256 * 1024
 _LINE_BYTES = 64
@@ -42,12 +42,12 @@ _OpenLog = Callable[[LogRequest], AbstractAsyncContextManager[AsyncIterator[LogL
 
 
 @asynccontextmanager
-async def _read_remote_log(nodes: Nodes, node_id: str, request: LogRequest) -> AsyncIterator[AsyncIterator[LogLines]]:
+async def _read_remote_log(nodes: NodeRpc, node_id: str, request: LogRequest) -> AsyncIterator[AsyncIterator[LogLines]]:
     """Stream a container's log from another node, in batches. Raises GatewayError, also from the iterator."""
-    with GATEWAY_ERRORS.translate(node_id, decodes=False):
+    with GATEWAY_ERRORS.translate_peer_errors(node_id, decodes=False):
         async with nodes.open_stream(node_id, LOGS.name, request) as stream:
-            lines = _RemoteLines(node_id, FrameReader(stream))
-            await lines.begin()
+            lines = _RemoteLogLines(node_id, FrameReader(stream))
+            await lines.read_opening_frame()
             yield lines if request.search is None else MatchingLines(lines, request.search)
 
 
@@ -59,39 +59,39 @@ class _LinesResponse(Struct, frozen=True):
     message: str = ""
 
 
-class _RemoteLines(AsyncIterator[LogLines]):
+class _RemoteLogLines(AsyncIterator[LogLines]):
     """An iterator over batches of log lines received from another node."""
 
     def __init__(self, node_id: str, frames: FrameReader) -> None:
         self._node_id = node_id
         self._frames = frames
 
-    async def begin(self) -> None:
+    async def read_opening_frame(self) -> None:
         """Read the first frame, which is empty or an error."""
-        if await self._next() is None:
+        if await self._read_frame_lines() is None:
             raise NodeUnreachable(f"node {self._node_id} closed the connection without a response")
 
     async def __anext__(self) -> LogLines:
-        while (lines := await self._next()) is not None:
+        while (lines := await self._read_frame_lines()) is not None:
             if lines:
                 return lines
         raise StopAsyncIteration
 
-    async def _next(self) -> LogLines | None:
+    async def _read_frame_lines(self) -> LogLines | None:
         """Return the lines of the next frame, or None at the end."""
-        with GATEWAY_ERRORS.translate(self._node_id):
+        with GATEWAY_ERRORS.translate_peer_errors(self._node_id):
             data = await self._frames.next()
             if data is None:
                 return None
             response = _lines_decoder.decode(data)
-        GATEWAY_ERRORS.check(response.error, response.message)
+        GATEWAY_ERRORS.raise_if_error(response.error, response.message)
         return response.value or []
 
 
 _lines_decoder = msgspec.msgpack.Decoder(_LinesResponse)
 
 
-async def _respond(open_log: _OpenLog, peer: str, body: Any, stream: PeerStream) -> None:
+async def _serve_log_stream(open_log: _OpenLog, peer: str, body: Any, stream: PeerStream) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_cancel_when_closed, stream, nursery.cancel_scope)
         # A client ends a followed log by closing the connection.
@@ -116,7 +116,7 @@ async def _send_log(open_log: _OpenLog, body: Any, stream: PeerStream) -> None:
                 for part in _split_into_frames(batch):
                     await send_frame(stream, Response(value=part))
     except GatewayError as error:
-        await send_frame(stream, GATEWAY_ERRORS.encode(error))
+        await send_frame(stream, GATEWAY_ERRORS.encode_error(error))
 
 
 def _split_into_frames(lines: LogLines) -> Iterator[LogLines]:
@@ -134,5 +134,5 @@ def _split_into_frames(lines: LogLines) -> Iterator[LogLines]:
 
 
 LOGS: StreamingService[[LogRequest], AbstractAsyncContextManager[AsyncIterator[LogLines]]] = StreamingService(
-    "container.logs", _read_remote_log, _respond
+    "container.logs", _read_remote_log, _serve_log_stream
 )

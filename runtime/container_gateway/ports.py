@@ -43,7 +43,7 @@ class PortStream:
 
 
 @asynccontextmanager
-async def open_port(
+async def connect_to_container_port(
     container: ContainerState, task_id: str, port: int, *, own_network: bool
 ) -> AsyncIterator[PortStream]:
     """Connect to a TCP port of a running container, and yield the connection. Raises GatewayError.

@@ -21,10 +21,16 @@ from consensus.store.state import State
 from runtime import labels
 from runtime.data_mounts import files
 from runtime.data_mounts.memory_folder import MemoryFolder
-from runtime.data_mounts.plan import NOTHING_DELIVERED, DataFile, DataVersion, DeliveredData, plan_data_mounts
+from runtime.data_mounts.plan import (
+    NOTHING_DELIVERED,
+    DeliveredMountsAndEnv,
+    SecretOrConfigFile,
+    SecretOrConfigVersion,
+    plan_data_mounts,
+)
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, InvalidSpec
-from runtime.engine.process.command import resolve_user_ids
+from runtime.engine.process.task_command import resolve_user_ids
 from runtime.supervision.error_boundary import report_error
 from runtime.supervision.problems import record_problem
 
@@ -37,11 +43,11 @@ _BATCH_S = 0.1
 """State changes within this time are handled together, because each check covers all tasks with files."""
 
 
-def _containers(spec: AppSpec) -> tuple[ContainerSettings, ...]:
+def _list_container_settings(spec: AppSpec) -> tuple[ContainerSettings, ...]:
     return (spec, *spec.side_containers)
 
 
-def _name(settings: ContainerSettings) -> str:
+def _get_folder_name(settings: ContainerSettings) -> str:
     return settings.name if isinstance(settings, SideContainer) else _MAIN
 
 
@@ -53,7 +59,7 @@ class DataUnavailable(InvalidSpec):
     """A container cannot get a secret or config. The message names it."""
 
 
-class DataValues(Protocol):
+class SecretAndConfigReader(Protocol):
     """Reads the values of secrets and configs from the cluster's state. It is called in worker threads."""
 
     def value(self, kind: DataKind, name: str, version: int) -> bytes:
@@ -61,7 +67,7 @@ class DataValues(Protocol):
         ...
 
 
-class DataDelivery:
+class SecretAndConfigDelivery:
     """Provides this node's containers with their secrets and config files.
 
     Args:
@@ -71,7 +77,13 @@ class DataDelivery:
     """
 
     def __init__(
-        self, fsm: StateMachine, engine: Engine, folder: MemoryFolder, values: DataValues, *, remote: bool = False
+        self,
+        fsm: StateMachine,
+        engine: Engine,
+        folder: MemoryFolder,
+        values: SecretAndConfigReader,
+        *,
+        remote: bool = False,
     ) -> None:
         self._fsm = fsm
         self._engine = engine
@@ -87,7 +99,7 @@ class DataDelivery:
         self._signals: dict[tuple[str, str], None] = {}
         self._lent: set[str] = set()
 
-    async def provide(self, task_id: str, settings: ContainerSettings) -> DeliveredData:
+    async def write_container_files(self, task_id: str, settings: ContainerSettings) -> DeliveredMountsAndEnv:
         """Write the secret and config files of one container, before it is created or started.
 
         `settings` is the app's spec for the main container, or the spec of an init container or sidecar.
@@ -95,24 +107,24 @@ class DataDelivery:
         Raises:
             DataUnavailable: a value does not exist, or this node cannot deliver it.
         """
-        if not settings.has_data_mounts:
+        if not settings.has_secret_or_config_mounts:
             return NOTHING_DELIVERED
         settings = self._get_current_settings(task_id, settings)
-        await self._write(task_id, settings)
-        folder = self._path(task_id, settings)
+        await self._write_planned_files(task_id, settings)
+        folder = self._get_container_folder(task_id, settings)
         plan = plan_data_mounts(settings, folder)
-        return DeliveredData(
+        return DeliveredMountsAndEnv(
             mounts=plan.mounts,
             env_file=str(folder / files.VARIABLES) if plan.variables else "",
             has_references=any(name.startswith(secret_references.PREFIX) for name in plan.variables),
         )
 
     @asynccontextmanager
-    async def lend(self, key: str, settings: ContainerSettings) -> AsyncIterator[DeliveredData]:
+    async def provide_temporarily(self, key: str, settings: ContainerSettings) -> AsyncIterator[DeliveredMountsAndEnv]:
         """Write the secret and config files of a container that belongs to no task, and remove them after the block."""
         self._lent.add(key)
         try:
-            yield await self.provide(key, settings)
+            yield await self.write_container_files(key, settings)
         finally:
             self._lent.remove(key)
             if key in self._tasks:
@@ -127,23 +139,23 @@ class DataDelivery:
         task = self._fsm.state.tasks.get(task_id)
         if task is None:
             return settings
-        known = _containers(self._fsm.state.resolve_spec(task))
-        return next((each for each in known if _name(each) == _name(settings)), settings)
+        known = _list_container_settings(self._fsm.state.resolve_task_spec(task))
+        return next((each for each in known if _get_folder_name(each) == _get_folder_name(settings)), settings)
 
-    def _path(self, task_id: str, settings: ContainerSettings) -> Path:
-        return self._folder.path / task_id / _name(settings)
+    def _get_container_folder(self, task_id: str, settings: ContainerSettings) -> Path:
+        return self._folder.path / task_id / _get_folder_name(settings)
 
-    async def _write(self, task_id: str, settings: ContainerSettings) -> list[DataFile]:
-        plan = plan_data_mounts(settings, self._path(task_id, settings))
+    async def _write_planned_files(self, task_id: str, settings: ContainerSettings) -> list[SecretOrConfigFile]:
+        plan = plan_data_mounts(settings, self._get_container_folder(task_id, settings))
         if self._remote and plan.mounts:
             what = plan.files[0].value if plan.files else plan.mounts[0].target
             raise DataUnavailable(f"{what}: the container engine is on another machine, so it gets no files: use env")
         # The embedded engine's tasks are not in a container, and must be able to reach the files on the machine.
         reader = resolve_user_ids(settings.user).uid if settings.user and self._engine.name == "process" else None
 
-        def write() -> list[DataFile]:
+        def write() -> list[SecretOrConfigFile]:
             self._folder.open()
-            return files.write(self._path(task_id, settings), plan, self._read_value, reader=reader)
+            return files.write(self._get_container_folder(task_id, settings), plan, self._read_value, reader=reader)
 
         try:
             async with self._lock:
@@ -154,7 +166,7 @@ class DataDelivery:
         except OSError as error:
             raise DataUnavailable(f"secrets and configs cannot be written: {error}") from error
 
-    def _read_value(self, version: DataVersion) -> bytes:
+    def _read_value(self, version: SecretOrConfigVersion) -> bytes:
         return self._values.value(version.kind, version.name, version.version)
 
     async def clear(self) -> None:
@@ -168,7 +180,7 @@ class DataDelivery:
 
     # -- later changes
 
-    async def follow(
+    async def keep_files_updated(
         self,
         node_id: str,
         caught_up: Callable[[], Awaitable[None]],
@@ -187,7 +199,7 @@ class DataDelivery:
             index, left = watch.index, False
             for task_id in list(self._tasks):
                 try:
-                    left |= await self._update(task_id, node_id, self._fsm.state, container)
+                    left |= await self._update_task_files(task_id, node_id, self._fsm.state, container)
                 except Exception as error:
                     report_error(f"container {task_id}", error)
                     left = True
@@ -198,7 +210,7 @@ class DataDelivery:
     def _may_have_updates(self, index: int) -> bool:
         return bool(self._tasks) and self._fsm.watch.index > index
 
-    async def _update(
+    async def _update_task_files(
         self, task_id: str, node_id: str, state: State, container: Callable[[str], ContainerState | None]
     ) -> bool:
         """Update one task's files.
@@ -208,7 +220,7 @@ class DataDelivery:
         if task_id in self._lent:
             return False
         task = state.tasks.get(task_id)
-        if task is None or task.node_id != node_id or task.is_ended_attempt:
+        if task is None or task.node_id != node_id or task.is_finished_job_attempt:
             ids = [_id(task_id, folder.name) for folder in (self._folder.path / task_id).glob("*")]
             if any(found is not None and found.status == "running" for found in map(container, ids)):
                 return True
@@ -220,17 +232,17 @@ class DataDelivery:
         if is_new or trio.current_time() >= self._retry_at_s.get(task_id, float("inf")):
             await self._rewrite_changed_files(task_id, spec, is_new=is_new)
         for key in [key for key in self._signals if labels.get_parent_task_id(key[0]) == task_id]:
-            await self._send_signal(key, container(key[0]))
+            await self._send_reload_signal(key, container(key[0]))
         return task_id in self._retry_at_s
 
     async def _rewrite_changed_files(self, task_id: str, spec: AppSpec, *, is_new: bool) -> None:
         self._tasks[task_id] = spec
         self._retry_at_s.pop(task_id, None)
-        for settings in _containers(spec):
-            if not self._path(task_id, settings).exists():
+        for settings in _list_container_settings(spec):
+            if not self._get_container_folder(task_id, settings).exists():
                 continue  # It is written before the container is created.
             try:
-                changed = await self._write(task_id, settings)
+                changed = await self._write_planned_files(task_id, settings)
             except InvalidSpec as error:
                 # For example, the node has not received the new key of a rotation yet.
                 self._retry_at_s[task_id] = trio.current_time() + _RETRY_S
@@ -238,10 +250,10 @@ class DataDelivery:
                     log.warning("data_not_renewed", task=task_id, reason=str(error))
                 record_problem("data_not_renewed", str(error), subject=spec.name, again_s=_RETRY_S)
                 continue
-            container_id = _id(task_id, _name(settings))
+            container_id = _id(task_id, _get_folder_name(settings))
             self._signals.update(((container_id, file.signal), None) for file in changed if file.signal)
 
-    async def _send_signal(self, key: tuple[str, str], container: ContainerState | None) -> None:
+    async def _send_reload_signal(self, key: tuple[str, str], container: ContainerState | None) -> None:
         """Send a reload signal to a running container. A stopped container reads the new files at its next start."""
         try:
             if container is not None and container.status == "running":

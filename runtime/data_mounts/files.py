@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from runtime.data_mounts.plan import DataFile, DataPlan, DataVersion, path_on_node
+from runtime.data_mounts.plan import DataMountPlan, SecretOrConfigFile, SecretOrConfigVersion, path_on_node
 
 VARIABLES = "variables.json"
 """The file with the container's environment variables that have secret values."""
@@ -27,10 +27,10 @@ _PRIVATE_FILE = 0o600
 _ACL_VERSION = 2
 _OWNER, _USER, _GROUP, _MASK, _OTHER = 1, 2, 4, 16, 32
 
-Value = Callable[[DataVersion], bytes]
+Value = Callable[[SecretOrConfigVersion], bytes]
 
 
-def write(folder: Path, plan: DataPlan, value: Value, *, reader: int | None = None) -> list[DataFile]:
+def write(folder: Path, plan: DataMountPlan, value: Value, *, reader: int | None = None) -> list[SecretOrConfigFile]:
     """Write the files and variables of `plan`, and return the files whose content changed.
 
     Files that are no longer in the plan are removed. No other user of the machine can read any of them, except the user
@@ -42,40 +42,40 @@ def write(folder: Path, plan: DataPlan, value: Value, *, reader: int | None = No
         _allow_traversal(folder, reader)
     if plan.variables:
         texts = {name: _text(version, value(version)) for name, version in plan.variables.items()}
-        _replace(folder, folder / VARIABLES, msgspec.json.encode(texts), _PRIVATE_FILE)
+        _replace_atomically(folder, folder / VARIABLES, msgspec.json.encode(texts), _PRIVATE_FILE)
     begun = _read_written_versions(folder)
     due = [file for file in plan.files if not (file.writable and begun.get(file.path) == file.value)]
-    changed = [file for file in due if _write(folder, file, value(file.value))]
+    changed = [file for file in due if _write_data_file(folder, file, value(file.value))]
     if any(file.writable for file in due):
         versions = {file.path: file.value for file in plan.files if file.writable}
-        _replace(folder, folder / _WRITTEN, msgspec.json.encode(versions), _PRIVATE_FILE)
+        _replace_atomically(folder, folder / _WRITTEN, msgspec.json.encode(versions), _PRIVATE_FILE)
     _create_empty_entries(folder, plan)
     paths = (*(file.path for file in plan.files), *plan.empty_files, *plan.folders)
-    _remove_others(folder, (path_on_node(folder, path) for path in paths))
+    _remove_unplanned_files(folder, (path_on_node(folder, path) for path in paths))
     return changed
 
 
-def _read_written_versions(folder: Path) -> dict[str, DataVersion]:
+def _read_written_versions(folder: Path) -> dict[str, SecretOrConfigVersion]:
     try:
-        return msgspec.json.decode((folder / _WRITTEN).read_bytes(), type=dict[str, DataVersion])
+        return msgspec.json.decode((folder / _WRITTEN).read_bytes(), type=dict[str, SecretOrConfigVersion])
     except FileNotFoundError:
         return {}
 
 
-def _create_empty_entries(folder: Path, plan: DataPlan) -> None:
+def _create_empty_entries(folder: Path, plan: DataMountPlan) -> None:
     """Create the empty files and folders. The process engine replaces those that are mount points with symlinks."""
     for path in (path_on_node(folder, each) for each in (*plan.empty_files, *plan.folders)):
-        _refuse_links(folder, path.parent)
+        _refuse_symlinks_in_path(folder, path.parent)
     for path in (path_on_node(folder, each) for each in plan.empty_files):
         if not os.path.lexists(path):
             _make_readable_folder(folder, path.parent)
-            _replace(folder, path, b"", _EMPTY_FILE)
+            _replace_atomically(folder, path, b"", _EMPTY_FILE)
     for path in (path_on_node(folder, each) for each in plan.folders):
         if not os.path.lexists(path):
             _make_readable_folder(folder, path)
 
 
-def _refuse_links(folder: Path, path: Path) -> None:
+def _refuse_symlinks_in_path(folder: Path, path: Path) -> None:
     """Raise OSError if `path` leads through a symlink, whose target containers might be able to write to."""
     while path != folder:
         if path.is_symlink():
@@ -99,7 +99,7 @@ class NotText(ValueError):
     """The value for an environment variable is not text."""
 
 
-def _text(version: DataVersion, value: bytes) -> str:
+def _text(version: SecretOrConfigVersion, value: bytes) -> str:
     try:
         text = value.decode()
     except UnicodeDecodeError:
@@ -109,21 +109,21 @@ def _text(version: DataVersion, value: bytes) -> str:
     return text
 
 
-def _write(folder: Path, file: DataFile, content: bytes) -> bool:
+def _write_data_file(folder: Path, file: SecretOrConfigFile, content: bytes) -> bool:
     path = path_on_node(folder, file.path)
-    _refuse_links(folder, path)
+    _refuse_symlinks_in_path(folder, path)
     if file.writable and os.geteuid() != 0:
         # Compose files make most files writable needlessly, so failing to set their owner must not keep a container
         # from starting.
         file = replace(file, uid=None, gid=None)
     _make_readable_folder(folder, path.parent)
     if not path.exists():
-        _replace(folder, path, content, file.mode, file.uid, file.gid)
+        _replace_atomically(folder, path, content, file.mode, file.uid, file.gid)
         return True
     differs = path.read_bytes() != content
     if not file.in_place:
         if differs or not _has_owner_and_mode(path, file):
-            _replace(folder, path, content, file.mode, file.uid, file.gid)
+            _replace_atomically(folder, path, content, file.mode, file.uid, file.gid)
         return differs
     if differs:
         if not os.access(path, os.W_OK):
@@ -142,27 +142,31 @@ def _write(folder: Path, file: DataFile, content: bytes) -> bool:
     return differs
 
 
-def _has_owner_and_mode(path: Path, file: DataFile) -> bool:
+def _has_owner_and_mode(path: Path, file: SecretOrConfigFile) -> bool:
     found = path.stat()
-    return (found.st_uid, found.st_gid, found.st_mode & 0o777) == (_uid(file.uid), _gid(file.gid), file.mode)
+    return (found.st_uid, found.st_gid, found.st_mode & 0o777) == (
+        _uid_or_daemon_uid(file.uid),
+        _gid_or_daemon_gid(file.gid),
+        file.mode,
+    )
 
 
 def _set_owner(file: Path | int, uid: int | None, gid: int | None) -> None:
     try:
-        os.chown(file, _uid(uid), _gid(gid))
+        os.chown(file, _uid_or_daemon_uid(uid), _gid_or_daemon_gid(gid))
     except PermissionError as error:
         raise PermissionError(error.errno, f"uid {uid}, gid {gid}: the daemon must run as root to set them") from error
 
 
-def _uid(uid: int | None) -> int:
+def _uid_or_daemon_uid(uid: int | None) -> int:
     return os.geteuid() if uid is None else uid
 
 
-def _gid(gid: int | None) -> int:
+def _gid_or_daemon_gid(gid: int | None) -> int:
     return os.getegid() if gid is None else gid
 
 
-def _replace(
+def _replace_atomically(
     folder: Path, path: Path, content: bytes, mode: int, uid: int | None = None, gid: int | None = None
 ) -> None:
     """Replace the file atomically. The new file is prepared outside the folders that containers can see."""
@@ -188,7 +192,7 @@ def _make_readable_folder(folder: Path, path: Path) -> None:
         path.chmod(_SHOWN_FOLDER)
 
 
-def _remove_others(folder: Path, kept: Iterable[Path]) -> None:
+def _remove_unplanned_files(folder: Path, kept: Iterable[Path]) -> None:
     wanted = set(kept)
     for root, _, names in os.walk(path_on_node(folder, "/")):
         for name in names:

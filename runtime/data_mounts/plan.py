@@ -17,8 +17,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.container_settings import ContainerSettings
-from consensus.model.data_mounts import list_secret_and_config_mounts
 from consensus.model.mounts import BindMount, DataKind, ScratchMount, VolumeMount, normalize_path
+from consensus.model.secret_and_config_mounts import list_secret_and_config_mounts
 from runtime.engine.base import ContainerSpec, Mount
 from runtime.labels import SECRET_VARIABLES
 
@@ -26,7 +26,7 @@ DEFAULT_FOLDERS = ("/run/secrets", "/run/configs")
 """The default folders for secrets and configs, which are mounted whole rather than file by file."""
 
 
-class DataVersion(Struct, frozen=True):
+class SecretOrConfigVersion(Struct, frozen=True):
     """Identifies one version of a secret or config. `name` is its key in the cluster state."""
 
     kind: DataKind
@@ -37,7 +37,7 @@ class DataVersion(Struct, frozen=True):
         return f"{self.kind} {self.name!r} version {self.version}"
 
 
-class DataFile(Struct, frozen=True, kw_only=True):
+class SecretOrConfigFile(Struct, frozen=True, kw_only=True):
     """A file that delivers a secret or config to a container.
 
     Attributes:
@@ -48,7 +48,7 @@ class DataFile(Struct, frozen=True, kw_only=True):
         signal: the signal to send to the container after the file changes; "" for none.
     """
 
-    value: DataVersion
+    value: SecretOrConfigVersion
     path: str
     mode: int
     uid: int | None
@@ -58,7 +58,7 @@ class DataFile(Struct, frozen=True, kw_only=True):
     signal: str = ""
 
 
-class DataPlan(Struct, frozen=True, kw_only=True):
+class DataMountPlan(Struct, frozen=True, kw_only=True):
     """The files, variables and mounts that deliver the secrets and configs of one container.
 
     Attributes:
@@ -67,14 +67,14 @@ class DataPlan(Struct, frozen=True, kw_only=True):
             mounts, because the engine cannot create those inside a read-only folder.
     """
 
-    files: tuple[DataFile, ...] = ()
-    variables: Mapping[str, DataVersion] = {}
+    files: tuple[SecretOrConfigFile, ...] = ()
+    variables: Mapping[str, SecretOrConfigVersion] = {}
     mounts: tuple[Mount, ...] = ()
     empty_files: tuple[str, ...] = ()
     folders: tuple[str, ...] = ()
 
 
-class DeliveredData(Struct, frozen=True, kw_only=True):
+class DeliveredMountsAndEnv(Struct, frozen=True, kw_only=True):
     """The mounts and env file that the engine needs to give a new container its secrets and configs.
 
     Attributes:
@@ -94,10 +94,10 @@ class DeliveredData(Struct, frozen=True, kw_only=True):
         return replace(spec, mounts=(*spec.mounts, *self.mounts), env_file=self.env_file, labels=labels)
 
 
-NOTHING_DELIVERED = DeliveredData()
+NOTHING_DELIVERED = DeliveredMountsAndEnv()
 
 
-def plan_data_mounts(settings: ContainerSettings, folder: Path) -> DataPlan:
+def plan_data_mounts(settings: ContainerSettings, folder: Path) -> DataMountPlan:
     """Plan how to deliver the secrets and configs of one of a replica's containers.
 
     `folder` is that container's own folder on the node.
@@ -106,9 +106,9 @@ def plan_data_mounts(settings: ContainerSettings, folder: Path) -> DataPlan:
     whole = [normalize_path(directory.mount_path) for directory in settings.data_directories]
     others = set(map(normalize_path, _list_other_mounts(settings)))
     mount_points = others.union(whole)
-    mounts = {path: _bind(folder, path) for path in whole}
+    mounts = {path: _make_bind_mount(folder, path) for path in whole}
     for kind, mount in list_secret_and_config_mounts(settings):
-        value = DataVersion(kind, mount.name, mount.used_version)
+        value = SecretOrConfigVersion(kind, mount.name, mount.used_version)
         if mount.env is not None:
             variables[mount.env] = value
             continue
@@ -116,9 +116,9 @@ def plan_data_mounts(settings: ContainerSettings, folder: Path) -> DataPlan:
         around = _find_innermost_folder(path, mount_points)
         usual = next((known for known in DEFAULT_FOLDERS if path.startswith(f"{known}/")), path)
         shown = path if mount.writable else around if around and around not in others else usual
-        mounts[shown] = _bind(folder, shown, writable=mount.writable)
+        mounts[shown] = _make_bind_mount(folder, shown, writable=mount.writable)
         files.append(
-            DataFile(
+            SecretOrConfigFile(
                 value=value,
                 path=path,
                 mode=int(mount.mode, 8),
@@ -131,7 +131,7 @@ def plan_data_mounts(settings: ContainerSettings, folder: Path) -> DataPlan:
         )
     empty = [f"{normalize_path(each.mount_path)}/{name}" for each in settings.data_directories for name in each.empty]
     points = sorted(path for path in others.difference(empty) if _find_innermost_folder(path, mount_points) in mounts)
-    return DataPlan(
+    return DataMountPlan(
         files=tuple(files),
         variables=variables,
         mounts=tuple(mounts.values()),
@@ -151,7 +151,7 @@ def _find_innermost_folder(path: str, folders: Collection[str]) -> str | None:
     return next((parent for parent in map(str, PurePosixPath(path).parents) if parent in folders), None)
 
 
-def _bind(folder: Path, path: str, *, writable: bool = False) -> Mount:
+def _make_bind_mount(folder: Path, path: str, *, writable: bool = False) -> Mount:
     return Mount(kind="bind", source=str(path_on_node(folder, path)), target=path, read_only=not writable)
 
 

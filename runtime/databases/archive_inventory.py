@@ -15,12 +15,12 @@ import trio
 from msgspec.structs import replace
 
 from consensus.encoding.timestamp import format_utc
-from consensus.model.namespace import format_for_command, short
-from consensus.model.quantity import format_size
-from runtime.databases.archive import OpenArchive, WalArchive
-from runtime.databases.archiver import Archiver
-from runtime.databases.catalog import Base, BaseFacts, Catalog, History, RestoreChain
-from runtime.databases.histories import RestorableSpan
+from consensus.model.namespace import format_for_command, strip_namespace
+from consensus.model.sizes_and_durations import format_size
+from runtime.databases.history_selection import RestorableSpan
+from runtime.databases.wal_archive import OpenArchive, WalArchive
+from runtime.databases.wal_archiver import WalArchiver
+from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Catalog, History, RestoreChain
 from runtime.volumes.backups.store import StoreError
 
 log = structlog.get_logger()
@@ -87,7 +87,7 @@ def describe_time_range(span: RestorableSpan) -> str:
     return f"{format_utc_second(span.first_s)} to {format_utc_second(span.last_s)}"
 
 
-def describe_origin(span: RestorableSpan) -> str:
+def describe_history_origin(span: RestorableSpan) -> str:
     """Describe a span's history for users, including its origin where known."""
     parts, facts = ["the current data"] if span.is_present else [], span.facts
     if facts is not None and facts.cluster:
@@ -98,19 +98,19 @@ def describe_origin(span: RestorableSpan) -> str:
 
 
 def format_schedule_problems(problems: Mapping[str, str]) -> list[str]:
-    return [f"schedule {short(name)}: {problem}" for name, problem in problems.items()]
+    return [f"schedule {strip_namespace(name)}: {problem}" for name, problem in problems.items()]
 
 
 class ArchiveInspector:
     def __init__(self, open_archive: OpenArchive) -> None:
         self._open_archive = open_archive
-        self._facts: dict[Base, BaseFacts] = {}
+        self._facts: dict[BaseBackupEntry, BaseFacts] = {}
 
-    async def survey(
+    async def take_inventory(
         self,
         volume: str,
         schedules: Sequence[str],
-        archivers: Mapping[str, Archiver],
+        archivers: Mapping[str, WalArchiver],
         *,
         namespace: str,
         line: str | None,
@@ -127,7 +127,7 @@ class ArchiveInspector:
 
         async def read(schedule: str) -> None:
             try:
-                source, spans = await self._read(
+                source, spans = await self._read_archive_spans(
                     volume, schedule, archivers.get(schedule), line, is_fresh, damaged_points
                 )
             except StoreError as error:
@@ -142,11 +142,11 @@ class ArchiveInspector:
         survey.spans.sort(key=lambda each: (each.first_s, each.schedule))
         return survey
 
-    async def _read(
+    async def _read_archive_spans(
         self,
         volume: str,
         schedule: str,
-        archiver: Archiver | None,
+        archiver: WalArchiver | None,
         line: str | None,
         is_fresh: bool,
         damaged_points: Collection[str],
@@ -154,7 +154,7 @@ class ArchiveInspector:
         if archiver is not None and is_fresh:
             with trio.move_on_after(_FLUSH_TIMEOUT_S):
                 await archiver.flush()
-        present, catalog = (archiver and not is_fresh and archiver.listing) or (None, None)
+        present, catalog = (archiver and not is_fresh and archiver.history_and_catalog) or (None, None)
         archive = self._open_archive(volume, schedule)
         source, spans = (
             ScheduleArchive(schedule, archive, catalog or await archive.read_catalog()),
@@ -165,7 +165,7 @@ class ArchiveInspector:
         for history in source.catalog.histories:
             facts = None if history in locked else await self._read_newest_base_facts(source, history, deadline_s)
             is_present = (history.owner, history.line) == (archive.owner, line)
-            found = await trio.to_thread.run_sync(_list_spans, source, history, damaged_points)
+            found = await trio.to_thread.run_sync(_list_restorable_spans, source, history, damaged_points)
             if found and archiver is not None and history == present and archiver.status.until_s:
                 found[-1] = replace(found[-1], last_s=max(found[-1].last_s, math.floor(archiver.status.until_s)))
             spans += [replace(each, facts=facts, is_present=is_present, is_locked=history in locked) for each in found]
@@ -184,7 +184,7 @@ class ArchiveInspector:
             if base not in self._facts:
                 with trio.move_on_at(deadline_s):
                     try:
-                        self._facts[base] = await source.archive.read_facts(base)
+                        self._facts[base] = await source.archive.read_base_facts(base)
                     except StoreError as error:
                         log.info("base_not_described", schedule=source.schedule, reason=str(error))
             if base in self._facts:
@@ -192,16 +192,18 @@ class ArchiveInspector:
         return None
 
 
-def _list_spans(source: ScheduleArchive, history: History, damaged_points: Collection[str]) -> list[RestorableSpan]:
+def _list_restorable_spans(
+    source: ScheduleArchive, history: History, damaged_points: Collection[str]
+) -> list[RestorableSpan]:
     catalog = source.catalog
     return [
         RestorableSpan(
             schedule=source.schedule,
             history=history,
-            first_s=chain.seconds[0],
-            last_s=chain.seconds[1],
-            first_forks=tuple(catalog.list_forks(history, chain.base.timeline)),
-            last_forks=tuple(catalog.list_forks(history, chain.end[0])),
+            first_s=chain.restorable_range_s[0],
+            last_s=chain.restorable_range_s[1],
+            first_forks=tuple(catalog.list_timeline_ancestry(history, chain.base.timeline)),
+            last_forks=tuple(catalog.list_timeline_ancestry(history, chain.end[0])),
             intact_from_s=_find_first_intact_s(catalog, chain, damaged_points),
         )
         for chain in catalog.list_chains(history)
@@ -212,6 +214,6 @@ def _list_spans(source: ScheduleArchive, history: History, damaged_points: Colle
 def _find_first_intact_s(catalog: Catalog, chain: RestoreChain, damaged_points: Collection[str]) -> int | None:
     """Return the first second of `chain` that an undamaged base backup can restore, or None."""
     if chain.backup not in damaged_points:
-        return chain.seconds[0]
+        return chain.restorable_range_s[0]
     others = (each for each in catalog.iterate_chains_to(chain.base.history, None) if each.end == chain.end)
-    return min((each.seconds[0] for each in others if each.backup not in damaged_points), default=None)
+    return min((each.restorable_range_s[0] for each in others if each.backup not in damaged_points), default=None)

@@ -17,28 +17,28 @@ from msgspec.structs import replace
 from consensus import clock
 from consensus.commands import RenewCopy, ReportArchives, RequestStackBackups, TriggerBackup
 from consensus.encoding.timestamp import format_utc
-from consensus.log.features import RECOVERY_ADVICE
+from consensus.log.feature_levels import RECOVERY_ADVICE
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSchedule
 from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.database import DataFacts
-from consensus.model.namespace import format_for_command, short
-from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.queries.backups.stack_backups import archives_wal, get_stack_backup
-from consensus.queries.security.owners import explain_stopped_delegate
+from consensus.model.namespace import format_for_command, strip_namespace
+from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert
+from consensus.queries.backups.stack_backups import archives_wal, get_stack_backup_state
+from consensus.queries.security.owner_authorization import explain_stopped_delegate
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.queries.volumes.databases import list_archiving_schedules
+from consensus.queries.volumes.databases import list_base_backup_schedules
 from consensus.queries.volumes.volume_groups import is_in_pool
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from runtime.databases import archiver
-from runtime.databases.archive import OpenArchive
-from runtime.databases.archiver import Archiver, ArchiverDeps
-from runtime.databases.catalog import BaseFacts
+from runtime.databases import wal_archiver
+from runtime.databases.peer_calls import ArchiveStatus
 from runtime.databases.server import Server, ServerFacts
-from runtime.databases.services import ArchiveStatus
+from runtime.databases.wal_archive import OpenArchive
+from runtime.databases.wal_archiver import ArchiverDeps, WalArchiver
+from runtime.databases.wal_catalog import BaseFacts
 from runtime.volumes.results import VolumeBusy
 
 MAX_ARCHIVE_LAG_S = 120.0
@@ -47,7 +47,7 @@ _BASE_RETRY_S = 300.0
 _NO_POOL = "base backups need snapshots, and its volume is not in the storage pool"
 
 
-class _Progress(Struct):
+class _ArchivingProgress(Struct):
     """The archiving progress of one schedule. It outlives the archivers, which end when a session is lost.
 
     Attributes:
@@ -98,7 +98,7 @@ class ArchiverManager:
         open_archive: OpenArchive,
         get_problem: Callable[[], str],
     ) -> None:
-        self.archivers: dict[str, Archiver] = {}
+        self.archivers: dict[str, WalArchiver] = {}
         self._app = app
         self._spec = spec
         self._node_id = node_id
@@ -106,7 +106,7 @@ class ArchiverManager:
         self._proposer = proposer
         self._open_archive = open_archive
         self._get_problem = get_problem
-        self._progress: dict[str, _Progress] = {}
+        self._progress: dict[str, _ArchivingProgress] = {}
         self._ordered_s: dict[str, float] = {}
         self._purposes: dict[str, Hashable] = {}
         """For each schedule, the target settings and data lineage for which a base backup was last requested.
@@ -127,16 +127,16 @@ class ArchiverManager:
         targets = {
             each.name: _ArchiveDestination(
                 settings=(each.created_at_s, each.spec.target, each.spec.passphrase_sealed),
-                idle=self._explain_idle(each),
+                idle=self._explain_why_not_archiving(each),
                 is_running=each.running is not None,
                 failures=each.failures,
                 order=TriggerBackup(each.name),
                 command=f"hivemind volume backup-schedule run {format_for_command(each.name, stack)}",
             )
-            for each in list_archiving_schedules(state, data)
+            for each in list_base_backup_schedules(state, data)
         }
         if policy is not None and archives_wal(state, data.volume):
-            row = get_stack_backup(state, stack)
+            row = get_stack_backup_state(state, stack)
             # `failures` stays 0, because the leader already retries the policy's failed backups.
             targets[POLICY_ARCHIVE] = _ArchiveDestination(
                 settings=(policy.created_at_s, policy.access),
@@ -146,7 +146,7 @@ class ArchiverManager:
             )
         return targets
 
-    def _explain_idle(self, schedule: BackupSchedule) -> str:
+    def _explain_why_not_archiving(self, schedule: BackupSchedule) -> str:
         """Return the reason why no WAL is sent to a schedule's target; "" if WAL is sent."""
         state = self._fsm.state
         if schedule.spec.suspended:
@@ -156,7 +156,7 @@ class ArchiverManager:
 
     def _compute_archive_status(self, name: str) -> ArchiveStatus:
         schedule, now_s = self._collect_destinations()[name], trio.current_time()
-        progress, idle = self._progress.setdefault(name, _Progress(now_s)), schedule.idle
+        progress, idle = self._progress.setdefault(name, _ArchivingProgress(now_s)), schedule.idle
         if (running := self.archivers.get(name)) is None:
             status = ArchiveStatus(problem=idle or self._get_problem())
         elif problem := self._get_problem():
@@ -181,7 +181,9 @@ class ArchiverManager:
         The archivers share the session with the server, so they all stop if it is lost.
         """
         wanted = self._select_active_schedules()
-        await server.drop_slots(archiver.SLOT_PREFIX, kept=[archiver.slot_name(name) for name in wanted])
+        await server.drop_slots(
+            wal_archiver.SLOT_PREFIX, kept=[wal_archiver.make_replication_slot_name(name) for name in wanted]
+        )
         try:
             async with trio.open_nursery() as nursery:
                 for name in wanted:
@@ -189,7 +191,7 @@ class ArchiverManager:
                         self._purposes[name] = wanted[name], data.line
                         self._ordered_s.pop(name, None)
                     deps = self._make_archiver_deps(name, server.facts, data)
-                    self.archivers[name] = Archiver(name, server, deps)
+                    self.archivers[name] = WalArchiver(name, server, deps)
                     nursery.start_soon(self.archivers[name].run)
                 while wanted == self._select_active_schedules() and data == describe_data():  # noqa: ASYNC110
                     await trio.sleep(1.0)
@@ -212,7 +214,7 @@ class ArchiverManager:
             ),
             open_archive=partial(self._open_archive, data.volume, name),
             order_base=partial(self._request_base_backup, name),
-            report_gap=partial(self._report_gap, name),
+            report_gap=partial(self._raise_archive_gap_alert, name),
             renew_line=partial(self._renew_data_lineage, data.volume),
             most_pending_bytes=math.inf if size_bytes is None else size_bytes / 4,
         )
@@ -234,17 +236,17 @@ class ArchiverManager:
         if not attempt.is_accepted:
             raise VolumeBusy(attempt.problem)
 
-    async def _report_gap(self, schedule: str, gap: str) -> None:
+    async def _raise_archive_gap_alert(self, schedule: str, gap: str) -> None:
         self._ordered_s.pop(schedule, None)
         message = (
-            f"the WAL archive of database {short(self._app)} by schedule {short(schedule)} has a gap: {gap}. `hivemind"
+            f"the WAL archive of database {strip_namespace(self._app)} by schedule {strip_namespace(schedule)} has a gap: {gap}. `hivemind"
             " database info"
             f" {format_for_command(self._app, self._spec.namespace)}` shows what can be restored, and `hivemind"
             f" alert ack {AlertKind.ARCHIVE_GAP.get_lifecycle_id(self._app)}` resolves this alert"
         )
         await self._reconcile_alert(AlertKind.ARCHIVE_GAP, Severity.WARNING, message)
 
-    async def run_alert_loop(self) -> None:
+    async def run_late_archive_alerts(self) -> None:
         """Update the late-archive alert and each late archive's progress in the cluster state, until cancelled.
 
         This also runs while there is no session with the server.
@@ -263,12 +265,13 @@ class ArchiverManager:
             name, until_s = late[0], self._progress[late[0]].until_s
             commits = "the newer commits" if until_s is None else f"the commits since {format_utc(until_s)}"
             message = (
-                f"the target of schedule {short(name)} lacks {commits} of database {short(self._app)}:"
+                f"the target of schedule {strip_namespace(name)} lacks {commits} of database {strip_namespace(self._app)}:"
                 f" {self._explain_lateness(name, status[name])} (`hivemind help postgres-recovery`)"
             )
             await self._reconcile_alert(AlertKind.ARCHIVE_LATE, Severity.WARNING, message)
         elif all(
-            _is_current(archive) or schedules[name].idle not in ("", _NO_POOL) for name, archive in status.items()
+            _is_archive_up_to_date(archive) or schedules[name].idle not in ("", _NO_POOL)
+            for name, archive in status.items()
         ):
             await self._reconcile_alert(AlertKind.ARCHIVE_LATE, Severity.WARNING, "")
 
@@ -276,7 +279,7 @@ class ArchiverManager:
         running = self.archivers.get(name)
         if archive.problem:
             return archive.problem
-        if archive.until_s is None and running is not None and running.listing is not None:
+        if archive.until_s is None and running is not None and running.history_and_catalog is not None:
             command = self._collect_destinations()[name].command
             return f"it has no base backup for them; `{command}` creates one"
         return "it does not respond, or is too slow for the WAL"
@@ -293,14 +296,14 @@ class ArchiverManager:
         late = {
             name: self._progress[name].until_s or known.get(name, 0.0)
             for name, archive in status.items()
-            if _is_late(archive) or (name in known and not _is_current(archive))
+            if _is_late(archive) or (name in known and not _is_archive_up_to_date(archive))
         }
         if late != known:
             await try_propose(self._proposer, ReportArchives(self._app, late))
 
     async def _reconcile_alert(self, kind: AlertKind, severity: Severity, message: str) -> None:
         """Raise the database's alert of the given kind, or resolve it if `message` is empty."""
-        problem = Problem(severity, f"app/{self._app}", message) if message else None
+        problem = ObservedProblem(severity, f"app/{self._app}", message) if message else None
         for command in list(reconcile_alert(self._fsm.state, kind, self._app, problem, clock.now_s())):
             await try_propose(self._proposer, command)
 
@@ -309,5 +312,5 @@ def _is_late(archive: ArchiveStatus) -> bool:
     return archive.lag_s is not None and archive.lag_s > MAX_ARCHIVE_LAG_S
 
 
-def _is_current(archive: ArchiveStatus) -> bool:
+def _is_archive_up_to_date(archive: ArchiveStatus) -> bool:
     return archive.until_s is not None and not archive.problem and not _is_late(archive)

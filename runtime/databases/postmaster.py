@@ -17,16 +17,16 @@ import psutil
 import trio
 from msgspec import Struct
 
-from runtime.databases import settings
+from runtime.databases import config_files
 from runtime.engine.base import ContainerState
-from runtime.volumes import browsing
+from runtime.volumes import file_access
 from runtime.volumes.results import PathMissing, PathRefused
 
 _SAME_START_S = 60.0
 _MAX_FILE_BYTES = 1 << 20
 _WAITING = re.compile(r" waiting for [0-9A-F]+/[0-9A-F]+\s*$")
 """The end of the title of a process whose commit waits for a standby."""
-_STANDBY = re.compile(rf"^synchronous_standby_names = '{settings.PREFIX}".encode(), re.MULTILINE)
+_STANDBY = re.compile(rf"^synchronous_standby_names = '{config_files.PREFIX}".encode(), re.MULTILINE)
 _STATUS_LINE = 7
 _GONE = (psutil.Error, OSError, PathMissing, PathRefused)
 
@@ -65,7 +65,7 @@ class Postmaster:
             if is_named or abs(first.create_time() - (container.started_at_s or 0.0)) < _SAME_START_S:
                 self._container = first
 
-    async def find_directory(self) -> Path | None:
+    async def find_data_directory(self) -> Path | None:
         """Return a /proc path to the data directory, as seen with the container's mounts.
 
         Returns None if the server process is not found.
@@ -83,7 +83,7 @@ class Postmaster:
 
     async def release(self) -> None:
         """Comment out `synchronous_standby_names` and reload the server, to unblock commits. Raises OSError."""
-        await trio.to_thread.run_sync(self._release)
+        await trio.to_thread.run_sync(self._clear_standby_names)
 
     def _find_process(self) -> psutil.Process | None:
         if self._process is not None and _is_postmaster(self._process):
@@ -91,7 +91,7 @@ class Postmaster:
         self._process = None
         with suppress(psutil.Error):
             if self._container is not None and self._container.is_running():
-                self._process = next(filter(_is_postmaster, _walk(self._container)), None)
+                self._process = next(filter(_is_postmaster, _walk_process_tree(self._container)), None)
         return self._process
 
     def _read_container_data_path(self) -> str:
@@ -106,21 +106,22 @@ class Postmaster:
         if (process := self._find_process()) is None:
             return None
         try:
-            if _read(process, "postmaster.pid").splitlines()[_STATUS_LINE:][:1] != [b"ready   "]:
+            if _read_data_file(process, "postmaster.pid").splitlines()[_STATUS_LINE:][:1] != [b"ready   "]:
                 return None
             names_receiver = any(
-                _STANDBY.search(_read(process, name)) for name in (settings.HIVEMIND_CONF, settings.AUTO_CONF)
+                _STANDBY.search(_read_data_file(process, name))
+                for name in (config_files.HIVEMIND_CONF, config_files.AUTO_CONF)
             )
             return ObservedServer(names_receiver=names_receiver, waiters=frozenset(_list_waiting_commits(process)))
         except _GONE:
             return None
 
-    def _release(self) -> None:
+    def _clear_standby_names(self) -> None:
         if (process := self._find_process()) is None:
             raise ProcessLookupError("the server has stopped")
         # After ALTER SYSTEM, the second file has the setting too.
-        for name in (settings.HIVEMIND_CONF, settings.AUTO_CONF):
-            with suppress(PathMissing, PathRefused), _open(process, name, os.O_RDWR) as file:
+        for name in (config_files.HIVEMIND_CONF, config_files.AUTO_CONF):
+            with suppress(PathMissing, PathRefused), _open_data_file(process, name, os.O_RDWR) as file:
                 # One byte makes the line a comment, so the file is valid at all times and keeps its owner.
                 for match in _STANDBY.finditer(os.pread(file, _MAX_FILE_BYTES, 0)):
                     os.pwrite(file, b"#", match.start())
@@ -131,7 +132,7 @@ class Postmaster:
             raise OSError(f"the server cannot be signalled: {error}") from error
 
 
-def _walk(first: psutil.Process) -> Iterator[psutil.Process]:
+def _walk_process_tree(first: psutil.Process) -> Iterator[psutil.Process]:
     yield first
     yield from first.children(recursive=True)
 
@@ -141,18 +142,18 @@ def _get_proc_cwd_path(process: psutil.Process) -> Path:
 
 
 @contextmanager
-def _open(process: psutil.Process, name: str, flags: int) -> Iterator[int]:
-    with browsing.open_directory(_get_proc_cwd_path(process), []) as folder:
-        file = browsing.open_regular_file(folder, name, name, flags)
+def _open_data_file(process: psutil.Process, name: str, flags: int) -> Iterator[int]:
+    with file_access.open_directory(_get_proc_cwd_path(process), []) as folder:
+        file = file_access.open_regular_file(folder, name, name, flags)
     try:
         yield file
     finally:
         os.close(file)
 
 
-def _read(process: psutil.Process, name: str) -> bytes:
+def _read_data_file(process: psutil.Process, name: str) -> bytes:
     """Read a file in the data directory. Returns empty bytes if there is no such regular file."""
-    with suppress(PathMissing, PathRefused), _open(process, name, os.O_RDONLY) as file:
+    with suppress(PathMissing, PathRefused), _open_data_file(process, name, os.O_RDONLY) as file:
         return os.pread(file, _MAX_FILE_BYTES, 0)
     return b""
 
@@ -161,7 +162,7 @@ def _is_postmaster(process: psutil.Process) -> bool:
     """Return whether `postmaster.pid` in the process's working directory holds its in-container pid."""
     try:
         pids = re.search(rb"^NSpid:(.*)", Path(f"/proc/{process.pid}/status").read_bytes(), re.MULTILINE)
-        is_owner = pids is not None and pids[1].split()[-1:] == _read(process, "postmaster.pid").split()[:1]
+        is_owner = pids is not None and pids[1].split()[-1:] == _read_data_file(process, "postmaster.pid").split()[:1]
         return is_owner and process.is_running()
     except _GONE:
         return False

@@ -26,25 +26,25 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus import durable
+from consensus import atomic_files
 from consensus.model.app_spec import AppSpec
 from consensus.model.database import WalStream
-from consensus.model.namespace import short
-from consensus.queries.volumes.databases import find_data_group, find_wal_stream, list_volume_databases
-from consensus.store import lookups
+from consensus.model.namespace import strip_namespace
+from consensus.queries.volumes.databases import find_database_volume_group, find_wal_stream, list_volume_databases
+from consensus.store import secondary_indexes
 from consensus.store.state import State
-from runtime.databases import replay
+from runtime.databases import failover_wal
+from runtime.databases.config_files import ROLE
 from runtime.databases.helper_containers import HelperContainers
-from runtime.databases.positions import parse_segment_start
+from runtime.databases.peer_calls import ReceiveRequest, TrimRequest
+from runtime.databases.psql_session import describe_first_error
 from runtime.databases.server import STREAM_SLOTS
-from runtime.databases.services import ReceiveRequest, TrimRequest
-from runtime.databases.session import describe_first_error
-from runtime.databases.settings import ROLE
 from runtime.databases.sync_replication import make_standby_name
+from runtime.databases.wal_positions import parse_segment_start
 from runtime.engine.base import ContainerSpec, Mount
 from runtime.engine.errors import EngineError
 from runtime.trees import remove_tree
-from runtime.volumes.mirrors.lag_clock import measure_age, read_stamp
+from runtime.volumes.mirrors.lag_clock import measure_stamp_age_s, read_stamp
 from runtime.volumes.mirrors.store import MirrorStore, StoredRound
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import PoolUnavailable
@@ -96,7 +96,7 @@ class WalReceivers:
         """For each stream, the time at which its receiver was permanently stopped."""
         self._replayed: set[Path] = set()
 
-    def _lock(self, stream_id: str) -> trio.Lock:
+    def _get_stream_lock(self, stream_id: str) -> trio.Lock:
         return self._locks.setdefault(stream_id, trio.Lock())
 
     def _find_own_stream(self, app: str) -> WalStream | None:
@@ -122,7 +122,7 @@ class WalReceivers:
         if stream is None or stream.id != request.stream or request.task_id not in state.tasks:
             raise VolumeBusy("it does not know this WAL stream")
         database, task = state.databases[request.app], state.tasks[request.task_id]
-        group = find_data_group(state, database)
+        group = find_database_volume_group(state, database)
         assert group is not None
         assert database.data is not None
         if group.failover is not None:
@@ -137,16 +137,16 @@ class WalReceivers:
             directory=database.data.directory,
             segment_bytes=request.segment_bytes,
         )
-        async with self._lock(stream.id):
+        async with self._get_stream_lock(stream.id):
             with _translate_errors():
                 await trio.to_thread.run_sync(self._prepare_folder, stream.id, about, request.resumes)
-                await self._start_and_connect(request, state.resolve_spec(task))
+                await self._start_and_connect(request, state.resolve_task_spec(task))
 
     def _prepare_folder(self, stream_id: str, about: _StreamMetadata, resumes: bool) -> None:
         folder = self._root / stream_id
         # Without its earlier files, a receiver would begin at the end of the WAL.
         if resumes and not (
-            (folder / _METADATA_FILE).exists() and replay.is_unbroken(folder / _SEGMENTS, about.segment_bytes)
+            (folder / _METADATA_FILE).exists() and failover_wal.is_unbroken(folder / _SEGMENTS, about.segment_bytes)
         ):
             raise VolumeNotHere("its received WAL is missing")
         self._root.mkdir(mode=0o700, exist_ok=True)
@@ -154,9 +154,9 @@ class WalReceivers:
             (folder / name).mkdir(parents=True, exist_ok=True)
         (folder / _SOCKET).chmod(0o755)
         os.chown(folder / _SEGMENTS, _NOBODY, _NOBODY)
-        durable.write(folder / _METADATA_FILE, msgspec.json.encode(about))
+        atomic_files.write(folder / _METADATA_FILE, msgspec.json.encode(about))
         for parent in (self._root, self._root.parent):
-            durable.sync_directory(parent)
+            atomic_files.sync_directory(parent)
 
     async def _start_and_connect(self, request: ReceiveRequest, spec: AppSpec) -> None:
         folder = self._root / request.stream
@@ -166,13 +166,13 @@ class WalReceivers:
             if scope.cancelled_caught:
                 raise VolumeError(f"it cannot connect to the server at {request.address}")
             server.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            await _listen(listener, folder / _SOCKET)
+            await _listen_on_postgres_socket(listener, folder / _SOCKET)
             engine_id = await self._helpers.start(
                 _make_helper_key(request.stream), spec, _build_receiver_spec(request, folder)
             )
             with trio.move_on_after(_LOG_IN_S):
                 async with trio.open_nursery() as nursery:
-                    nursery.start_soon(_relay, listener, server)
+                    nursery.start_soon(_spawn_relay_processes, listener, server)
                     problem = await self._wait_until_streaming(engine_id)
                     nursery.cancel_scope.cancel()
                 if not problem:
@@ -190,22 +190,22 @@ class WalReceivers:
                 last = [*last, *(line.text for line in lines)][-3:]
         return " ".join(b" ".join(last).decode(errors="replace").split())[:400] or "`pg_receivewal` has ended"
 
-    async def trim(self, request: TrimRequest) -> None:
+    async def trim_received_wal(self, request: TrimRequest) -> None:
         """Handle the TRIM peer call: delete the received segments that the volume replica already contains."""
 
         def remove_covered() -> None:
             if (about := self._read_stream_metadata().get(request.stream)) is not None:
                 folder = self._root / request.stream / _SEGMENTS
                 # Keep the newest file, because the receiver resumes from it.
-                for segment, file in [*replay.list_segments(folder).items()][:-1]:
+                for segment, file in [*failover_wal.list_segments(folder).items()][:-1]:
                     if parse_segment_start(segment, about.segment_bytes) + about.segment_bytes <= request.position:
                         (folder / file).unlink()
 
-        async with self._lock(request.stream):
+        async with self._get_stream_lock(request.stream):
             with _translate_errors():
                 await trio.to_thread.run_sync(remove_covered)
 
-    async def complete(self, key: str, held: StoredRound, engine_name: str, volume: Path) -> None:
+    async def add_wal_to_copy(self, key: str, held: StoredRound, engine_name: str, volume: Path) -> None:
         """Add the received WAL to a volume copy that is about to be promoted in a failover.
 
         `held` is the last replicated snapshot of the volume. `engine_name` is the new copy, made from that snapshot,
@@ -215,15 +215,17 @@ class WalReceivers:
             folders = await trio.to_thread.run_sync(self._read_stream_metadata)
             folders = {name: about for name, about in folders.items() if (about.key, about.epoch) == (key, held.epoch)}
             for stream_id in folders:
-                async with self._lock(stream_id):
+                async with self._get_stream_lock(stream_id):
                     await self._helpers.remove(_make_helper_key(stream_id))
             await trio.to_thread.run_sync(self._require_confirmed_wal, held.volume, folders)
             # A retried request may arrive after the copy has been promoted.
-            if volume in self._replayed or self._get_state().find(lookups.LIVE_COPIES_BY_ENGINE_NAME, engine_name):
+            if volume in self._replayed or self._get_state().find(
+                secondary_indexes.LIVE_COPIES_BY_ENGINE_NAME, engine_name
+            ):
                 return
             for directory, size in sorted({(about.directory, about.segment_bytes) for about in folders.values()}):
                 paths = [self._root / name / _SEGMENTS for name, each in folders.items() if each.directory == directory]
-                await trio.to_thread.run_sync(replay.add_wal, volume, directory, paths, size)
+                await trio.to_thread.run_sync(failover_wal.add_wal_to_data_directory, volume, directory, paths, size)
             if folders:
                 await trio.to_thread.run_sync(btrfs.sync, volume)
                 self._replayed.add(volume)
@@ -232,17 +234,19 @@ class WalReceivers:
         """Raise VolumeNotHere if an automatic failover relies on WAL that is missing."""
         state = self._get_state()
         for database in list_volume_databases(state, volume):
-            stream, group = self._find_own_stream(database.app), find_data_group(state, database)
+            stream, group = self._find_own_stream(database.app), find_database_volume_group(state, database)
             if stream is None or group is None or group.failover is None or group.failover.ordered:
                 continue
             if stream.is_confirmed and not self._is_gapless(stream, folders):
-                raise VolumeNotHere(f"node {self._node_id} has lost the last commits of database {short(database.app)}")
+                raise VolumeNotHere(
+                    f"node {self._node_id} has lost the last commits of database {strip_namespace(database.app)}"
+                )
 
     def _is_gapless(self, stream: WalStream, folders: dict[str, _StreamMetadata]) -> bool:
         about = folders.get(stream.id)
-        return about is not None and replay.is_unbroken(self._root / stream.id / _SEGMENTS, about.segment_bytes)
+        return about is not None and failover_wal.is_unbroken(self._root / stream.id / _SEGMENTS, about.segment_bytes)
 
-    async def list_complete(self, _: None) -> list[str]:
+    async def list_gapless_databases(self, _: None) -> list[str]:
         """Handle the WHOLE peer call: list the databases whose received WAL on this node has no gaps."""
 
         def find() -> list[str]:
@@ -253,7 +257,7 @@ class WalReceivers:
         with _translate_errors():
             return await trio.to_thread.run_sync(find)
 
-    async def clean(self) -> bool:
+    async def clean_ended_streams(self) -> bool:
         """Stop the receivers of ended streams, and delete their WAL once it is no longer needed.
 
         The local Raft replica must have caught up. Returns True once all ended streams are cleaned up.
@@ -262,11 +266,11 @@ class WalReceivers:
         with _translate_errors():
             for stream_id, about in (await trio.to_thread.run_sync(self._read_stream_metadata)).items():
                 if (stream := self._find_own_stream(about.app)) is None or stream.id != stream_id:
-                    is_done &= await self._retire(stream_id, about)
+                    is_done &= await self._clean_ended_stream(stream_id, about)
         return is_done
 
-    async def _retire(self, stream_id: str, about: _StreamMetadata) -> bool:
-        async with self._lock(stream_id):
+    async def _clean_ended_stream(self, stream_id: str, about: _StreamMetadata) -> bool:
+        async with self._get_stream_lock(stream_id):
             if stream_id not in self._stopped_s:
                 await self._helpers.remove(_make_helper_key(stream_id))
                 self._stopped_s[stream_id] = trio.current_time()
@@ -274,7 +278,11 @@ class WalReceivers:
                 await self._store.open()
             # Until a later sync round arrives, this WAL holds commits that a manual promotion would otherwise lose.
             held, since_stop_s = self._store.get_round(about.key), trio.current_time() - self._stopped_s[stream_id]
-            if held is not None and held.epoch == about.epoch and measure_age(held.since, read_stamp()) >= since_stop_s:
+            if (
+                held is not None
+                and held.epoch == about.epoch
+                and measure_stamp_age_s(held.since, read_stamp()) >= since_stop_s
+            ):
                 return False
             await trio.to_thread.run_sync(remove_tree, self._root / stream_id / _SEGMENTS)
             await trio.to_thread.run_sync(remove_tree, self._root / stream_id)
@@ -313,7 +321,7 @@ def _build_receiver_spec(request: ReceiveRequest, folder: Path) -> ContainerSpec
     )
 
 
-async def _listen(listener: trio.socket.SocketType, folder: Path) -> None:
+async def _listen_on_postgres_socket(listener: trio.socket.SocketType, folder: Path) -> None:
     # The path of a socket has at most 107 bytes, and that of the data directory may be longer.
     descriptor = os.open(folder, os.O_PATH | os.O_DIRECTORY)
     try:
@@ -326,7 +334,7 @@ async def _listen(listener: trio.socket.SocketType, folder: Path) -> None:
     listener.listen(1)
 
 
-async def _relay(listener: trio.socket.SocketType, server: trio.socket.SocketType) -> None:
+async def _spawn_relay_processes(listener: trio.socket.SocketType, server: trio.socket.SocketType) -> None:
     receiver, _ = await listener.accept()
     with receiver:
         for end in (receiver, server):

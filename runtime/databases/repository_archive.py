@@ -10,17 +10,17 @@ from contextlib import asynccontextmanager
 
 from consensus import clock
 from consensus.model.backup_policy import POLICY_ARCHIVE
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.store.state import State
-from runtime.backups.opening import Repositories
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
-from runtime.backups.repository.names import make_wal_owner_prefix
+from runtime.backups.repository.object_names import make_wal_owner_prefix
 from runtime.backups.repository.repository import Repository
-from runtime.backups.repository.wal import WAL, list_snapshots, select_base_backups
-from runtime.databases.archive import ObjectDamaged, WalArchive
-from runtime.databases.catalog import DamageMarker, Entry, parse_entry
-from runtime.volumes.backups.names import BackupName
+from runtime.backups.repository.wal_base_backups import WAL, list_snapshot_consistent_backups, select_base_backups
+from runtime.backups.repository_opener import RepositoryOpener
+from runtime.databases.wal_archive import ObjectDamaged, WalArchive
+from runtime.databases.wal_catalog import DamageMarker, Entry, parse_entry
+from runtime.volumes.backups.naming_and_retention import BackupName
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import ArchiveRefused, BackupMissing, BackupStoreFailed, StoredBackup
@@ -39,7 +39,7 @@ class RepositoryArchive(WalArchive):
         self.owner, self.is_encrypted, self._passphrase = make_wal_owner_prefix(repository.incarnation), True, None
         self._repository = repository
         self._stack = stack
-        self._volume = short(volume)
+        self._volume = strip_namespace(volume)
         self._incarnations = incarnations
 
     async def _list_incarnations(self) -> Sequence[str]:
@@ -64,10 +64,12 @@ class RepositoryArchive(WalArchive):
         return [
             snapshot
             for each in await self._list_incarnations()
-            for snapshot in list_snapshots((await self._repository.list_points(self._stack, each)).points, self._volume)
+            for snapshot in list_snapshot_consistent_backups(
+                (await self._repository.list_points(self._stack, each)).points, self._volume
+            )
         ]
 
-    async def list_backups(self) -> list[BackupName]:
+    async def list_base_backups(self) -> list[BackupName]:
         return select_base_backups(await self._list_snapshots(), clock.now_s(), clock.get_steps())
 
     async def read(self, entry: Entry) -> bytes:
@@ -79,7 +81,7 @@ class RepositoryArchive(WalArchive):
             raise ObjectDamaged(entry, "it cannot be decrypted or read") from error
 
     @asynccontextmanager
-    async def read_backup(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
+    async def read_base_backup(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
         try:
             if (found := next((each for each in await self._list_snapshots() if each[0].id == name), None)) is None:
                 raise BackupMissing(f"there is no recovery point {name}")
@@ -95,7 +97,7 @@ class RepositoryArchive(WalArchive):
             return
         # If a recovery point's manifest is unreadable, its WAL would wrongly appear expired.
         try:
-            await self._repository.list_all_points(self._stack)
+            await self._repository.list_own_points_strictly(self._stack)
         except ObjectLost:
             # Either a backup is about to write that manifest, or the backup's inventory will report the orphan.
             return
@@ -103,12 +105,14 @@ class RepositoryArchive(WalArchive):
 
 
 def open_archive(
-    backups: VolumeBackups, repositories: Repositories, state: State, volume: str, name: str
+    backups: VolumeBackups, repositories: RepositoryOpener, state: State, volume: str, name: str
 ) -> WalArchive:
-    """Open a volume's WAL archive by `name`, one of the names from `list_archives`. Raises StoreError."""
+    """Open a volume's WAL archive by `name`, one of the names from `list_wal_archive_destinations`. Raises
+    StoreError.
+    """
     if name in state.backup_schedules:
         return WalArchive(backups, state.backup_schedules[name])
     if name != POLICY_ARCHIVE or state.cluster is None or volume not in state.volumes:
-        raise StoreError(f"there is no backup schedule {short(name)!r}")
+        raise StoreError(f"there is no backup schedule {strip_namespace(name)!r}")
     incarnations = [*state.cluster.earlier_ids, state.cluster.id]
     return RepositoryArchive(repositories.open(), state.volumes[volume].namespace, volume, incarnations)

@@ -20,33 +20,33 @@ from consensus import clock
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import AppSpec
 from consensus.model.database import DataFacts, ServerImage
-from consensus.model.namespace import format_for_command, short
-from consensus.model.quantity import format_size
+from consensus.model.namespace import format_for_command, strip_namespace
+from consensus.model.sizes_and_durations import format_size
 from consensus.queries.backups.backup_checks import list_damaged_points
-from consensus.queries.backups.stack_backups import get_stack_backup
-from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
-from consensus.queries.volumes.databases import apply_server_image, list_readable_archives, read_server_image
+from consensus.queries.backups.stack_backups import get_stack_backup_state
+from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed
+from consensus.queries.volumes.databases import apply_server_image, list_readable_wal_archives, read_server_image
 from consensus.store.state import State
-from runtime.databases.archive import ObjectDamaged, OpenArchive
 from runtime.databases.archive_inventory import (
     ArchiveInspector,
     ArchiveInventory,
     ScheduleArchive,
-    describe_origin,
+    describe_history_origin,
     describe_time_range,
     format_schedule_problems,
     format_utc_second,
 )
-from runtime.databases.archiver import Archiver
-from runtime.databases.catalog import BaseFacts, Chunk, RestoreChain
-from runtime.databases.histories import TIME_TOLERANCE_S, HistoryChoice, RestorableSpan, choose_history
-from runtime.databases.positions import format_history, format_position, format_segment_name, name_history
-from runtime.databases.services import Ranges, Restored, RestoreRequest, TimeRange
-from runtime.databases.workbench import ROOT, Workbench, get_helper_path
+from runtime.databases.history_selection import TIME_TOLERANCE_S, HistoryChoice, RestorableSpan, choose_history
+from runtime.databases.peer_calls import Ranges, Restored, RestoreRequest, TimeRange
+from runtime.databases.wal_archive import ObjectDamaged, OpenArchive
+from runtime.databases.wal_archiver import WalArchiver
+from runtime.databases.wal_catalog import BaseFacts, Chunk, RestoreChain
+from runtime.databases.wal_positions import format_position, format_segment_name, format_timeline_history, name_history
+from runtime.databases.workbench import ROOT, Workbench, get_path_in_helper_container
 from runtime.node import disks
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.data import VolumeData
-from runtime.volumes.disk_errors import disk_errors
+from runtime.volumes.disk_errors import translate_disk_errors
 from runtime.volumes.results import (
     ArchiveRefused,
     BackupMissing,
@@ -90,7 +90,7 @@ class Restorer:
         open_archive: OpenArchive,
         data: VolumeData,
         workbench: Workbench,
-        find_archivers: Callable[[str], Mapping[str, Archiver]],
+        find_archivers: Callable[[str], Mapping[str, WalArchiver]],
     ) -> None:
         self._get_state = get_state
         self._data = data
@@ -101,28 +101,28 @@ class Restorer:
     def _find_data(self, app: str) -> DataFacts:
         database = self._get_state().databases.get(app)
         if database is None or database.data is None:
-            raise BackupMissing(f"database {short(app)!r} has not run yet, so its volume is not known")
+            raise BackupMissing(f"database {strip_namespace(app)!r} has not run yet, so its volume is not known")
         return database.data
 
     async def _inspect_archives(self, app: str, *, is_fresh: bool, schedule: str = "") -> ArchiveInventory:
         state, data = self._get_state(), self._find_data(app)
         volume = state.volumes[data.volume]
         live = find_live_copy(state, volume.name, volume.node_id)
-        return await self._surveyor.survey(
+        return await self._surveyor.take_inventory(
             volume.name,
-            [name for name in list_readable_archives(state, data) if schedule in ("", name)],
+            [name for name in list_readable_wal_archives(state, data) if schedule in ("", name)],
             self._find_archivers(app),
             namespace=volume.namespace,
             line=None if live is None else live.line,
             is_fresh=is_fresh,
-            damaged_points=list_damaged_points(get_stack_backup(state, volume.namespace)),
+            damaged_points=list_damaged_points(get_stack_backup_state(state, volume.namespace)),
         )
 
     def _choose_history(self, app: str, spans: Sequence[RestorableSpan]) -> HistoryChoice | None:
         state = self._get_state()
         volume = state.volumes[self._find_data(app).volume]
         live = find_live_copy(state, volume.name, volume.node_id)
-        has_data = live is not None and live.status == "present" and not is_lost_or_removed(state, live.node_id)
+        has_data = live is not None and live.status == "present" and not is_node_lost_or_removed(state, live.node_id)
         return choose_history(spans, has_data=has_data, now_s=clock.now_s())
 
     async def _choose_latest_history(self, app: str, survey: ArchiveInventory) -> HistoryChoice | None:
@@ -158,10 +158,10 @@ class Restorer:
         reachable_ms = 0
         while candidate := await trio.to_thread.run_sync(next, candidates, None):
             source, chain = candidate
-            chunks = chain.cut(math.inf if request.at_s is None else request.at_s)
+            chunks = chain.list_chunks_until(math.inf if request.at_s is None else request.at_s)
             if failures.count(source.schedule) == _MAX_FAILURES:
                 continue
-            if request.at_s is None and chain.seconds[1] < newest.last_s - TIME_TOLERANCE_S:
+            if request.at_s is None and chain.restorable_range_s[1] < newest.last_s - TIME_TOLERANCE_S:
                 reachable_ms = max(reachable_ms, _find_last_restorable_ms(source, chain, unreadable))
                 continue
             if any((source.schedule, chunk) in unreadable for chunk in chunks):
@@ -170,14 +170,14 @@ class Restorer:
             try:
                 restored = await self._restore_chain(request, source, chain, chunks)
             except AttemptFailed as failure:
-                problems.append(f"schedule {short(source.schedule)}: {failure}")
+                problems.append(f"schedule {strip_namespace(source.schedule)}: {failure}")
                 if failure.chunk is not None:
                     unreadable.add((source.schedule, failure.chunk))
                     reachable_ms = max(reachable_ms, _find_last_restorable_ms(source, chain, unreadable))
                 if not failure.is_damage:
                     failures.append(source.schedule)
                 continue
-            used = f"{chain.backup} of schedule {short(source.schedule)} was used instead"
+            used = f"{chain.backup} of schedule {strip_namespace(source.schedule)} was used instead"
             warnings += [f"{problem}; {used}" for problem in problems]
             if request.dry_run and chain.backup in survey.damaged_points:
                 # A dry run does not read the base backup, so it cannot tell whether the damage is in this volume.
@@ -185,10 +185,10 @@ class Restorer:
             if request.at_s is None:
                 gaps = await trio.to_thread.run_sync(source.catalog.list_gaps, chain.base.history)
                 later = (each for each in gaps if each.after_ms >= chain.until_ms)
-                warnings += [f"schedule {short(source.schedule)}: {each.describe()}" for each in later]
+                warnings += [f"schedule {strip_namespace(source.schedule)}: {each.describe()}" for each in later]
             until_s, history = chain.until_ms / 1000, newest.history.id
             return replace(
-                restored, until_s=until_s, history=history, origin=describe_origin(newest), warnings=warnings
+                restored, until_s=until_s, history=history, origin=describe_history_origin(newest), warnings=warnings
             )
         message = "; ".join(problems[:_MAX_LISTED])
         if reachable_ms:
@@ -238,11 +238,11 @@ class Restorer:
     ) -> Restored:
         """Restore one base backup into a new volume copy and replay `chunks`. Raises AttemptFailed or VolumeError."""
         try:
-            facts = await source.archive.read_facts(chain.base)
+            facts = await source.archive.read_base_facts(chain.base)
         except StoreError as error:
             raise AttemptFailed(str(error), is_damage=isinstance(error, ObjectDamaged)) from error
         data, at_s = self._find_data(request.app), request.at_s
-        spec, image = self._choose_image(request.app, data, facts)
+        spec, image = self._choose_image_for_base_backup(request.app, data, facts)
         restored = Restored(
             schedule=source.schedule, backup=chain.backup, directory=facts.directory, major=facts.major, image=image
         )
@@ -253,19 +253,24 @@ class Restorer:
             )
         if request.dry_run:
             return restored
-        async with self._workbench.make_folder() as work, self._data.drafting(request.into, data.volume) as copy:
+        async with (
+            self._workbench.make_work_directory() as work,
+            self._data.create_draft_copy(request.into, data.volume) as copy,
+        ):
             timeline = await fetch_wal(source, chunks, facts.segment_bytes, work / "wal")
             try:
-                async with source.archive.read_backup(chain.backup) as pieces:
+                async with source.archive.read_base_backup(chain.backup) as pieces:
                     await self._data.unpack(request.into, copy, pieces)
             except ArchiveRefused as error:
                 raise AttemptFailed(f"{chain.backup} is damaged: {error}", is_damage=True) from error
             except (BackupMissing, BackupStoreFailed) as error:
                 raise AttemptFailed(f"{chain.backup} cannot be read: {error}", is_damage=False) from error
-            await recover(self._workbench, spec, copy.name, work, chain, facts, timeline, at_s)
+            await replay_wal_on_copy(self._workbench, spec, copy.name, work, chain, facts, timeline, at_s)
         return replace(restored, engine_name=copy.name)
 
-    def _choose_image(self, name: str, data: DataFacts, facts: BaseFacts) -> tuple[AppSpec, ServerImage | None]:
+    def _choose_image_for_base_backup(
+        self, name: str, data: DataFacts, facts: BaseFacts
+    ) -> tuple[AppSpec, ServerImage | None]:
         """Return an app spec whose image can open the base backup, and that image if it is not the current one."""
         state = self._get_state()
         app = state.apps[name]
@@ -337,7 +342,7 @@ def _find_last_restorable_ms(source: ScheduleArchive, chain: RestoreChain, unrea
         if (source.schedule, chunk) in unreadable:
             break
         reach_ms = until_ms
-    return reach_ms if reach_ms // 1000 >= chain.seconds[0] else 0
+    return reach_ms if reach_ms // 1000 >= chain.restorable_range_s[0] else 0
 
 
 def _format_restore_command(request: RestoreRequest, survey: ArchiveInventory, to: str, span: RestorableSpan) -> str:
@@ -366,7 +371,7 @@ def _make_not_restorable_error(survey: ArchiveInventory, problem: str) -> Backup
 def _make_ambiguity_error(request: RestoreRequest, survey: ArchiveInventory, doubt: str) -> BackupMissing:
     ends = {each.history.id: each for each in sorted(survey.spans, key=lambda each: each.last_s) if not each.is_locked}
     ways = [
-        f"`{_format_restore_command(request, survey, 'latest', span)}` restores {describe_origin(span)} up to"
+        f"`{_format_restore_command(request, survey, 'latest', span)}` restores {describe_history_origin(span)} up to"
         f" {format_utc_second(span.last_s)}"
         for span in sorted(ends.values(), key=lambda each: each.last_s)[-_MAX_LISTED:]
     ]
@@ -375,7 +380,7 @@ def _make_ambiguity_error(request: RestoreRequest, survey: ArchiveInventory, dou
     )
 
 
-async def recover(
+async def replay_wal_on_copy(
     workbench: Workbench,
     spec: AppSpec,
     engine_name: str,
@@ -386,13 +391,13 @@ async def recover(
     at_s: float | None = None,
 ) -> None:
     """Replay the WAL in `work` on a copy of the base backup. Raises AttemptFailed and VolumeError."""
-    variables = {"DATA": get_helper_path(facts.directory), "PRELOADED": facts.preloaded}
+    variables = {"DATA": get_path_in_helper_container(facts.directory), "PRELOADED": facts.preloaded}
     async with workbench.open(spec, engine_name, work, **variables) as bench:
         target = _format_recovery_target(at_s) if at_s is not None and at_s * 1000 <= chain.until_ms else ""
         try:
-            owner = (await bench.run("print_owner", ROOT)).strip()
+            owner = (await bench.run_script_function("print_owner", ROOT)).strip()
             start = format_position(chain.base.end)
-            await bench.run("recover", owner, TIMELINE=str(timeline), TARGET=target, START=start)
+            await bench.run_script_function("recover", owner, TIMELINE=str(timeline), TARGET=target, START=start)
         except DatabaseFailed as error:
             raise AttemptFailed(f"{chain.backup} cannot be recovered: {error}", is_damage=False) from error
 
@@ -406,15 +411,15 @@ async def fetch_wal(source: ScheduleArchive, chunks: Sequence[Chunk], segment_by
     timeline, waiting, failures = chunks[-1].timeline, iter(chunks), list[Exception]()
 
     def prepare() -> None:
-        if (free_bytes := disks.measure(folder.parent).free) < needed_bytes + _SPARE_BYTES:
+        if (free_bytes := disks.measure_disk(folder.parent).free) < needed_bytes + _SPARE_BYTES:
             raise VolumeStorageFull(
                 f"the WAL since the base backup needs {format_size(needed_bytes)} in the node's data directory, which"
                 f" has {format_size(free_bytes)} free"
             )
         folder.mkdir()
         folder.chmod(0o755)
-        if forks := source.catalog.list_forks(chunks[-1].history, timeline):
-            _write_at(folder / name_history(timeline), 0, format_history(forks).encode(), None)
+        if forks := source.catalog.list_timeline_ancestry(chunks[-1].history, timeline):
+            _write_at(folder / name_history(timeline), 0, format_timeline_history(forks).encode(), None)
 
     async def fetch() -> None:
         for chunk in waiting:
@@ -429,7 +434,7 @@ async def fetch_wal(source: ScheduleArchive, chunks: Sequence[Chunk], segment_by
                 nursery.cancel_scope.cancel()
                 return
 
-    with disk_errors("the restored WAL"):
+    with translate_disk_errors("the restored WAL"):
         await trio.to_thread.run_sync(prepare)
         async with trio.open_nursery() as nursery:
             for _ in range(_PARALLEL_READS):

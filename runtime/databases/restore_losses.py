@@ -14,8 +14,8 @@ import structlog
 import trio
 from msgspec import Struct
 
-from runtime.databases.session import QueryFailed, Session, SessionLost, describe_first_error
-from runtime.databases.settings import PREFIX
+from runtime.databases.config_files import PREFIX
+from runtime.databases.psql_session import QueryFailed, Session, SessionLost, describe_first_error
 
 log = structlog.get_logger()
 
@@ -37,7 +37,7 @@ class AffectedObjects(Struct, frozen=True):
     unlogged: list[str]
 
 
-def describe_losses(found: AffectedObjects, *, replaces: bool) -> list[str]:
+def describe_restore_losses(found: AffectedObjects, *, replaces: bool) -> list[str]:
     """Return the warnings for a restore. Has no side effects.
 
     A restore that does not replace the live database leaves its slots and subscriptions unaffected.
@@ -83,4 +83,4 @@ async def list_losses(
             log.info("restore_losses_not_listed", reason=describe_first_error(errors))
     if found is None:
         return [_UNKNOWN] if replaces else []
-    return describe_losses(found, replaces=replaces)
+    return describe_restore_losses(found, replaces=replaces)

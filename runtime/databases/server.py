@@ -21,11 +21,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.database import MIN_POSTGRES_MAJOR
-from runtime.databases import preconditions, settings
-from runtime.databases.positions import Timeline, format_position, name_history, parse_history
-from runtime.databases.preconditions import Configuration, SyncCommitOverride
-from runtime.databases.session import QueryFailed, Session, SessionLost, describe_first_error, quote
-from runtime.databases.settings import PREFIX, ROLE
+from runtime.databases import config_files, required_settings
+from runtime.databases.config_files import PREFIX, ROLE
+from runtime.databases.psql_session import QueryFailed, Session, SessionLost, describe_first_error, quote
+from runtime.databases.required_settings import Configuration, SyncCommitOverride
+from runtime.databases.wal_positions import Timeline, format_position, name_history, parse_timeline_history
 
 T = TypeVar("T")
 STREAM_SLOTS = f"{PREFIX}stream_"
@@ -41,7 +41,7 @@ _FACTS = """
     (SELECT rolname FROM pg_roles WHERE oid = 10) AS superuser,
     (SELECT system_identifier::text FROM pg_control_system()) AS system,
     (SELECT bytes_per_wal_segment FROM pg_control_init()) AS segment_bytes"""
-_NAMES = f"ANY ('{{{','.join(preconditions.NAMES)}}}')"
+_NAMES = f"ANY ('{{{','.join(required_settings.NAMES)}}}')"
 _CONFIGURATION = f"""(WITH files AS MATERIALIZED (SELECT * FROM pg_file_settings) SELECT to_json(one) FROM (SELECT
     (SELECT json_object_agg(name, json_build_object('value', reset_val, 'source', source))
         FROM pg_settings WHERE name = {_NAMES}) AS running,
@@ -66,7 +66,7 @@ _OBSERVATION = f"""
     ARRAY(SELECT {_WAITER} FROM {_WAITERS}) AS waiters,
     {_FLUSHED} AS position,
     current_setting('synchronous_standby_names') AS standby,
-    position('{settings.MARKER_DIRECTORY}'::bytea IN pg_read_binary_file('{settings.AUTO_CONF}')) > 0 AS is_included,
+    position('{config_files.MARKER_DIRECTORY}'::bytea IN pg_read_binary_file('{config_files.AUTO_CONF}')) > 0 AS is_included,
     {_CONFIGURATION} AS configuration"""
 
 
@@ -143,7 +143,7 @@ class WalClockReading(Struct, frozen=True, kw_only=True):
     inserted: int
 
 
-def explain_unsupported(facts: ServerFacts) -> str:
+def explain_unsupported_server(facts: ServerFacts) -> str:
     """Return why the server supports neither a synchronous standby nor WAL archiving, or "" if it does."""
     if facts.major < MIN_POSTGRES_MAJOR:
         return f"it is PostgreSQL {facts.major}, and this needs version {MIN_POSTGRES_MAJOR} or later"
@@ -172,7 +172,7 @@ class Server:
     `open_other` opens an additional session for long-running statements.
 
     Attributes:
-        configuration: the server's configuration as of the last `observe`.
+        configuration: the server's configuration as of the last `observe_replication`.
     """
 
     def __init__(
@@ -192,15 +192,15 @@ class Server:
     def busy_s(self) -> float:
         return self._session.busy_s
 
-    async def prepare(self) -> None:
+    async def prepare_session_and_settings(self) -> None:
         """Set up the session and the server's settings, as the other methods require."""
         # This session's own commits must go through while those of clients wait.
         await self._session.ask("SET synchronous_commit = local")
-        await self._run_program("[ ! -L pg_wal ]", "its pg_wal is outside of the data directory")
+        await self._run_shell_on_server("[ ! -L pg_wal ]", "its pg_wal is outside of the data directory")
         await self._include_hivemind_conf()
-        await self.observe("")
+        await self.observe_replication("")
 
-    async def test_login(self) -> str:
+    async def explain_login_failure(self) -> str:
         """Return why a new session fails, as it would after a restart; "" if it works. Raises nothing."""
         problem = ""
         try:
@@ -213,8 +213,10 @@ class Server:
     async def release(self) -> None:
         """Remove the settings, files, replication slots and role that this class added to the server."""
         await self._session.ask("SET synchronous_commit = local")
-        await self._write(settings.AUTO_CONF, settings.strip_auto_conf(await self._read(settings.AUTO_CONF)))
-        await self._run_program(f"rm -f {settings.HIVEMIND_CONF}", "a file cannot be removed")
+        await self._replace_file(
+            config_files.AUTO_CONF, config_files.strip_auto_conf(await self._read_text_file(config_files.AUTO_CONF))
+        )
+        await self._run_shell_on_server(f"rm -f {config_files.HIVEMIND_CONF}", "a file cannot be removed")
         await self._session.ask("SELECT pg_reload_conf()")
         await self.drop_slots(PREFIX)
         await self._session.ask(f"DROP ROLE IF EXISTS {ROLE}")
@@ -222,14 +224,14 @@ class Server:
     # -- files
 
     async def _include_hivemind_conf(self) -> None:
-        before = await self._read(settings.AUTO_CONF)
+        before = await self._read_text_file(config_files.AUTO_CONF)
         own_limit = await self._session.ask(
             "SELECT setting FROM pg_file_settings WHERE lower(name) = 'max_slot_wal_keep_size'"
-            f" AND setting NOT IN ('-1', '{settings.MAX_SLOT_WAL_MIB}MB')"
+            f" AND setting NOT IN ('-1', '{config_files.MAX_SLOT_WAL_MIB}MB')"
         )
-        after = settings.render_auto_conf(before, self.facts.data_directory, limits_slots=not own_limit)
+        after = config_files.render_auto_conf(before, self.facts.data_directory, limits_slots=not own_limit)
         if after != before:
-            await self._write(settings.AUTO_CONF, after, replaces=before)
+            await self._replace_file(config_files.AUTO_CONF, after, replaces=before)
         await self._session.ask("SELECT pg_reload_conf()")
 
     async def read_file(self, path: str, start: int, size: int) -> bytes:
@@ -240,19 +242,19 @@ class Server:
         except binascii.Error as error:
             raise QueryFailed(f"unexpected response: {error}") from error
 
-    async def _read(self, path: str) -> str:
+    async def _read_text_file(self, path: str) -> str:
         return (await self.read_file(path, 0, 1 << 20)).decode(errors="surrogateescape")
 
-    async def _write(self, name: str, text: str, *, replaces: str | None = None) -> None:
+    async def _replace_file(self, name: str, text: str, *, replaces: str | None = None) -> None:
         """Durably replace a file in the data directory. If `replaces` is given, the file must still have that text."""
         move = f"mv {name}.new {name}"
         if replaces is not None:
-            # An ALTER SYSTEM may have come since the file was read. The next `observe` then tries again.
+            # An ALTER SYSTEM may have come since the file was read. The next `observe_replication` then tries again.
             move = f'if [ "$({_render_echo(replaces)})" = "$(cat {name})" ]; then {move}; else rm {name}.new; fi'
         script = f"{_render_echo(text)} >{name}.new && sync {name}.new && {move} && sync ."
-        await self._run_program(script, f"its file {name} cannot be written")
+        await self._run_shell_on_server(script, f"its file {name} cannot be written")
 
-    async def _run_program(self, script: str, problem: str) -> None:
+    async def _run_shell_on_server(self, script: str, problem: str) -> None:
         try:
             await self._session.ask(f"COPY (SELECT WHERE false) TO PROGRAM {quote(script)}")
         except QueryFailed as error:
@@ -260,7 +262,7 @@ class Server:
 
     # -- synchronous replication
 
-    async def observe(self, standby: str) -> ReplicationProgress:
+    async def observe_replication(self, standby: str) -> ReplicationProgress:
         """Return the progress of the server, and of the receiver with the name `standby`."""
         receiver = f"""(SELECT to_json(one) FROM (
             SELECT state = 'streaming' AS is_streaming, sync_state = 'sync' AS is_synchronous,
@@ -270,7 +272,7 @@ class Server:
         seen = await _select_as_struct(self._session, f"{_OBSERVATION}, {receiver}", _Observation)
         if not seen.is_included:
             await self._include_hivemind_conf()
-        # `prepare` has masked the source of this setting, but not its initial value.
+        # `prepare_session_and_settings` has masked the source of this setting, but not its initial value.
         running = seen.configuration.running
         level = replace(running["synchronous_commit"], source=self.facts.commit_source)
         self.configuration = found = replace(seen.configuration, running={**running, "synchronous_commit": level})
@@ -280,7 +282,7 @@ class Server:
             standby=seen.standby,
             receiver=seen.receiver,
             waiters=seen.waiters,
-            obstacle=preconditions.explain_standby_blocker(found) or lingering,
+            obstacle=required_settings.explain_standby_blocker(found) or lingering,
             reload_error=found.reload_error,
         )
 
@@ -309,7 +311,7 @@ class Server:
                 del self._overrides[override]
         return problem
 
-    async def acknowledge(self, waiters: Collection[str]) -> None:
+    async def cancel_commit_waits(self, waiters: Collection[str]) -> None:
         """Stop the commits in `waiters` from waiting for the standby.
 
         The commits succeed, and their clients get a warning.
@@ -317,12 +319,12 @@ class Server:
         keys = ", ".join(map(quote, waiters))
         await self._session.ask(f"SELECT pg_cancel_backend(pid) FROM {_WAITERS} AND {_WAITER} IN ({keys})")
 
-    async def require(self, standby: str) -> None:
+    async def set_sync_standby(self, standby: str) -> None:
         """Set the synchronous standby that commits wait for, and persist the setting. "" means none."""
-        await self._write(settings.HIVEMIND_CONF, settings.render_hivemind_conf(standby))
+        await self._replace_file(config_files.HIVEMIND_CONF, config_files.render_hivemind_conf(standby))
         await self._include_hivemind_conf()
 
-    async def settle(self) -> None:
+    async def wait_for_standby_setting(self) -> None:
         """Wait until the last change of the synchronous standby applies to all future commits."""
         # Sessions learn of the setting from the checkpointer, which reads it before it begins a checkpoint.
         try:
@@ -332,7 +334,7 @@ class Server:
             # The main session may still work, and WAL archiving with it.
             raise QueryFailed(f"Hivemind cannot log in: {describe_first_error(errors)}") from errors
 
-    async def admit(self, stream_id: str) -> str:
+    async def set_up_receiver_access(self, stream_id: str) -> str:
         """Set up the role, HBA rule and replication slot for a stream's receiver, and return its new password."""
         password, slot = secrets.token_hex(24), f"{STREAM_SLOTS}{stream_id}"
         verb = "ALTER" if await self._session.ask(f"SELECT 1 FROM pg_roles WHERE rolname = '{ROLE}'") else "CREATE"
@@ -340,9 +342,11 @@ class Server:
         options = f"LOGIN REPLICATION CONNECTION LIMIT -1 VALID UNTIL 'infinity' PASSWORD '{password}'"
         await self._session.ask(f"{verb} ROLE {ROLE} {options}")
         hba = (await self._session.ask("SHOW hba_file")).decode(errors="replace")
-        if settings.HBA_LINE.split() not in map(str.split, (await self._read(hba)).splitlines()):
-            script = f"printf '\\n%s\\n' '{settings.HBA_LINE}' >>{shlex.quote(hba)}"
-            await self._run_program(script, f"its file {hba} cannot be written, and lacks `{settings.HBA_LINE}`")
+        if config_files.HBA_LINE.split() not in map(str.split, (await self._read_text_file(hba)).splitlines()):
+            script = f"printf '\\n%s\\n' '{config_files.HBA_LINE}' >>{shlex.quote(hba)}"
+            await self._run_shell_on_server(
+                script, f"its file {hba} cannot be written, and lacks `{config_files.HBA_LINE}`"
+            )
             await self._session.ask("SELECT pg_reload_conf()")
         await self.drop_slots(STREAM_SLOTS, kept=[slot])
         if await self._read_slot_position(slot) is None:
@@ -350,7 +354,7 @@ class Server:
         await self._terminate_slot_users(f"slot_name = '{slot}'")
         return password
 
-    async def dismiss(self) -> None:
+    async def disconnect_receivers(self) -> None:
         """Disconnect all WAL receivers and drop their replication slots."""
         await self.drop_slots(STREAM_SLOTS)
 
@@ -415,7 +419,7 @@ class Server:
         async with self._open_other() as other:
             return int(await other.ask("SELECT sum(pg_database_size(oid))::bigint FROM pg_database"))
 
-    async def has_tables(self) -> bool:
+    async def has_user_tables(self) -> bool:
         """Return whether any database has a user table. The files that `initdb` creates are numbered below 16384."""
         files = "pg_database, pg_ls_dir('base/' || oid, true, false) AS file"
         return bool(
@@ -426,6 +430,8 @@ class Server:
         """Return the present timeline and its ancestors, oldest first."""
         try:
             current = int((await self._session.ask("SELECT pg_walfile_name(pg_current_wal_lsn())"))[:8], 16)
-            return parse_history("" if current == 1 else await self._read(f"pg_wal/{name_history(current)}"), current)
+            return parse_timeline_history(
+                "" if current == 1 else await self._read_text_file(f"pg_wal/{name_history(current)}"), current
+            )
         except ValueError as error:
             raise QueryFailed(f"the history of its timeline cannot be read: {error}") from error

@@ -27,17 +27,16 @@ from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
-from runtime.databases.archive import OpenArchive
 from runtime.databases.archiving import ArchiverManager
 from runtime.databases.commit_alerts import CommitAlerts
-from runtime.databases.fallback import FallbackCause, SyncReplicationFallback
-from runtime.databases.layout import explain_data_outside_volume
+from runtime.databases.config_files import PREFIX
+from runtime.databases.data_directory_check import explain_data_outside_volume
+from runtime.databases.major_version_check import map_container_path_to_volume
+from runtime.databases.peer_calls import RECEIVE, TRIM, ReceiveRequest, ServerStatus, TrimRequest
 from runtime.databases.postmaster import Postmaster
-from runtime.databases.preconditions import explain_incomplete_snapshot, explain_no_slots
-from runtime.databases.server import Server, ServerFacts, explain_unsupported, read_server_facts
-from runtime.databases.services import RECEIVE, TRIM, ReceiveRequest, ServerStatus, TrimRequest
-from runtime.databases.session import QueryFailed, SessionLost, describe_first_error, open_session
-from runtime.databases.settings import PREFIX
+from runtime.databases.psql_session import QueryFailed, SessionLost, describe_first_error, open_session
+from runtime.databases.required_settings import explain_incomplete_snapshot, explain_replication_slot_blocker
+from runtime.databases.server import Server, ServerFacts, explain_unsupported_server, read_server_facts
 from runtime.databases.sync_replication import (
     STALL_S,
     StreamRecordDeps,
@@ -45,10 +44,11 @@ from runtime.databases.sync_replication import (
     SyncReplicationDeps,
     SyncRoundSender,
 )
-from runtime.databases.versions import locate_in_volume
+from runtime.databases.sync_replication_fallback import FallbackCause, SyncReplicationFallback
+from runtime.databases.wal_archive import OpenArchive
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
 from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
@@ -68,7 +68,7 @@ class SupervisorDeps(Struct, frozen=True, kw_only=True):
 
     fsm: StateMachine
     proposer: Proposer
-    nodes: Nodes
+    nodes: NodeRpc
     engine: Engine
     open_archive: OpenArchive
     find_link: Callable[[str, int, str], SyncRoundSender | None]
@@ -132,8 +132,8 @@ class ServerSupervisor:
         """
         async with trio.open_nursery() as nursery:
             if self._spec.database is not None:
-                nursery.start_soon(self._maintain_alerts)
-                nursery.start_soon(self.archiving.run_alert_loop)
+                nursery.start_soon(self._run_commit_alerts_loop)
+                nursery.start_soon(self.archiving.run_late_archive_alerts)
             nursery.start_soon(self._run_fallback_loop)
             pauses = Backoff(first_s=0.25, last_s=15.0)
             while True:
@@ -142,8 +142,8 @@ class ServerSupervisor:
                     break
                 if trio.current_time() - began_s > 15.0:
                     pauses.reset()
-                await self._fall_back()
-                await trio.sleep(pauses.next_s())
+                await self._run_fallback_step()
+                await trio.sleep(pauses.next_delay_s())
             nursery.cancel_scope.cancel()
 
     async def _try_to_supervise(self) -> bool:
@@ -183,16 +183,16 @@ class ServerSupervisor:
             facts = await read_server_facts(session)
             server = Server(session, facts, connect)
             if self._spec.database is None:
-                await self._release(server)
+                await self._stop_managing_server(server)
                 return
             data = await self._report_data_facts(facts)
-            if unsupported := explain_unsupported(facts):
+            if unsupported := explain_unsupported_server(facts):
                 raise _Postponed(unsupported)
-            seen = await self._postmaster.find_directory()
-            if seen is not None and (misplaced := await self._explain_misplaced_data(seen, data)):
+            seen = await self._postmaster.find_data_directory()
+            if seen is not None and (misplaced := await self._explain_data_outside_volume(seen, data)):
                 await self._drop_slots_and_fail(server, misplaced)
-            await server.prepare()
-            await self._check(server)
+            await server.prepare_session_and_settings()
+            await self._check_configuration(server)
             async with self._turn:
                 deps = self._make_replication_deps(facts, _UNSEEN if seen is None else "")
                 self._confirmation, self._server = SyncReplication(self._app, server, deps), server
@@ -223,7 +223,7 @@ class ServerSupervisor:
             except EngineError as error:
                 raise SessionLost(str(error)) from error
 
-    async def _explain_misplaced_data(self, seen: Path, data: DataFacts) -> str:
+    async def _explain_data_outside_volume(self, seen: Path, data: DataFacts) -> str:
         if not is_in_pool(self._deps.fsm.state, data.volume):
             return ""
         volume = await self._deps.locate_volume(data.volume)
@@ -232,8 +232,8 @@ class ServerSupervisor:
         except OSError as error:
             raise VolumeError(f"its data directory cannot be examined: {error}") from error
 
-    async def _check(self, server: Server) -> None:
-        if problem := explain_no_slots(server.configuration):
+    async def _check_configuration(self, server: Server) -> None:
+        if problem := explain_replication_slot_blocker(server.configuration):
             await self._drop_slots_and_fail(server, problem)
         # Archivers continue with incomplete base backups, and report this problem.
         self._problem = explain_incomplete_snapshot(server.configuration)
@@ -241,7 +241,7 @@ class ServerSupervisor:
     async def _check_configuration_loop(self, server: Server) -> None:
         while True:
             await trio.sleep(_TICK_S)
-            await self._check(server)
+            await self._check_configuration(server)
 
     async def _drop_slots_and_fail(self, server: Server, problem: str) -> None:
         """Drop Hivemind's replication slots and raise `_Unfit`.
@@ -256,7 +256,7 @@ class ServerSupervisor:
         while True:
             await trio.sleep(_LOGIN_AGAIN_S if failure and not self._login_problem else LOGIN_TEST_S)
             # A single failure may be due to a connection spike or a server shutdown.
-            earlier, failure = failure, await server.test_login()
+            earlier, failure = failure, await server.explain_login_failure()
             self._login_problem = earlier and failure
 
     # -- while `SyncReplication` is not running
@@ -276,21 +276,23 @@ class ServerSupervisor:
             if self._server is not None and self._server.busy_s > STALL_S:
                 # The statement may wait for a lock that a blocked commit holds.
                 seen = await self._postmaster.inspect()
-                self._fallback.waiters.note(() if seen is None else seen.waiters)
-                if self._fallback.waiters.longest_s > STALL_S:
+                self._fallback.waiters.record_waiting(() if seen is None else seen.waiters)
+                if self._fallback.waiters.longest_wait_s > STALL_S:
                     self._attempt.cancel()
             elif self._server is not None:
-                self._fallback.waiters.note(())
-            await self._fall_back()
+                self._fallback.waiters.record_waiting(())
+            await self._run_fallback_step()
 
-    async def _fall_back(self) -> None:
+    async def _run_fallback_step(self) -> None:
         async with self._turn:
             if self._confirmation is None:
-                await self._fallback.step(self._cause, _NO_LOGIN if self._problem == _STARTING else self._problem)
+                await self._fallback.poll_and_unblock_commits(
+                    self._cause, _NO_LOGIN if self._problem == _STARTING else self._problem
+                )
 
     # -- the cluster's record of the data
 
-    async def _release(self, server: Server) -> None:
+    async def _stop_managing_server(self, server: Server) -> None:
         fsm = self._deps.fsm
         # Until the deployment finishes, it may roll back to a spec with `database`.
         await fsm.watch.wait_until(lambda: (app := fsm.state.apps.get(self._app)) is None or not app.spec.database)
@@ -301,8 +303,8 @@ class ServerSupervisor:
 
     def _build_data_facts(self, facts: ServerFacts) -> DataFacts:
         state = self._deps.fsm.state
-        spec = state.resolve_spec(self._task) if self._task.id in state.tasks else self._spec
-        name, directory = locate_in_volume(spec, facts.data_directory) or ("", "")
+        spec = state.resolve_task_spec(self._task) if self._task.id in state.tasks else self._spec
+        name, directory = map_container_path_to_volume(spec, facts.data_directory) or ("", "")
         if (copy := find_live_copy(state, name, self._deps.nodes.node_id)) is None:
             raise _Unfit(f"its data directory {facts.data_directory} is not in a local volume")
         return DataFacts(
@@ -351,13 +353,13 @@ class ServerSupervisor:
 
     # -- alerts
 
-    async def _maintain_alerts(self) -> None:
+    async def _run_commit_alerts_loop(self) -> None:
         alerts = CommitAlerts(self._app, self._record)
         while True:
             await trio.sleep(_TICK_S)
             confirmation, fallback = self._confirmation, self._fallback
             is_current = self._server is not None and self._server.busy_s <= STALL_S
-            blocked_s = (confirmation.waiters if confirmation and is_current else fallback.waiters).longest_s
+            blocked_s = (confirmation.waiters if confirmation and is_current else fallback.waiters).longest_wait_s
             # On first boot, the image's temporary server accepts no login while it creates the first database.
             database = self._deps.fsm.state.databases.get(self._app)
             is_new = self._cause == "connecting" and (database is None or database.data is None)
@@ -366,7 +368,7 @@ class ServerSupervisor:
             await alerts.reconcile_commits_alert(status, is_serving=is_serving, blocked_s=blocked_s)
             if is_serving:
                 await alerts.reconcile_risk_alert(
-                    "" if confirmation is None else self._describe_login_failure() or confirmation.risk
+                    "" if confirmation is None else self._describe_login_failure() or confirmation.slow_commit_warning
                 )
 
     def _describe_login_failure(self) -> str:

@@ -27,25 +27,25 @@ from msgspec.structs import replace
 
 from consensus.commands import ConfirmWalStream, OpenWalStream
 from consensus.model.database import WalStream
-from consensus.queries.volumes.architectures import has_different_architecture
-from consensus.queries.volumes.copy_records import is_lost_or_removed
+from consensus.queries.volumes.architecture_warnings import has_different_architecture
+from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.queries.volumes.databases import (
-    find_data_group,
+    find_database_volume_group,
     find_server_task,
     find_wal_stream,
-    map_synchronous_nodes,
+    map_synchronous_standby_nodes,
     may_confirm_wal_stream,
 )
-from consensus.queries.volumes.volume_groups import count_copies, is_damaged
+from consensus.queries.volumes.volume_groups import get_desired_copy_count, has_damaged_data_on_node
 from consensus.replica.background_proposals import ProposalAttempt, try_propose
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State
 from runtime.backoff import Backoff
+from runtime.databases.config_files import MAX_SLOT_WAL_MIB, PREFIX
+from runtime.databases.peer_calls import ServerStatus
+from runtime.databases.psql_session import QueryFailed, describe_first_error
 from runtime.databases.server import ReplicationProgress
-from runtime.databases.services import ServerStatus
-from runtime.databases.session import QueryFailed, describe_first_error
-from runtime.databases.settings import MAX_SLOT_WAL_MIB, PREFIX
-from runtime.databases.waiters import WaitingCommits
+from runtime.databases.waiting_commits import WaitingCommits
 from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
@@ -72,12 +72,12 @@ _FIRST_PAUSE_S, _LAST_PAUSE_S = 2.0, 60.0
 class ReplicationServer(Protocol):
     """The methods of `Server` that this module needs."""
 
-    async def observe(self, standby: str) -> ReplicationProgress: ...
-    async def require(self, standby: str) -> None: ...
-    async def settle(self) -> None: ...
-    async def admit(self, stream_id: str) -> str: ...
-    async def dismiss(self) -> None: ...
-    async def acknowledge(self, waiters: Collection[str]) -> None: ...
+    async def observe_replication(self, standby: str) -> ReplicationProgress: ...
+    async def set_sync_standby(self, standby: str) -> None: ...
+    async def wait_for_standby_setting(self) -> None: ...
+    async def set_up_receiver_access(self, stream_id: str) -> str: ...
+    async def disconnect_receivers(self) -> None: ...
+    async def cancel_commit_waits(self, waiters: Collection[str]) -> None: ...
 
 
 class DeliveredRound(Protocol):
@@ -142,10 +142,10 @@ def must_wait_for_standby(state: State, app: str) -> bool:
     row, database = state.apps.get(app), state.databases.get(app)
     if row is None or database is None or database.data is None:
         return False
-    return row.spec.without_copy == "wait" and count_copies(state, database.data.volume) > 1
+    return row.spec.without_copy == "wait" and get_desired_copy_count(state, database.data.volume) > 1
 
 
-def may_commit_without_record(deps: StreamRecordDeps, app: str, attempt: ProposalAttempt) -> bool:
+def may_commit_despite_stale_stream(deps: StreamRecordDeps, app: str, attempt: ProposalAttempt) -> bool:
     """Return whether commits may proceed without a standby after the attempt to end their WAL stream in Raft failed.
 
     The cluster state then still lists the stream. That is safe if no mirror would be promoted because of the stale
@@ -153,7 +153,7 @@ def may_commit_without_record(deps: StreamRecordDeps, app: str, attempt: Proposa
     """
     state = deps.get_state()
     database = state.databases.get(app)
-    group = None if database is None else find_data_group(state, database)
+    group = None if database is None else find_database_volume_group(state, database)
     if attempt.is_refused and group is None:
         # This happens with restored data, whose configuration files name a receiver of another cluster.
         return True
@@ -191,7 +191,7 @@ class SyncReplication:
         """When a commit last waited for the receiver to replay it."""
 
     @property
-    def risk(self) -> str:
+    def slow_commit_warning(self) -> str:
         """A warning about something that slows commits or may soon do so, or "" if there is none."""
         if self._last is not None and self._last.reload_error:
             return f"{_describe_reload_error(self._last)}. It may not start again, and its standby cannot be replaced"
@@ -203,22 +203,22 @@ class SyncReplication:
         """Run until cancelled. Raises SessionLost and QueryFailed."""
         while True:
             if (stream := self._find_stream()) is not None:
-                await self._follow(stream)
+                await self._supervise_stream(stream)
             await self._replace_stream()
             if self._find_stream() is None:
                 is_stuck = self.status.commits == "waiting" and not self._must_wait_for_standby()
                 await trio.sleep(_QUICK_TICK_S if is_stuck and not self._may_have_record else _TICK_S)
 
-    async def _observe(self, standby: str) -> ReplicationProgress:
-        seen = await self._server.observe(standby)
+    async def _poll_replication_progress(self, standby: str) -> ReplicationProgress:
+        seen = await self._server.observe_replication(standby)
         self._last = replace(seen, obstacle=self._deps.obstacle or seen.obstacle)
-        self.waiters.note(seen.waiters)
+        self.waiters.record_waiting(seen.waiters)
         return self._last
 
     async def _set_sync_standby(self, standby: str, seen: ReplicationProgress) -> None:
         # While a configuration error makes the server ignore its files, rewriting them has no effect.
         if not seen.reload_error or standby != self._required:
-            await self._server.require(standby)
+            await self._server.set_sync_standby(standby)
             self._required = standby
 
     def _find_stream(self) -> WalStream | None:
@@ -239,11 +239,15 @@ class SyncReplication:
 
     async def _replace_stream(self) -> None:
         """End the recorded stream, open a new one if a mirror is eligible, and update whether commits wait."""
-        before, seen, state = self._last, await self._observe(PLACEHOLDER_STANDBY), self._deps.get_state()
+        before, seen, state = (
+            self._last,
+            await self._poll_replication_progress(PLACEHOLDER_STANDBY),
+            self._deps.get_state(),
+        )
         if (database := state.databases.get(self._app)) is None:
             return
         hindrance = seen.obstacle or _describe_reload_error(seen)
-        node_id, lack = ("", hindrance) if hindrance else self._choose_mirror()
+        node_id, lack = ("", hindrance) if hindrance else self._choose_standby_mirror()
         wanted = PLACEHOLDER_STANDBY if self._must_wait_for_standby() and not seen.obstacle else ""
         is_ours = seen.standby.startswith(PREFIX) or not seen.standby
         self._update_status(seen, self._failure if lack == "paused" else lack or "a synchronous standby is starting")
@@ -252,7 +256,7 @@ class SyncReplication:
         if node_id or database.stream is not None or (self._may_have_record and seen.standby not in ("", wanted)):
             attempt = await try_propose(self._deps.proposer, OpenWalStream(self._app, self._deps.node_id, node_id))
             self._may_have_record = bool(node_id) or not attempt.is_accepted
-            if not attempt.is_accepted and not may_commit_without_record(self._deps, self._app, attempt):
+            if not attempt.is_accepted and not may_commit_despite_stale_stream(self._deps, self._app, attempt):
                 self._update_status(seen, f"the cluster cannot record the loss of the standby: {attempt.problem}")
                 return
         if is_ours and seen.standby != wanted:
@@ -260,19 +264,19 @@ class SyncReplication:
         # The setting does not take effect while a file has an error, nor during an immediate checkpoint.
         is_released = is_ours and not wanted and (seen.reload_error or not seen.standby)
         if is_released and before is not None and (stuck := before.waiters & seen.waiters):
-            await self._server.acknowledge(stuck)
+            await self._server.cancel_commit_waits(stuck)
         if self._has_slots:
-            await self._server.dismiss()
+            await self._server.disconnect_receivers()
             self._has_slots = False
 
-    def _choose_mirror(self, but: str = "") -> tuple[str, str]:
+    def _choose_standby_mirror(self, but: str = "") -> tuple[str, str]:
         """Choose the mirror for a new stream, excluding the node `but`.
 
         Returns `(node id, "")`, or `("", reason)` if no mirror is eligible. The reason is "paused" for a mirror that is
         in backoff after a recent failure.
         """
         state, now_s = self._deps.get_state(), trio.current_time()
-        group = find_data_group(state, state.databases[self._app]) if self._app in state.databases else None
+        group = find_database_volume_group(state, state.databases[self._app]) if self._app in state.databases else None
         if group is None or not group.mirrors:
             return "", "its volume has no replica on another node"
         lacks = {}
@@ -281,7 +285,7 @@ class SyncReplication:
             is_fresh = (
                 link is not None and link.delivered is not None and now_s - link.delivered.at_s < _MAX_ROUND_AGE_S
             )
-            if is_lost_or_removed(state, node_id):
+            if is_node_lost_or_removed(state, node_id):
                 lacks[node_id] = f"node {node_id}, which has the replica, is down"
             elif link is not None and link.problem:
                 lacks[node_id] = f"the replica is lagging: {link.problem}"
@@ -290,11 +294,11 @@ class SyncReplication:
             elif node_id == but or now_s < self._again_at_s.get(node_id, -math.inf):
                 lacks[node_id] = "paused"
         # Databases whose volumes fail over together need the same mirror.
-        taken = map_synchronous_nodes(state, group).values()
+        taken = map_synchronous_standby_nodes(state, group).values()
         fit = sorted(
             (
                 node_id not in taken,
-                is_damaged(state, group.keys, node_id),
+                has_damaged_data_on_node(state, group.keys, node_id),
                 has_different_architecture(state, group.writer, node_id),
                 node_id,
             )
@@ -315,7 +319,7 @@ class SyncReplication:
 
     # -- with a stream
 
-    async def _follow(self, stream: WalStream) -> None:
+    async def _supervise_stream(self, stream: WalStream) -> None:
         """Supervise a WAL stream until it has ended or must be abandoned."""
         self._has_slots, self._may_have_record, began_s = True, True, trio.current_time()
         try:
@@ -329,7 +333,7 @@ class SyncReplication:
             pauses = self._pauses.setdefault(stream.node_id, Backoff(first_s=_FIRST_PAUSE_S, last_s=_LAST_PAUSE_S))
             if trio.current_time() - began_s > _LAST_PAUSE_S:
                 pauses.reset()
-            self._again_at_s[stream.node_id] = trio.current_time() + pauses.next_s()
+            self._again_at_s[stream.node_id] = trio.current_time() + pauses.next_delay_s()
         self._ended = stream.id
 
     async def _poll_stream(self, stream: WalStream, nursery: trio.Nursery) -> None:
@@ -340,7 +344,7 @@ class SyncReplication:
         stored = WaitingCommits()
         nursery.start_soon(self._trim_received_wal_loop, stream, positions)
         while (current := self._find_stream()) is not None and current.id == stream.id:
-            asked_s, seen = trio.current_time(), await self._observe(name)
+            asked_s, seen = trio.current_time(), await self._poll_replication_progress(name)
             receiver = seen.receiver
             if seen.obstacle or (current.is_confirmed and seen.standby != name):
                 raise _GivenUp(seen.obstacle or "the server no longer waits for it")
@@ -351,23 +355,23 @@ class SyncReplication:
                 positions.append((trio.current_time(), seen.position))
             if seen.position - positions[0][1] > _MAX_UNTRIMMED_BYTES:
                 raise _GivenUp("its standby is too far behind")
-            if _has_progressed(before, seen, farthest) or self._is_waiting_for_down_node(stream):
+            if _has_receiver_progressed(before, seen, farthest) or self._is_waiting_for_down_node(stream):
                 moved_s = trio.current_time()
-            is_patient = not seen.standby or (not has_streamed and self._is_last_resort(stream))
+            is_patient = not seen.standby or (not has_streamed and self._is_only_possible_standby(stream))
             if asked_s - moved_s > (_RECEIVER_START_TIMEOUT_S if is_patient else STALL_S):
                 raise _GivenUp("its WAL receiver does not respond")
             if receiver is None and started_s < moved_s and not self._is_waiting_for_down_node(stream):
                 started_s = trio.current_time()
-                password = await self._server.admit(stream.id)
+                password = await self._server.set_up_receiver_access(stream.id)
                 nursery.start_soon(self._deps.receive, stream, password, has_streamed)
             elif receiver is not None and receiver.is_streaming and receiver.flushed:
                 has_streamed = True
                 if seen.standby != name:
                     await self._set_sync_standby(name, seen)
-                elif receiver.is_synchronous and not current.is_confirmed and self._may_confirm():
+                elif receiver.is_synchronous and not current.is_confirmed and self._may_confirm_stream():
                     self._is_confirming = True
                     nursery.start_soon(self._confirm_stream, stream)
-            self._update_status(seen, self._explain_waiting(stream, seen), stream)
+            self._update_status(seen, self._explain_blocked_commits(stream, seen), stream)
             before, farthest = seen, max(farthest, 0 if receiver is None else receiver.flushed)
             is_calm = current.is_confirmed and receiver is not None and asked_s - self._applied_s > _APPLY_S
             await trio.sleep(_TICK_S if is_calm else _QUICK_TICK_S)
@@ -381,14 +385,14 @@ class SyncReplication:
         """
         flushed = seen.receiver.flushed if seen.receiver is not None and seen.receiver.is_synchronous else -1
         covered = {key for each in (before, seen) if flushed >= each.position for key in each.waiters}
-        stored.note(key for key in seen.waiters if key in covered or key in stored)
+        stored.record_waiting(key for key in seen.waiters if key in covered or key in stored)
         # On a busy machine, any commit may be slow to notice that its wait is over.
         is_known = trio.current_time() - self._applied_s < _APPLY_S
         if applying := stored.list_older_than(_QUICK_TICK_S / 2 if is_known else _WAKE_S):
             self._applied_s = trio.current_time()
-            await self._server.acknowledge(applying)
+            await self._server.cancel_commit_waits(applying)
 
-    def _may_confirm(self) -> bool:
+    def _may_confirm_stream(self) -> bool:
         state = self._deps.get_state()
         return (
             not self._is_confirming
@@ -396,7 +400,7 @@ class SyncReplication:
             and may_confirm_wal_stream(state, state.databases[self._app])
         )
 
-    def _explain_waiting(self, stream: WalStream, seen: ReplicationProgress) -> str:
+    def _explain_blocked_commits(self, stream: WalStream, seen: ReplicationProgress) -> str:
         if self._is_waiting_for_down_node(stream):
             return f"node {stream.node_id}, which has the replica, is down"
         return "" if seen.receiver and seen.receiver.is_synchronous else "a synchronous standby is starting"
@@ -406,15 +410,17 @@ class SyncReplication:
 
         In that case the stream is kept, so that the node remains eligible for failover.
         """
-        return is_lost_or_removed(self._deps.get_state(), stream.node_id) and self._is_last_resort(stream)
+        return is_node_lost_or_removed(self._deps.get_state(), stream.node_id) and self._is_only_possible_standby(
+            stream
+        )
 
-    def _is_last_resort(self, stream: WalStream) -> bool:
+    def _is_only_possible_standby(self, stream: WalStream) -> bool:
         """Return whether commits would stay blocked without this stream, because no other mirror can replace it."""
-        return self._must_wait_for_standby() and not self._choose_mirror(but=stream.node_id)[0]
+        return self._must_wait_for_standby() and not self._choose_standby_mirror(but=stream.node_id)[0]
 
     async def _confirm_stream(self, stream: WalStream) -> None:
-        await self._server.settle()
-        await self._deliver_round(stream)
+        await self._server.wait_for_standby_setting()
+        await self._wait_for_sync_round(stream)
         confirm = ConfirmWalStream(self._app, stream.id)
         while not (await try_propose(self._deps.proposer, confirm)).is_answered:  # noqa: ASYNC110
             await trio.sleep(_TICK_S)
@@ -422,7 +428,7 @@ class SyncReplication:
         await trio.sleep(_TICK_S)
         self._is_confirming = False
 
-    async def _deliver_round(self, stream: WalStream) -> None:
+    async def _wait_for_sync_round(self, stream: WalStream) -> None:
         """Wait until the mirror has received a sync round that includes all commits so far."""
         find_link = partial(self._deps.find_link, stream.group, stream.epoch, stream.node_id)
         is_delivered = trio.Event()
@@ -465,7 +471,7 @@ def _describe_reload_error(seen: ReplicationProgress) -> str:
     return seen.reload_error and f"the server cannot reload its settings: {seen.reload_error}"
 
 
-def _has_progressed(before: ReplicationProgress | None, seen: ReplicationProgress, farthest: int) -> bool:
+def _has_receiver_progressed(before: ReplicationProgress | None, seen: ReplicationProgress, farthest: int) -> bool:
     """Return whether the receiver has replied since `before`, and has caught up or flushed past `farthest`."""
     if seen.receiver is None or before is None:
         return False

@@ -21,8 +21,8 @@ from runtime.databases.helper_containers import HelperContainers
 from runtime.engine.base import ContainerSpec, Engine, Mount
 from runtime.engine.errors import EngineError
 from runtime.trees import remove_tree
-from runtime.volumes.backups.commands import read_preset
-from runtime.volumes.backups.dumps import StderrTail
+from runtime.volumes.backups.dump_command_lines import read_preset_script
+from runtime.volumes.backups.dump_execution import StderrTail
 from runtime.volumes.results import DatabaseFailed
 
 log = structlog.get_logger()
@@ -35,12 +35,12 @@ _MAX_OUTPUT_BYTES = 64 << 10
 _LOG_LINES = 20
 
 
-def get_helper_path(directory: str) -> str:
+def get_path_in_helper_container(directory: str) -> str:
     """Return the path, inside a helper container, of a directory in the volume."""
     return f"{VOLUME}/{directory}" if directory else VOLUME
 
 
-def make_copy_mount(engine_name: str) -> Mount:
+def make_volume_copy_mount(engine_name: str) -> Mount:
     return Mount(kind="volume", source=engine_name, target=VOLUME, is_scratch=True)
 
 
@@ -56,9 +56,9 @@ class WorkContainer:
         self._engine_id = engine_id
         self._variables = {"VOLUME": VOLUME, "WORK": _WORK, **variables}
 
-    async def run(self, function: str, user: str, **variables: str) -> str:
+    async def run_script_function(self, function: str, user: str, **variables: str) -> str:
         """Call a function of workbench.sh as `user`, and return its output. Raises DatabaseFailed."""
-        script = build_script(function)
+        script = build_function_call_script(function)
         output, stderr, env = b"", StderrTail(), {**self._variables, **variables}
         with translate_errors():
             async with self._engine.exec_stream(self._engine_id, ["sh", "-c", script], env=env, user=user) as command:
@@ -69,7 +69,7 @@ class WorkContainer:
                         output = (output + received[1])[-_MAX_OUTPUT_BYTES:]
                 status = await command.exit_code()
         if status != 0:
-            raise DatabaseFailed(stderr.explain("PostgreSQL has failed"))
+            raise DatabaseFailed(stderr.append_to_error("PostgreSQL has failed"))
         return output.decode(errors="replace")
 
     async def is_running(self) -> bool:
@@ -77,7 +77,7 @@ class WorkContainer:
         with translate_errors():
             return (await self._engine.inspect(self._engine_id)).status == "running"
 
-    async def explain(self, problem: str) -> str:
+    async def append_log_tail(self, problem: str) -> str:
         """Append the tail of the container's log to `problem`. Raises DatabaseFailed."""
         with translate_errors():
             return await append_container_log(self._engine, self._engine_id, problem)
@@ -106,7 +106,7 @@ class Workbench:
             await self._helpers.ensure_image(app)
 
     @contextmanager
-    def _reserve_key(self) -> Iterator[str]:
+    def _reserve_container_key(self) -> Iterator[str]:
         self._in_use.add(key := f"{_BENCH}{secrets.token_hex(5)}")
         try:
             yield key
@@ -114,9 +114,9 @@ class Workbench:
             self._in_use.remove(key)
 
     @asynccontextmanager
-    async def make_folder(self) -> AsyncIterator[Path]:
+    async def make_work_directory(self) -> AsyncIterator[Path]:
         """Yield an empty directory that any Unix user in a container may write to. Raises DatabaseFailed."""
-        with self._reserve_key() as key:
+        with self._reserve_container_key() as key:
             folder = trio.Path(self._root / key)
             with translate_errors():
                 await trio.Path(self._root).mkdir(mode=0o700, exist_ok=True)
@@ -135,7 +135,7 @@ class Workbench:
 
         Raises DatabaseFailed.
         """
-        return self.open_with_mounts(app, [make_copy_mount(engine_name)], work, variables)
+        return self.open_with_mounts(app, [make_volume_copy_mount(engine_name)], work, variables)
 
     def open_with_mounts(
         self,
@@ -170,7 +170,7 @@ class Workbench:
     async def _start(
         self, app: AppSpec, container: ContainerSpec, mounts: Sequence[Mount], variables: Mapping[str, str]
     ) -> AsyncIterator[WorkContainer]:
-        with self._reserve_key() as key:
+        with self._reserve_container_key() as key:
             try:
                 with translate_errors():
                     wanted = replace(container, mounts=(*container.mounts, *mounts))
@@ -181,9 +181,9 @@ class Workbench:
                     await self._helpers.remove(key)
 
 
-def build_script(function: str) -> str:
+def build_function_call_script(function: str) -> str:
     """Return the shell script that calls a function of workbench.sh."""
-    return "\n".join((read_preset("common"), (files(__package__) / "workbench.sh").read_text(), function))
+    return "\n".join((read_preset_script("common"), (files(__package__) / "workbench.sh").read_text(), function))
 
 
 async def append_container_log(engine: Engine, engine_id: str, problem: str) -> str:
@@ -192,7 +192,7 @@ async def append_container_log(engine: Engine, engine_id: str, problem: str) -> 
     async with engine.logs(engine_id, tail=_LOG_LINES) as batches:
         async for lines in batches:
             tail.add(b"".join(line.text + b"\n" for line in lines))
-    return tail.explain(problem)
+    return tail.append_to_error(problem)
 
 
 @contextmanager

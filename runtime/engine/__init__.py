@@ -7,13 +7,13 @@ docker_api/   the client for Docker's HTTP API
 process/      the embedded engine, which runs tasks as supervised processes on machines without a container engine
 registry_login  image registry credentials, and choosing the right ones for an image
 registry_client  reads manifests, blobs and tags from registries; `registry_challenge` parses their auth challenges
-registry_access  connects to a registry with the same TLS trust settings as the engine
-access        sets a volume's ownership and permissions; `sub_directories` creates directories in a volume
+registry_connection  connects to a registry with the same TLS trust settings as the engine
+volume_permissions  sets a volume's ownership and permissions; `sub_directories` creates directories in a volume
 select        chooses and opens the node's engine
-reserve       caps all containers together, reserving memory and pids for the node; `cgroups` accesses control groups
+system_reserve  caps all containers together, reserving memory and pids for the node; `cgroups` accesses control groups
 env_file      environment variables with secret values
-image_facts   the volumes and ports that an image declares, read locally or from its registry
-image_store   finds the directory in which the engine stores images
+image_metadata  the volumes and ports that an image declares, read locally or from its registry
+image_storage_path  finds the directory in which the engine stores images
 emulation     the foreign CPU architectures that this machine can emulate
 log_notices   the notices that mark missing lines in a container's log
 """

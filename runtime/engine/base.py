@@ -14,11 +14,11 @@ from typing import Any, Literal, Protocol
 from msgspec import Struct
 
 from consensus.model.container_settings import Ulimit
-from consensus.model.container_values import Device
+from consensus.model.container_value_parsers import Device
 from consensus.model.image import ImageFound
 from runtime.container_access import ContainerStats, ExecStream, LogLines
-from runtime.engine.access import Access
 from runtime.engine.registry_login import RegistryLogin
+from runtime.engine.volume_permissions import DirectoryPermissions
 
 ContainerStatus = Literal["created", "running", "paused", "restarting", "exited", "dead"]
 PortProtocol = Literal["tcp", "udp"]
@@ -215,7 +215,7 @@ class ForeignContainerDetails(Struct, frozen=True, kw_only=True):
     document: Mapping[str, Any] = {}
 
 
-class Inspection(Struct, frozen=True):
+class ContainerInspection(Struct, frozen=True):
     """Docker's inspection data of a container, and of the image that it runs. `image` is empty if that was deleted."""
 
     container: Mapping[str, Any]
@@ -403,15 +403,15 @@ class VolumeState(Struct, frozen=True, kw_only=True):
     is_bound: bool = False
 
 
-def make_bind_options(path: str) -> dict[str, str]:
+def make_bind_volume_options(path: str) -> dict[str, str]:
     """Return the driver options for a volume that bind-mounts `path`. No container starts if `path` is missing."""
     return {"type": "none", "o": "bind", "device": path}
 
 
-def find_bound_path(options: Mapping[str, str] | None) -> str:
+def find_bind_volume_path(options: Mapping[str, str] | None) -> str:
     """Return the host path that a volume's driver options bind-mount; "" if they are not bind options."""
     path = (options or {}).get("device", "")
-    return path if options == make_bind_options(path) else ""
+    return path if options == make_bind_volume_options(path) else ""
 
 
 class Engine(Protocol):
@@ -437,7 +437,7 @@ class Engine(Protocol):
             EngineUnavailable: no response within a few seconds.
         """
 
-    def has_ended(self, running: ContainerState) -> bool:
+    def has_container_ended(self, running: ContainerState) -> bool:
         """Return whether a container that was last seen running has exited or become unreachable.
 
         This queries the operating system, not the engine, so it works even while the engine is unresponsive.
@@ -620,7 +620,7 @@ class Engine(Protocol):
     ) -> VolumeState:
         """Create a named volume, or return the existing volume with this name and driver. Raises InvalidSpec."""
 
-    async def set_access(self, volume: VolumeState, access: Access, *, image: str) -> None:
+    async def set_access(self, volume: VolumeState, access: DirectoryPermissions, *, image: str) -> None:
         """Set the permissions of a volume's directory. `image` is any image that the engine has."""
 
     async def make_directory(self, volume: VolumeState, path: str, *, image: str) -> None:

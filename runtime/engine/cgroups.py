@@ -42,7 +42,7 @@ class Cgroups:
     def folder(self, controller: str, group: str = "") -> Path:
         return self.root / group if self.is_unified else self.root / controller / group
 
-    def has(self, controller: Controller) -> bool:
+    def has_controller(self, controller: Controller) -> bool:
         if self.is_unified:
             return controller in (self.root / "cgroup.controllers").read_text().split()
         return (self.root / controller / "cgroup.procs").exists()
@@ -92,7 +92,7 @@ class Cgroups:
             return 0
         return sum(int(value) for name, _, value in (line.partition(" ") for line in lines) if name in names)
 
-    def capacity(self, controller: Controller) -> int:
+    def read_machine_capacity(self, controller: Controller) -> int:
         """Return the machine's total memory in bytes, or its maximum number of processes.
 
         If the machine is itself a container, its cgroup limit is taken into account. Raises OSError.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from consensus.model.architecture import architecture
+from consensus.model.architecture import normalize_architecture
 
 BINFMT = Path("/proc/sys/fs/binfmt_misc")
 _PREFIX = "qemu-"
@@ -19,5 +19,5 @@ def emulated_architectures(folder: Path = BINFMT) -> list[str]:
         except OSError:
             continue
         if enabled:
-            architectures.add(architecture(entry.name.removeprefix(_PREFIX)))
+            architectures.add(normalize_architecture(entry.name.removeprefix(_PREFIX)))
     return sorted(architectures)

@@ -8,8 +8,8 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from consensus.model.expansion import TooLarge, limit_document_expansion
-from consensus.model.secret_references import EXPANSION_LIMIT_NAME, expand
+from consensus.model.expansion_limits import TooLarge, limit_document_expansion
+from consensus.model.secret_references import EXPANSION_LIMIT_NAME, expand_references
 from runtime.engine.base import ContainerSpec
 from runtime.engine.errors import InvalidSpec
 
@@ -40,13 +40,13 @@ def with_env_file(spec: ContainerSpec) -> ContainerSpec:
 def _expand_spec(spec: ContainerSpec, secrets: Mapping[str, str]) -> ContainerSpec:
     return replace(
         spec,
-        command=spec.command and tuple(expand(word, secrets) for word in spec.command),
-        args=spec.args and tuple(expand(word, secrets) for word in spec.args),
+        command=spec.command and tuple(expand_references(word, secrets) for word in spec.command),
+        args=spec.args and tuple(expand_references(word, secrets) for word in spec.args),
         env=merge_env(spec.env, secrets),
-        labels={name: expand(text, secrets) for name, text in spec.labels.items()},
+        labels={name: expand_references(text, secrets) for name, text in spec.labels.items()},
     )
 
 
 def merge_env(env: Mapping[str, str], secrets: Mapping[str, str]) -> dict[str, str]:
     """Merge a spec's `env` with the `secrets` from its env file, expanding references to the secrets."""
-    return {**{name: expand(text, secrets) for name, text in env.items()}, **secrets}
+    return {**{name: expand_references(text, secrets) for name, text in env.items()}, **secrets}

@@ -89,7 +89,7 @@ class BuildRequest(Struct, frozen=True, kw_only=True):
     masked: list[str] = field(default_factory=list)
 
     @property
-    def needs_session(self) -> bool:
+    def needs_buildkit_session(self) -> bool:
         """Whether the build uses features that require BuildKit and a BuildKit client session."""
         return self.options.has_credentials or bool(self.options.contexts or self.options.no_cache_filter)
 

@@ -26,7 +26,7 @@ import msgspec
 from msgspec import Struct
 
 from runtime.engine.registry_challenge import Challenge, parse_challenge
-from runtime.engine.registry_login import api_host
+from runtime.engine.registry_login import get_registry_api_host
 from runtime.request_errors import REQUEST_ERRORS, describe_error, parse_retry_after_s
 
 T = TypeVar("T")
@@ -144,7 +144,7 @@ class RegistryClient:
         is_plain: bool | None = None,
     ) -> None:
         try:
-            url = httpx2.URL(f"https://{api_host(host)}/v2/")
+            url = httpx2.URL(f"https://{get_registry_api_host(host)}/v2/")
         except (httpx2.InvalidURL, UnicodeError):
             raise RegistryError(f"has no valid host: {host!r}") from None
         self._is_plain = is_plain
@@ -243,7 +243,7 @@ class RegistryClient:
         granted: set[tuple[str, Challenge]] = set()
         for _ in range(_MAX_REDIRECTS):
             # A blob is verified by its digest, so a redirect to plain HTTP storage is acceptable.
-            answer = await self._follow(build, url, max_bytes, may_downgrade=is_blob, write=write)
+            answer = await self._send_with_redirects(build, url, max_bytes, may_downgrade=is_blob, write=write)
             url, response = answer.response.url, answer.response
             challenge = parse_challenge(response.headers.get("WWW-Authenticate", ""))
             if response.status_code != 401 or challenge is None:
@@ -258,7 +258,7 @@ class RegistryClient:
             if known is None or known.authorization == response.request.headers.get("Authorization"):
                 if not challenge.realm and self._find_login(url) is None:
                     break
-                self._grants[key] = await self._log_in(url, challenge)
+                self._grants[key] = await self._obtain_authorization(url, challenge)
                 granted.add(key)
         if not response.is_success:
             raise self._make_request_error(answer, url)
@@ -272,7 +272,7 @@ class RegistryClient:
         """Return the credentials for challenges from `url`, or None for a server that the registry redirected to."""
         return self._login if _format_origin(url) == _format_origin(self._url) else None
 
-    async def _log_in(self, url: httpx2.URL, challenge: Challenge) -> _CachedAuthorization:
+    async def _obtain_authorization(self, url: httpx2.URL, challenge: Challenge) -> _CachedAuthorization:
         """Obtain an Authorization header that satisfies the challenge from `url`."""
         login = self._find_login(url)
         if not challenge.realm:
@@ -293,7 +293,9 @@ class RegistryClient:
             form = {"grant_type": "refresh_token", "refresh_token": login[1], "client_id": "hivemind", **service}
             return self._http.build_request("POST", place, data={**form, "scope": " ".join(challenge.scopes)})
 
-        answer = await self._follow(build, realm if login is not None and not login[0] else query, MAX_DOCUMENT_BYTES)
+        answer = await self._send_with_redirects(
+            build, realm if login is not None and not login[0] else query, MAX_DOCUMENT_BYTES
+        )
         if answer.response.status_code == 404:
             raise RegistryError(f"names the token server {_format_origin(realm)}, which responded with 404")
         if not answer.response.is_success:
@@ -305,7 +307,7 @@ class RegistryClient:
         lifetime_s = max(document.expires_in or 0.0, _TOKEN_LIFETIME_S)
         return _CachedAuthorization(f"Bearer {token}", anyio.current_time() + lifetime_s - _TOKEN_MARGIN_S)
 
-    async def _follow(
+    async def _send_with_redirects(
         self,
         build: Callable[[httpx2.URL], httpx2.Request],
         url: httpx2.URL,

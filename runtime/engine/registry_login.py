@@ -62,7 +62,7 @@ def normalize_registry_prefix(text: str) -> str:
     return host if path in _API_PATHS else f"{host}/{path}"
 
 
-def api_host(host: str) -> str:
+def get_registry_api_host(host: str) -> str:
     """Return the host that serves a registry's API. For Docker Hub, it differs from the host in image names."""
     return "registry-1.docker.io" if normalize_registry_prefix(host) == _HUB else host
 
@@ -86,7 +86,7 @@ def default_username(place: str) -> str:
     return "token"
 
 
-def find_longest_prefix(image: str, places: Iterable[str]) -> str | None:
+def find_longest_registry_prefix(image: str, places: Iterable[str]) -> str | None:
     """Return the longest of `places` that is a prefix of the normalized image name, or None."""
     host, _, path = repository(image).partition("/")
     name = f"{normalize_registry_prefix(host)}/{path}"
@@ -98,7 +98,7 @@ def get_registry_host(image: str) -> str:
     return repository(image).partition("/")[0]
 
 
-def refusal(image: str, namespace: str, login: RegistryLogin | None, reason: str) -> str:
+def format_access_denied(image: str, namespace: str, login: RegistryLogin | None, reason: str) -> str:
     """Return the error message for a registry that denies access to `image` with the credentials `login`."""
     host = get_registry_host(image)
     if login is not None:

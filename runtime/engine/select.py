@@ -13,7 +13,7 @@ from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import EngineUnavailable
 from runtime.engine.process.engine import ProcessEngine
-from runtime.engine.reserve import Reserve
+from runtime.engine.system_reserve import NodeReserveLimiter
 
 EngineName = Literal["docker", "process"]
 EngineKind = Literal["auto", "docker", "process"]
@@ -22,7 +22,12 @@ _log = structlog.get_logger()
 
 
 async def open_engine(
-    name: EngineName, *, docker_host: str | None, data_dir: Path, address: str, reserve: Reserve | None = None
+    name: EngineName,
+    *,
+    docker_host: str | None,
+    data_dir: Path,
+    address: str,
+    reserve: NodeReserveLimiter | None = None,
 ) -> Engine:
     """Open the engine, without checking that it responds.
 
@@ -38,12 +43,17 @@ async def open_engine(
     if name == "docker":
         return DockerEngine(Docker(docker_host), address=address, reserve=reserve)
     engine = await anyio.to_thread.run_sync(lambda: ProcessEngine(data_dir, address=address, reserve=reserve))
-    await engine.adopt()
+    await engine.stop_tasks_with_lost_address()
     return engine
 
 
 async def select_engine(
-    kind: EngineKind, *, docker_host: str | None, data_dir: Path, address: str, reserve: Reserve | None = None
+    kind: EngineKind,
+    *,
+    docker_host: str | None,
+    data_dir: Path,
+    address: str,
+    reserve: NodeReserveLimiter | None = None,
 ) -> Engine:
     """Select and open the engine of a new node. `auto` selects Docker if it responds, or else the embedded engine.
 

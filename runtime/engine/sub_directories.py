@@ -27,7 +27,7 @@ def make_sub_directory(root: Path, path: str) -> None:
         model = os.fstat(folder)
         parts = [part for part in path.split("/") if part]
         for number, part in enumerate(parts, 1):
-            is_new = _make(part, folder)
+            is_new = _mkdir_if_missing(part, folder)
             if number == len(parts) and stat.S_ISREG(os.lstat(part, dir_fd=folder).st_mode):
                 return
             inner = _open_directory_nofollow(part, folder, path)
@@ -40,7 +40,7 @@ def make_sub_directory(root: Path, path: str) -> None:
         os.close(folder)
 
 
-def _make(name: str, folder: int) -> bool:
+def _mkdir_if_missing(name: str, folder: int) -> bool:
     """Create a directory, and return False if the name already existed."""
     try:
         os.mkdir(name, dir_fd=folder)

@@ -13,10 +13,10 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.findings import FindingKind, Findings, TaskFinding
+from consensus.model.container_findings import FindingKind, Findings, TaskFinding
 from consensus.model.task import Health, TaskStatus
-from runtime.container_access import HealthRecord, HealthReport
-from runtime.health.plan import Checks, ProbePlan
+from runtime.container_access import HealthProbeRecord, HealthReport
+from runtime.health.probe_plan import ContainerChecks, ProbePlan
 from runtime.health.tracker import FIRST_PROBE_S, HealthTracker
 
 HISTORY_LENGTH = 50
@@ -24,7 +24,7 @@ CheckName = Literal["startup_check", "health_check", "readiness_check"]
 POST_START = "post_start"
 
 
-class Verdict(Struct, frozen=True):
+class HealthVerdict(Struct, frozen=True):
     """A container's health, combined from the results of all its checks.
 
     `unhealthy` calls for a restart, whereas `unready` only withholds requests. `message` comes from the deciding check,
@@ -37,40 +37,44 @@ class Verdict(Struct, frozen=True):
     findings: Findings = ()
 
     @property
-    def check(self) -> str:
+    def unpassed_check_name(self) -> str:
         """The name of the check that has not passed; "" if none is known."""
         return next((each.check for each in self.findings if each.kind is FindingKind.PENDING_CHECK), "")
 
     @property
     def awaits_post_start(self) -> bool:
         """Whether the `post_start` action is still running or has failed."""
-        return self.check == POST_START
+        return self.unpassed_check_name == POST_START
 
     @property
     def awaits_startup(self) -> bool:
         """Whether the startup check may not have passed yet."""
-        return self.check in ("startup_check", POST_START) if self.check else self.health is Health.STARTING
+        return (
+            self.unpassed_check_name in ("startup_check", POST_START)
+            if self.unpassed_check_name
+            else self.health is Health.STARTING
+        )
 
 
-def make_check_verdict(health: Health, check: str, message: str) -> Verdict:
+def make_check_verdict(health: Health, check: str, message: str) -> HealthVerdict:
     """Return a verdict that names `check` as the cause of `health`."""
-    return Verdict(health, message, (TaskFinding(FindingKind.PENDING_CHECK, check=check),))
+    return HealthVerdict(health, message, (TaskFinding(FindingKind.PENDING_CHECK, check=check),))
 
 
-def make_initial_verdict(checks: Checks | None) -> Verdict:
+def make_initial_verdict(checks: ContainerChecks | None) -> HealthVerdict:
     """Return the initial verdict for a container that has just started. Without checks, it is healthy at once."""
     if checks is None or checks.post_start is None:
-        return Verdict(Health.HEALTHY if checks is None else Health.STARTING)
+        return HealthVerdict(Health.HEALTHY if checks is None else Health.STARTING)
     return make_check_verdict(Health.STARTING, POST_START, f"{POST_START} is running")
 
 
-def restore_verdict_from_status(status: TaskStatus) -> Verdict:
+def restore_verdict_from_status(status: TaskStatus) -> HealthVerdict:
     """Recover the checks' verdict from a running task's stored status.
 
     The status message is kept only if it is about a check, since it can also be about something else.
     """
     finding = status.find(FindingKind.PENDING_CHECK)
-    return Verdict(status.health) if finding is None else Verdict(status.health, status.message, (finding,))
+    return HealthVerdict(status.health) if finding is None else HealthVerdict(status.health, status.message, (finding,))
 
 
 def _keep_last_output_line(message: str) -> str:
@@ -92,9 +96,11 @@ class HealthAggregator:
         history: the health records of earlier runs.
     """
 
-    def __init__(self, checks: Checks, *, since: Verdict, now_s: float, history: Iterable[HealthRecord] = ()) -> None:
+    def __init__(
+        self, checks: ContainerChecks, *, since: HealthVerdict, now_s: float, history: Iterable[HealthProbeRecord] = ()
+    ) -> None:
         self.verdict = since
-        self.history: deque[HealthRecord] = deque(history, maxlen=HISTORY_LENGTH)
+        self.history: deque[HealthProbeRecord] = deque(history, maxlen=HISTORY_LENGTH)
         self._checks = checks
         self._is_named = any((checks.post_start, checks.startup, checks.readiness))
         self.awaits_post_start = checks.post_start is not None and since.awaits_post_start
@@ -106,7 +112,11 @@ class HealthAggregator:
         self._has_waited = False
         self._started_at_s = now_s
         self._startup_failed = self._awaits_startup and since.health is Health.UNHEALTHY
-        own = Health.HEALTHY if since.health is Health.UNREADY and since.check != "health_check" else since.health
+        own = (
+            Health.HEALTHY
+            if since.health is Health.UNREADY and since.unpassed_check_name != "health_check"
+            else since.health
+        )
         # Nothing is known about the readiness of an unhealthy container.
         ready = {Health.UNREADY: Health.UNHEALTHY, Health.UNHEALTHY: Health.STARTING}.get(since.health, since.health)
         self._add_tracker("startup_check", _with_min_start_period(checks.startup, float("inf")), Health.STARTING, now_s)
@@ -127,7 +137,7 @@ class HealthAggregator:
             return ("startup_check",)
         return tuple(name for name in self._trackers if name != "startup_check")
 
-    def plan(self, name: CheckName) -> ProbePlan:
+    def get_probe_plan(self, name: CheckName) -> ProbePlan:
         checks = self._checks
         plan = {"startup_check": checks.startup, "health_check": checks.health}.get(name, checks.readiness)
         assert plan is not None
@@ -147,19 +157,19 @@ class HealthAggregator:
             return min(pause_s, FIRST_PROBE_S * 2.0 ** min(failures - 1, 10))
         return pause_s
 
-    def record_post_start(self, problem: str, now_s: float) -> Verdict:
+    def record_post_start(self, problem: str, now_s: float) -> HealthVerdict:
         """Apply the result of `post_start`; `problem` is "" if it has succeeded."""
         if problem:
             return self._record_verdict(
                 make_check_verdict(Health.UNHEALTHY, POST_START, f"{POST_START}: {problem}"), now_s
             )
         self.awaits_post_start, self._has_waited = False, True
-        return self._record_verdict(Verdict(Health.STARTING if self.due else Health.HEALTHY), now_s)
+        return self._record_verdict(HealthVerdict(Health.STARTING if self.due else Health.HEALTHY), now_s)
 
-    def record(self, name: CheckName, problem: str, now_s: float) -> Verdict:
+    def record_probe_result(self, name: CheckName, problem: str, now_s: float) -> HealthVerdict:
         """Apply the result of a probe, and return the new verdict. `problem` is "" if the probe has passed."""
         passed = not problem
-        self._trackers[name].record(passed=passed, now_s=now_s)
+        self._trackers[name].record_probe_result(passed=passed, now_s=now_s)
         self._failures[name] = 0 if passed else self._failures.get(name, 0) + 1
         if name == "startup_check" and passed:
             self._awaits_startup, self._has_waited = False, True
@@ -178,7 +188,7 @@ class HealthAggregator:
             if reason and health in (Health.STARTING, Health.UNREADY) and not self._is_named:
                 # A bare "exit code 1" would read as a crash of the container.
                 reason = f"its health check has not passed yet: {reason}"
-            verdict = make_check_verdict(health, culprit, reason) if culprit and reason else Verdict(health)
+            verdict = make_check_verdict(health, culprit, reason) if culprit and reason else HealthVerdict(health)
         return self._record_verdict(verdict, now_s, message)
 
     def _combine_health(self) -> tuple[Health, CheckName | None]:
@@ -200,14 +210,14 @@ class HealthAggregator:
         The check may run more often than its interval, so that a container gets traffic soon after starting. The extra
         probes must not shorten the time that the container has to start.
         """
-        rules = self.plan("startup_check").rules
+        rules = self.get_probe_plan("startup_check").rules
         late_s = rules.start_period_s + rules.interval_s * (rules.unhealthy_threshold - 1)
         return self._failures["startup_check"] >= rules.unhealthy_threshold and now_s - self._started_at_s >= late_s
 
     def _evaluate_check(self, name: CheckName) -> tuple[Health, CheckName | None]:
         health = self._trackers[name].health
         if health is Health.STARTING:
-            is_long = self._is_named or self.plan(name).rules.awaits_first_pass
+            is_long = self._is_named or self.get_probe_plan(name).rules.awaits_first_pass
             return health, name if is_long and self._failures.get(name, 0) >= _MIN_REPORTED_FAILURES else None
         if health is Health.UNHEALTHY and name == "readiness_check":
             health = Health.UNREADY
@@ -222,14 +232,16 @@ class HealthAggregator:
         starting = self._trackers[name].health is Health.STARTING
         return starting and failures >= _MIN_REPORTED_FAILURES and failures & (failures - 1) == 0
 
-    def _record_verdict(self, verdict: Verdict, now_s: float, message: str | None = None) -> Verdict:
+    def _record_verdict(self, verdict: HealthVerdict, now_s: float, message: str | None = None) -> HealthVerdict:
         self.verdict = verdict
-        self.history.appendleft(HealthRecord(now_s, verdict.health, verdict.message if message is None else message))
+        self.history.appendleft(
+            HealthProbeRecord(now_s, verdict.health, verdict.message if message is None else message)
+        )
         return verdict
 
-    def note(self, record: HealthRecord) -> None:
+    def record_without_probe(self, record: HealthProbeRecord) -> None:
         """Record a health state that did not come from a probe."""
-        self.verdict = Verdict(record.health, record.message)
+        self.verdict = HealthVerdict(record.health, record.message)
         self.history.appendleft(record)
 
     def report(self) -> HealthReport:

@@ -14,7 +14,7 @@ _STATUSES = ("UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN")
 _CODES = {"5": "the server does not know the service", "12": "the server has no health service"}
 
 
-def request(service: str) -> bytes:
+def encode_request(service: str) -> bytes:
     """Encode a HealthCheckRequest for `service` as a gRPC request body."""
     name = service.encode()
     message = b"\x0a" + _encode_varint(len(name)) + name if name else b""

@@ -13,12 +13,12 @@ from typing import Literal
 
 from msgspec import Struct
 
-from consensus.model.findings import FindingKind, TaskFinding
+from consensus.model.container_findings import FindingKind, TaskFinding
 from consensus.model.published_port import group_into_ranges
 from consensus.model.task import Health
 from consensus.queries.apps.expected_ports import ExpectedPorts
 from runtime.engine.base import ImageRef
-from runtime.health.aggregation import Verdict
+from runtime.health.aggregation import HealthVerdict
 from runtime.health.port_verdict import describe_closed_ports
 
 POSTGRES_PORT = 5432
@@ -51,10 +51,10 @@ class ListenerPollResult(Struct, frozen=True):
 
     listens: bool | None
     ports: tuple[int, ...] = ()
-    waiting: Verdict | None = None
+    waiting: HealthVerdict | None = None
 
 
-class PortWait(Struct, frozen=True, kw_only=True):
+class ReadinessPortWait(Struct, frozen=True, kw_only=True):
     """The ports that a newly started container must open before it is ready, and the time limit for that.
 
     Attributes:
@@ -90,7 +90,7 @@ class PortWait(Struct, frozen=True, kw_only=True):
         """Return the open ports that may belong to a PostgreSQL server, which can listen but still reject clients."""
         return sorted(seen if self.is_postgres else seen & {POSTGRES_PORT})
 
-    def describe(self, seen: frozenset[int] = frozenset(), *, is_rejecting: bool = False) -> Verdict:
+    def make_waiting_verdict(self, seen: frozenset[int] = frozenset(), *, is_rejecting: bool = False) -> HealthVerdict:
         """Return the health status to report while the ports are not yet open.
 
         `is_rejecting` means that PostgreSQL listens but is still starting.
@@ -100,12 +100,12 @@ class PortWait(Struct, frozen=True, kw_only=True):
         if is_rejecting:
             reason = f"PostgreSQL in {self.replica} does not accept connections yet"
         finding = TaskFinding(FindingKind.INFERRED_PORT, tuple(group_into_ranges(closed)))
-        return Verdict(Health.STARTING, f"{reason}; waiting up to {self.limit_s:.0f} s", (finding,))
+        return HealthVerdict(Health.STARTING, f"{reason}; waiting up to {self.limit_s:.0f} s", (finding,))
 
 
 def plan_port_wait(
     expected: ExpectedPorts, image_ports: frozenset[int], *, has_check: bool, has_awaited: bool
-) -> PortWait | None:
+) -> ReadinessPortWait | None:
     """Decide which ports a newly started container must open. Returns None if there is nothing to wait for.
 
     Args:
@@ -129,7 +129,7 @@ def plan_port_wait(
     if not ports:
         return None
     limit_s = KNOWN_LIMIT_S if source == "predecessor" or expected.is_postgres else GUESSED_LIMIT_S
-    return PortWait(
+    return ReadinessPortWait(
         replica=expected.replica,
         ports=ports,
         source=source,
@@ -139,22 +139,24 @@ def plan_port_wait(
     )
 
 
-def list_image_ports(image: ImageRef, entrypoint: Sequence[str] | None, args: Sequence[str] | None) -> tuple[int, ...]:
+def list_awaited_image_ports(
+    image: ImageRef, entrypoint: Sequence[str] | None, args: Sequence[str] | None
+) -> tuple[int, ...]:
     """Return the ports of `EXPOSE`, if the container runs the image's server and not a worker or a script.
 
     `entrypoint` and `args` override the image's entrypoint and command, unless they are None.
     """
     if entrypoint is None and (not args or args[0].startswith("-")):
         return image.ports
-    words = _find_last_command([*(entrypoint or ()), *(args or ())])
-    own = _find_last_command(image.command or image.entrypoint)
+    words = _extract_main_command([*(entrypoint or ()), *(args or ())])
+    own = _extract_main_command(image.command or image.entrypoint)
     if own and words[: len(own)] == own and (image.command or not words[len(own) :] or words[len(own)].startswith("-")):
         return image.ports
     bound = re.findall(r"(?:0\.0\.0\.0:|\[::\]:|[ =]:|--port[ =])(\d{1,5})\b", " ".join(words))
     return tuple(port for port in image.ports if str(port) in bound)
 
 
-def _find_last_command(words: Sequence[str]) -> list[str]:
+def _extract_main_command(words: Sequence[str]) -> list[str]:
     """Extract the long-running command from a command line, with the program's base name instead of its path."""
     if len(words) >= 3 and posixpath.basename(words[0]) in _SHELLS and re.fullmatch(r"-[a-z]*c", words[1]):
         words = re.split(r"&&|;|\n", words[2].replace("\\\n", " ").strip())[-1].split()

@@ -8,8 +8,8 @@ import trio
 
 from runtime.engine.base import ContainerState
 from runtime.health import postgres_ping, sockets
-from runtime.health.aggregation import Verdict
-from runtime.health.inferred_ports import ListenerPollResult, PortWait
+from runtime.health.aggregation import HealthVerdict
+from runtime.health.inferred_ports import ListenerPollResult, ReadinessPortWait
 
 _MAX_PAUSE_S = 15.0
 _WAITING, _SILENT, _LISTENING = (0.1, 0.04), (0.25, 0.1), (1.0, 0.25)
@@ -21,7 +21,11 @@ _MAX_PORTS = 16
 
 
 async def watch_listeners(
-    container: ContainerState, wait: PortWait | None, *, age_s: float, changed: Callable[[ListenerPollResult], None]
+    container: ContainerState,
+    wait: ReadinessPortWait | None,
+    *,
+    age_s: float,
+    changed: Callable[[ListenerPollResult], None],
 ) -> None:
     """Poll the container's sockets and call `changed` with each new result, until its ports have settled.
 
@@ -34,7 +38,7 @@ async def watch_listeners(
     ports: frozenset[int] = frozenset()
     blind_checks = 0
     while blind_checks < _MAX_BLIND_CHECKS:
-        found = await trio.to_thread.run_sync(sockets.list_reachable, container, abandon_on_cancel=True)
+        found = await trio.to_thread.run_sync(sockets.list_reachable_sockets, container, abandon_on_cancel=True)
         now_s, before = trio.current_time(), ports
         blind_checks = blind_checks + 1 if found is None else 0
         ports = frozenset(container_ports.get(each.port, each.port) for each in found or () if each.protocol == "tcp")
@@ -42,7 +46,7 @@ async def watch_listeners(
             changed_at_s = now_s
         waiting = None
         if wait is not None and found is not None and now_s - started_at_s < wait.limit_s:
-            waiting = await _evaluate_wait(wait, container, ports, now_s - changed_at_s)
+            waiting = await _evaluate_port_wait(wait, container, ports, now_s - changed_at_s)
         if waiting is None:
             wait = None
         result = ListenerPollResult(None if found is None else bool(found), tuple(sorted(ports)[:_MAX_PORTS]), waiting)
@@ -55,15 +59,15 @@ async def watch_listeners(
         await trio.sleep(min(_MAX_PAUSE_S, max(shortest_s, share * (now_s - began_at_s))))
 
 
-async def _evaluate_wait(
-    wait: PortWait, container: ContainerState, ports: frozenset[int], unchanged_s: float
-) -> Verdict | None:
+async def _evaluate_port_wait(
+    wait: ReadinessPortWait, container: ContainerState, ports: frozenset[int], unchanged_s: float
+) -> HealthVerdict | None:
     """Return a health status that explains which ports the container has yet to open, or None if it is ready."""
     if not wait.has_opened_all_ports(ports, unchanged_s):
-        return wait.describe(ports)
+        return wait.make_waiting_verdict(ports)
     for port in wait.list_postgres_ports(ports):
-        if container.address and await postgres_ping.is_rejecting(
+        if container.address and await postgres_ping.is_rejecting_connections(
             container.address, container.port_map.get(port, port), is_postgres=wait.is_postgres
         ):
-            return wait.describe(ports, is_rejecting=True)
+            return wait.make_waiting_verdict(ports, is_rejecting=True)
     return None

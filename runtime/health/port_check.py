@@ -9,7 +9,7 @@ import trio
 
 from runtime.engine.base import ContainerState
 from runtime.health import sockets
-from runtime.health.aggregation import Verdict
+from runtime.health.aggregation import HealthVerdict
 from runtime.health.port_verdict import PORTS_OPEN_VERDICT, PortEvaluator, PortTarget, SocketSnapshot
 
 _PORTS_AT_ONCE = 16
@@ -21,8 +21,13 @@ _FIRST_INSPECTION_S, _INSPECTION_INTERVAL_S = 0.5, 1.0
 _UNREACHABLE_FOR_S = 3.0
 
 
-async def check_ports(
-    target: PortTarget, container: ContainerState, *, serves: bool, age_s: float, changed: Callable[[Verdict], None]
+async def probe_ports_until_open(
+    target: PortTarget,
+    container: ContainerState,
+    *,
+    serves: bool,
+    age_s: float,
+    changed: Callable[[HealthVerdict], None],
 ) -> None:
     """Probe the ports until all accept connections, and call `changed` with each new health status. The last one is
     `PORTS_OPEN_VERDICT`.
@@ -33,11 +38,11 @@ async def check_ports(
     judge = PortEvaluator(target, serves=serves, age_s=age_s, now_s=began_at_s)
     turns = itertools.cycle(sorted(judge.closed))
     sighting_at_s = began_at_s + _FIRST_INSPECTION_S
-    told: Verdict | None = None
+    told: HealthVerdict | None = None
     while True:
         ports = [port for port in itertools.islice(turns, _PORTS_AT_ONCE) if port in judge.closed]
-        answers = await _connect_all(target, list(dict.fromkeys(ports)))
-        judge.record_open(port for port, accepted in answers.items() if accepted)
+        answers = await _try_connect_to_ports(target, list(dict.fromkeys(ports)))
+        judge.record_open_ports(port for port, accepted in answers.items() if accepted)
         now_s = trio.current_time()
         refused_at_s = now_s if answers or not ports else refused_at_s
         if judge.closed and now_s >= sighting_at_s:
@@ -47,7 +52,7 @@ async def check_ports(
             elif target.ports.udp or now_s - refused_at_s >= _UNREACHABLE_FOR_S:
                 # Neither a connection nor /proc can show that the replica is not ready, so it must not be held back.
                 break
-            if judge.closed and (verdict := judge.judge(now_s)) != told:
+            if judge.closed and (verdict := judge.compute_verdict(now_s)) != told:
                 told = verdict
                 changed(verdict)
         if not judge.closed:
@@ -60,7 +65,7 @@ async def _inspect_sockets(container: ContainerState) -> SocketSnapshot | None:
     return await trio.to_thread.run_sync(sockets.inspect_sockets, container, abandon_on_cancel=True)
 
 
-async def _connect_all(target: PortTarget, ports: Sequence[int]) -> dict[int, bool]:
+async def _try_connect_to_ports(target: PortTarget, ports: Sequence[int]) -> dict[int, bool]:
     """Map each container port to whether it accepted a connection. Ports that do not respond at all are omitted."""
     answers: dict[int, bool] = {}
 

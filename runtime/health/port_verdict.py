@@ -16,11 +16,11 @@ from ipaddress import IPv4Address, IPv6Address
 
 from msgspec import Struct
 
-from consensus.model.findings import FindingKind, TaskFinding
+from consensus.model.container_findings import FindingKind, TaskFinding
 from consensus.model.published_port import group_into_ranges
 from consensus.model.task import Health
 from consensus.queries.apps.awaited_ports import AwaitedPorts
-from runtime.health.aggregation import READY_WITHIN_S, Verdict
+from runtime.health.aggregation import READY_WITHIN_S, HealthVerdict
 
 SETTLED_AFTER_S = 20.0
 _SILENT_AFTER_S = 10.0
@@ -28,7 +28,7 @@ _SILENT_AFTER_S = 10.0
 _IDLE_WINDOW_S = 5.0
 _IDLE_CORES = 0.05
 _MAX_LISTED = 8
-PORTS_OPEN_VERDICT = Verdict(Health.HEALTHY)
+PORTS_OPEN_VERDICT = HealthVerdict(Health.HEALTHY)
 
 
 class ListeningSocket(Struct, frozen=True):
@@ -57,10 +57,10 @@ class PortTarget(Struct, frozen=True):
     port_map: Mapping[int, int]
 
 
-def make_unprobed_verdict(ports: AwaitedPorts) -> Verdict:
+def make_unprobed_verdict(ports: AwaitedPorts) -> HealthVerdict:
     """Return the initial verdict for a container whose ports have not been probed yet."""
     message = describe_closed_ports(ports.replica, ports.tcp, is_late=False)
-    return Verdict(
+    return HealthVerdict(
         Health.STARTING, message, (TaskFinding(FindingKind.CLOSED_PORT, tuple(group_into_ranges(ports.tcp))),)
     )
 
@@ -101,7 +101,7 @@ class PortEvaluator:
         self._others_since_s = now_s
         self._cpu: deque[tuple[float, float]] = deque()
 
-    def record_open(self, ports: Iterable[int]) -> None:
+    def record_open_ports(self, ports: Iterable[int]) -> None:
         """Record that these container ports accept connections."""
         before = len(self.closed)
         self.closed.difference_update(ports)
@@ -110,7 +110,9 @@ class PortEvaluator:
 
     def record_socket_snapshot(self, sighting: SocketSnapshot, now_s: float) -> None:
         reached = [each for each in sighting.listeners if self._is_reachable(each)]
-        self.record_open(port for each in reached if each.protocol == "tcp" for port in self._find_container_port(each))
+        self.record_open_ports(
+            port for each in reached if each.protocol == "tcp" for port in self._find_container_port(each)
+        )
         if any(each.protocol == "udp" and self._target.ports.udp & self._find_container_port(each) for each in reached):
             self.closed.clear()
         tcp = sorted((each for each in sighting.listeners if each.protocol == "tcp"), key=lambda each: each.port)
@@ -127,10 +129,10 @@ class PortEvaluator:
         while len(self._cpu) > 2 and self._cpu[1][0] <= now_s - _IDLE_WINDOW_S:
             self._cpu.popleft()
 
-    def judge(self, now_s: float) -> Verdict:
+    def compute_verdict(self, now_s: float) -> HealthVerdict:
         if not self.closed:
             return PORTS_OPEN_VERDICT
-        is_settled = bool(self._others) and now_s - self._others_since_s >= SETTLED_AFTER_S and self._is_idle
+        is_settled = bool(self._others) and now_s - self._others_since_s >= SETTLED_AFTER_S and self._is_cpu_idle
         is_late = self._has_started or is_settled or now_s - self._began_at_s >= READY_WITHIN_S
         self._has_started = is_late
         if self._serves and not is_late:
@@ -146,10 +148,12 @@ class PortEvaluator:
         elif now_s - self._began_at_s >= _SILENT_AFTER_S:
             kind = FindingKind.CLOSED_PORT if is_late else FindingKind.SLOW_START
             message += "; it listens on no TCP port" if self._cpu else "; its other ports cannot be seen"
-        return Verdict(health, message, (TaskFinding(kind, tuple(group_into_ranges(self.closed)), self._listening),))
+        return HealthVerdict(
+            health, message, (TaskFinding(kind, tuple(group_into_ranges(self.closed)), self._listening),)
+        )
 
     @property
-    def _is_idle(self) -> bool:
+    def _is_cpu_idle(self) -> bool:
         (first_at_s, first_cpu_s), (last_at_s, last_cpu_s) = self._cpu[0], self._cpu[-1]
         return abs(last_cpu_s - first_cpu_s) <= _IDLE_CORES * (last_at_s - first_at_s)
 

@@ -18,7 +18,7 @@ _CANNOT_CONNECT_NOW = b"C57P03"
 _HEADER_BYTES, _MAX_BYTES = 5, 4096
 
 
-async def is_rejecting(address: str, port: int, *, is_postgres: bool = False) -> bool:
+async def is_rejecting_connections(address: str, port: int, *, is_postgres: bool = False) -> bool:
     """Return whether the server rejects connections because it is starting or recovering.
 
     Returns False if this node cannot connect, and so cannot tell. A lack of response counts as rejecting only with
@@ -33,7 +33,7 @@ async def is_rejecting(address: str, port: int, *, is_postgres: bool = False) ->
             await probe.connect((address, port))
             is_connected = True
             await probe.send(_STARTUP)
-            while not _is_complete(response) and (chunk := await probe.recv(_MAX_BYTES)):
+            while not _is_response_complete(response) and (chunk := await probe.recv(_MAX_BYTES)):
                 response += chunk
         except OSError:
             return is_connected and is_postgres
@@ -43,7 +43,7 @@ async def is_rejecting(address: str, port: int, *, is_postgres: bool = False) ->
     return response.startswith(b"E") and _CANNOT_CONNECT_NOW in response[_HEADER_BYTES:].split(b"\0")
 
 
-def _is_complete(response: bytes) -> bool:
+def _is_response_complete(response: bytes) -> bool:
     if len(response) < _HEADER_BYTES:
         return False
     return not response.startswith(b"E") or len(response) > min(_MAX_BYTES, int.from_bytes(response[1:_HEADER_BYTES]))

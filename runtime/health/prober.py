@@ -8,15 +8,15 @@ from functools import partial
 import trio
 
 from consensus.model.task import Health
-from runtime.container_access import HealthRecord, HealthReport
+from runtime.container_access import HealthProbeRecord, HealthReport
 from runtime.engine.base import ContainerState, Engine
-from runtime.health.aggregation import HISTORY_LENGTH, CheckName, HealthAggregator, Verdict
-from runtime.health.inferred_ports import ListenerPollResult, PortWait
+from runtime.health.aggregation import HISTORY_LENGTH, CheckName, HealthAggregator, HealthVerdict
+from runtime.health.inferred_ports import ListenerPollResult, ReadinessPortWait
 from runtime.health.listener_check import watch_listeners
-from runtime.health.plan import Checks
-from runtime.health.port_check import check_ports
+from runtime.health.port_check import probe_ports_until_open
 from runtime.health.port_verdict import PortTarget
-from runtime.health.probes import ProbeResult, Probes
+from runtime.health.probe_plan import ContainerChecks
+from runtime.health.probes import ProbeResult, ProbeRunner
 from runtime.supervision.error_boundary import explain_unexpected_error, report_error
 from runtime.supervision.restarts import run_with_restarts
 
@@ -34,7 +34,7 @@ _WORST_FIRST = (
     Health.UNKNOWN,
 )
 
-VerdictCallback = Callable[[Verdict], None]
+VerdictCallback = Callable[[HealthVerdict], None]
 """A callback that receives each new health verdict for a container."""
 
 
@@ -67,36 +67,36 @@ class Prober:
         was_fenced: Callable[[str, float], bool] = lambda task_id, since_s: False,
     ) -> None:
         self._was_fenced = was_fenced
-        self.probes = Probes(engine)
+        self.probes = ProbeRunner(engine)
         self._now_s = now_s
         self._scopes: dict[str, dict[str | None, trio.CancelScope]] = {}
         self._checkups: dict[str, dict[str | None, HealthAggregator]] = {}
         self._port_scopes: dict[str, trio.CancelScope] = {}
         self._listener_scopes: dict[str, trio.CancelScope] = {}
-        self._notes: dict[str, HealthRecord] = {}
+        self._notes: dict[str, HealthProbeRecord] = {}
 
-    def start(
+    def start_checks(
         self,
         nursery: trio.Nursery,
         task_id: str,
-        checks: Checks,
+        checks: ContainerChecks,
         *,
-        since: Verdict,
+        since: HealthVerdict,
         changed: VerdictCallback,
         service: str | None = None,
     ) -> None:
-        """Run a container's checks in `nursery` until `stop` is called. The history is kept across restarts.
+        """Run a container's checks in `nursery` until `stop_checks` is called. The history is kept across restarts.
 
         `since` is the initial verdict: `make_initial_verdict` after a container start, or the last known verdict after
         a daemon restart.
         """
-        self._stop(task_id, service)
+        self._cancel_checks(task_id, service)
         checkups = self._checkups.setdefault(task_id, {})
         before = checkups.get(service)
         history = () if before is None else before.history
         checkup = checkups[service] = HealthAggregator(checks, since=since, now_s=self._now_s(), history=history)
         scope = self._scopes.setdefault(task_id, {})[service] = trio.CancelScope()
-        nursery.start_soon(self._follow, task_id, scope, checkup, checks, changed)
+        nursery.start_soon(self._supervise_checks, task_id, scope, checkup, checks, changed)
 
     def start_port_check(
         self,
@@ -108,20 +108,24 @@ class Prober:
         serves: bool,
         changed: VerdictCallback,
     ) -> None:
-        """Probe a container's routed or published ports in `nursery`, until they are open or `stop` is called."""
+        """Probe a container's routed or published ports in `nursery`, until they are open or `stop_checks` is
+        called.
+        """
         self.stop_port_check(task_id)
         scope = self._port_scopes[task_id] = trio.CancelScope()
         age_s = 0.0 if container.started_at_s is None else self._now_s() - container.started_at_s
 
-        def tell(verdict: Verdict) -> None:
+        def tell(verdict: HealthVerdict) -> None:
             if not scope.cancel_called:
                 if task_id not in self._checkups:
-                    self.note(task_id, verdict.health if verdict.message else Health.NONE, verdict.message or NO_CHECK)
+                    self.record_without_probe(
+                        task_id, verdict.health if verdict.message else Health.NONE, verdict.message or NO_CHECK
+                    )
                 changed(verdict)
 
         async def check() -> None:
             with scope:
-                run = partial(check_ports, target, container, serves=serves, age_s=age_s, changed=tell)
+                run = partial(probe_ports_until_open, target, container, serves=serves, age_s=age_s, changed=tell)
                 await run_with_restarts(f"container {task_id}", run)
 
         nursery.start_soon(check)
@@ -135,20 +139,22 @@ class Prober:
         nursery: trio.Nursery,
         task_id: str,
         container: ContainerState,
-        wait: PortWait | None,
+        wait: ReadinessPortWait | None,
         changed: Callable[[ListenerPollResult], None],
     ) -> None:
-        """Poll a container's listening sockets in `nursery` until its ports have settled, or until `stop`."""
+        """Poll a container's listening sockets in `nursery` until its ports have settled, or until `stop_checks`."""
         self._stop_listener_check(task_id)
         scope = self._listener_scopes[task_id] = trio.CancelScope()
-        noted = None if wait is None else wait.describe()
+        noted = None if wait is None else wait.make_waiting_verdict()
 
         def tell(result: ListenerPollResult) -> None:
             nonlocal noted
             if not scope.cancel_called:
                 if result.waiting != noted and task_id not in self._checkups:
                     noted = result.waiting
-                    self.note(task_id, noted.health if noted else Health.NONE, noted.message if noted else NO_CHECK)
+                    self.record_without_probe(
+                        task_id, noted.health if noted else Health.NONE, noted.message if noted else NO_CHECK
+                    )
                 changed(result)
 
         async def watch() -> None:
@@ -165,36 +171,36 @@ class Prober:
         if (scope := self._listener_scopes.pop(task_id, None)) is not None:
             scope.cancel()
 
-    def note(self, task_id: str, health: Health, message: str) -> None:
+    def record_without_probe(self, task_id: str, health: Health, message: str) -> None:
         """Record a health state that did not come from a probe: the task has no check, or its run has failed."""
-        record = HealthRecord(self._now_s(), health, message)
+        record = HealthProbeRecord(self._now_s(), health, message)
         checkup = self._checkups.get(task_id, {}).get(None)
         if checkup is None:
             self._notes[task_id] = record
         else:
-            checkup.note(record)
+            checkup.record_without_probe(record)
 
-    def stop(self, task_id: str) -> None:
+    def stop_checks(self, task_id: str) -> None:
         """Stop all checks of a task, and forget the results of its services' checks."""
-        self._stop(task_id, None)
+        self._cancel_checks(task_id, None)
         self.stop_port_check(task_id)
         self._stop_listener_check(task_id)
         for service in list(self._checkups.get(task_id, ())):
             if service is not None:
-                self.stop_service(task_id, service)
+                self.stop_service_check(task_id, service)
 
-    def stop_service(self, task_id: str, service: str) -> None:
+    def stop_service_check(self, task_id: str, service: str) -> None:
         """Stop the check of a service, and forget its results."""
-        self._stop(task_id, service)
+        self._cancel_checks(task_id, service)
         self._checkups.get(task_id, {}).pop(service, None)
 
-    def _stop(self, task_id: str, service: str | None) -> None:
+    def _cancel_checks(self, task_id: str, service: str | None) -> None:
         scope = self._scopes.get(task_id, {}).pop(service, None)
         if scope is not None:
             scope.cancel()
 
-    def forget(self, task_id: str) -> None:
-        self.stop(task_id)
+    def forget_task(self, task_id: str) -> None:
+        self.stop_checks(task_id)
         self._scopes.pop(task_id, None)
         self._checkups.pop(task_id, None)
         self._notes.pop(task_id, None)
@@ -215,8 +221,13 @@ class Prober:
             history=history[:HISTORY_LENGTH],
         )
 
-    async def _follow(
-        self, task_id: str, scope: trio.CancelScope, checkup: HealthAggregator, checks: Checks, changed: VerdictCallback
+    async def _supervise_checks(
+        self,
+        task_id: str,
+        scope: trio.CancelScope,
+        checkup: HealthAggregator,
+        checks: ContainerChecks,
+        changed: VerdictCallback,
     ) -> None:
         with scope:
             await run_with_restarts(
@@ -224,20 +235,20 @@ class Prober:
             )
 
     async def _run_checks(
-        self, task_id: str, checkup: HealthAggregator, checks: Checks, changed: VerdictCallback
+        self, task_id: str, checkup: HealthAggregator, checks: ContainerChecks, changed: VerdictCallback
     ) -> None:
         if checkup.awaits_post_start and not await self._run_post_start(task_id, checkup, checks, changed):
             return
         while due := checkup.due:
             if len(due) == 1:
-                await self._probe(task_id, checkup, due[0], changed)
+                await self._probe_while_due(task_id, checkup, due[0], changed)
                 continue
             async with trio.open_nursery() as nursery:
                 for name in due:
-                    nursery.start_soon(partial(self._probe, task_id, checkup, name, changed))
+                    nursery.start_soon(partial(self._probe_while_due, task_id, checkup, name, changed))
 
     async def _run_post_start(
-        self, task_id: str, checkup: HealthAggregator, checks: Checks, changed: VerdictCallback
+        self, task_id: str, checkup: HealthAggregator, checks: ContainerChecks, changed: VerdictCallback
     ) -> bool:
         """Run the `post_start` action and return whether it succeeded. It is retried if the engine does not respond."""
         assert checks.post_start is not None
@@ -248,9 +259,11 @@ class Prober:
                 return result.passed
             await trio.sleep(_RETRY_S)
 
-    async def _probe(self, task_id: str, checkup: HealthAggregator, name: CheckName, changed: VerdictCallback) -> None:
+    async def _probe_while_due(
+        self, task_id: str, checkup: HealthAggregator, name: CheckName, changed: VerdictCallback
+    ) -> None:
         """Run one check as long as it is due."""
-        plan = checkup.plan(name)
+        plan = checkup.get_probe_plan(name)
         while name in checkup.due:
             await trio.sleep(max(_MIN_PAUSE_S, checkup.pause_s(name, self._now_s())))
             began_at_s = trio.current_time()
@@ -258,6 +271,6 @@ class Prober:
             if result is None or (not result.passed and self._was_fenced(task_id, began_at_s)):
                 continue
             before = checkup.verdict
-            verdict = checkup.record(name, result.message, self._now_s())
+            verdict = checkup.record_probe_result(name, result.message, self._now_s())
             if verdict != before:
                 changed(verdict)

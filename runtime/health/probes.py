@@ -10,13 +10,13 @@ import httpx2
 import trio
 from msgspec import Struct
 
-from consensus.model.expansion import TooLarge, limit_document_expansion
-from consensus.model.secret_references import EXPANSION_LIMIT_NAME, expand
+from consensus.model.expansion_limits import TooLarge, limit_document_expansion
+from consensus.model.secret_references import EXPANSION_LIMIT_NAME, expand_references
 from runtime.engine.base import Engine
 from runtime.engine.env_file import read_env_file
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, EngineUnavailable
 from runtime.health import grpc_health
-from runtime.health.plan import CommandTarget, GrpcTarget, HttpTarget, ResolvedAction, Target, TcpTarget
+from runtime.health.probe_plan import CommandTarget, GrpcTarget, HttpTarget, ResolvedLifecycleAction, Target, TcpTarget
 from runtime.request_errors import REQUEST_ERRORS
 
 _MESSAGE_BYTES = 512
@@ -38,16 +38,16 @@ class ProbeResult(Struct, frozen=True):
         return not self.message
 
 
-class Probes:
+class ProbeRunner:
     """Runs individual probes against this node's containers, with a new connection for each."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._client = _client()
+        self._client = _make_http_client()
 
     @cached_property
     def _http2_client(self) -> httpx2.AsyncClient:
-        return _client(http2=True)
+        return _make_http_client(http2=True)
 
     async def probe(self, target: Target, *, timeout_s: float) -> ProbeResult | None:
         """Run one probe. Returns None if the container is not running or the engine does not respond."""
@@ -62,14 +62,14 @@ class Probes:
                 with trio.move_on_after(timeout_s):
                     match target:
                         case HttpTarget():
-                            return await self._http(target)
+                            return await self._run_http_probe(target)
                         case GrpcTarget():
-                            return await self._grpc(target)
+                            return await self._run_grpc_probe(target)
                         case TcpTarget():
                             return await _tcp(target)
                 return ProbeResult(f"no response within {timeout_s:g} s")
 
-    async def run(self, action: ResolvedAction, *, awaits_server: bool = False) -> ProbeResult | None:
+    async def run(self, action: ResolvedLifecycleAction, *, awaits_server: bool = False) -> ProbeResult | None:
         """Run a lifecycle action once and return its result, or None if the container is not running or the engine does
         not respond.
 
@@ -96,7 +96,7 @@ class Probes:
             return secrets
         try:
             with limit_document_expansion(EXPANSION_LIMIT_NAME):
-                command = tuple(expand(word, secrets) for word in target.command)
+                command = tuple(expand_references(word, secrets) for word in target.command)
         except TooLarge as error:
             return ProbeResult(f"the check has {error}")
         try:
@@ -112,15 +112,13 @@ class Probes:
         output = shown(_mask_secrets(result.output, secrets)).decode(errors="replace").strip()
         return ProbeResult(f"exit code {result.exit_code}: {output}" if output else f"exit code {result.exit_code}")
 
-    async def _http(self, target: HttpTarget) -> ProbeResult:
+    async def _run_http_probe(self, target: HttpTarget) -> ProbeResult:
         if isinstance(secrets := await _read_secrets(target.secrets_file), ProbeResult):
             return secrets
         try:
             with limit_document_expansion(EXPANSION_LIMIT_NAME):
-                url = (
-                    f"{target.scheme}://{_format_url_host(target.address)}:{target.port}{expand(target.path, secrets)}"
-                )
-                headers = {name: expand(value, secrets) for name, value in target.headers.items()}
+                url = f"{target.scheme}://{_format_url_host(target.address)}:{target.port}{expand_references(target.path, secrets)}"
+                headers = {name: expand_references(value, secrets) for name, value in target.headers.items()}
         except TooLarge as error:
             return ProbeResult(f"the check has {error}")
         if odd := [name for name, value in headers.items() if not (name + value).isascii()]:
@@ -138,9 +136,9 @@ class Probes:
             return ProbeResult()
         return ProbeResult(f"GET {target.path}: status {status}")
 
-    async def _grpc(self, target: GrpcTarget) -> ProbeResult:
+    async def _run_grpc_probe(self, target: GrpcTarget) -> ProbeResult:
         url = f"http://{_format_url_host(target.address)}:{target.port}{grpc_health.PATH}"
-        content = grpc_health.request(target.service)
+        content = grpc_health.encode_request(target.service)
         try:
             answer = await self._http2_client.post(url, content=content, headers=grpc_health.HEADERS)
         except httpx2.HTTPError as error:
@@ -149,7 +147,7 @@ class Probes:
         return ProbeResult(f"gRPC: {problem}" if problem else "")
 
 
-def _client(*, http2: bool = False) -> httpx2.AsyncClient:
+def _make_http_client(*, http2: bool = False) -> httpx2.AsyncClient:
     return httpx2.AsyncClient(
         timeout=None,
         trust_env=False,

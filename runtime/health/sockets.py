@@ -44,7 +44,7 @@ def inspect_sockets(container: ContainerState) -> SocketSnapshot | None:
         return None
 
 
-def list_reachable(container: ContainerState) -> frozenset[ListeningSocket] | None:
+def list_reachable_sockets(container: ContainerState) -> frozenset[ListeningSocket] | None:
     """Return the replica's sockets that other containers can reach; None if this daemon cannot tell. Blocks."""
     if container.pid is None:
         return None

@@ -9,7 +9,7 @@ passed. As in AWS's "Health checks for target groups", a new container needs one
 from __future__ import annotations
 
 from consensus.model.task import Health
-from runtime.health.plan import ProbeRules
+from runtime.health.probe_plan import ProbeRules
 
 FIRST_PROBE_S = 1.0
 """The time from the start to the first probe, or the interval if that is shorter. Docker waits a whole interval, which
@@ -31,7 +31,7 @@ class HealthTracker:
         self.consecutive_failures = 0
         self._probed = False
 
-    def record(self, *, passed: bool, now_s: float) -> Health:
+    def record_probe_result(self, *, passed: bool, now_s: float) -> Health:
         """Apply a probe's result and return the new health. `now_s` must be on the same clock as `started_at_s`."""
         self._probed = True
         if passed:

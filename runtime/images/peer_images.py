@@ -17,20 +17,20 @@ from runtime.engine.base import Engine, ImageRef
 from runtime.engine.errors import EngineError, ImageNotFound
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
-from runtime.peers.nodes import Nodes, Service
+from runtime.peers.rpc import NodeRpc, Service
 from runtime.tasks.image_pulls import ImageRequest
 
 log = structlog.get_logger()
 
 
-class Offer(msgspec.Struct, frozen=True):
+class PeerImageOffer(msgspec.Struct, frozen=True):
     """A node's response to an image request. `image_id` is empty if it has no image that the namespace may use."""
 
     image_id: str = ""
     architecture: str = ""
 
 
-FIND = Service("image.find", ImageRequest, Offer)
+FIND = Service("image.find", ImageRequest, PeerImageOffer)
 _EXPORT = "image.export"
 _STALL_S = 300.0
 """The timeout between chunks of an archive. An engine packs a large image before it sends the first byte."""
@@ -46,7 +46,7 @@ class PeerImages:
 
     def __init__(
         self,
-        nodes: Nodes,
+        nodes: NodeRpc,
         get_state: Callable[[], State],
         facts: NodeFacts,
         engine: Engine,
@@ -62,7 +62,7 @@ class PeerImages:
         self._find = find
         if load is not None:
             nodes.serve(FIND, self._find_image_to_offer)
-            nodes.serve_stream(_EXPORT, self._export)
+            nodes.serve_stream(_EXPORT, self._send_image_archive)
 
     async def fetch(self, image: str, namespace: str, name: str) -> bool:
         """Load the digest-pinned `image` from another node under `name`. Returns whether any node provided it."""
@@ -82,16 +82,16 @@ class PeerImages:
                 log.info("image_not_fetched_from_node", image=image, node=node_id, reason=str(error))
         return False
 
-    async def _find_image_to_offer(self, request: ImageRequest) -> Offer:
+    async def _find_image_to_offer(self, request: ImageRequest) -> PeerImageOffer:
         try:
             found = await self._find(ImageRequest(request.image, request.namespace, "never"))
         except EngineError as error:
             if not isinstance(error, ImageNotFound):
                 log.warning("image_not_offered", image=request.image, reason=str(error))
-            return Offer()
-        return Offer(found.image_id, found.architecture)
+            return PeerImageOffer()
+        return PeerImageOffer(found.image_id, found.architecture)
 
-    async def _export(self, peer: str, body: Any, stream: PeerStream) -> None:
+    async def _send_image_archive(self, peer: str, body: Any, stream: PeerStream) -> None:
         """Send the image's archive to a peer. The receiving engine rejects a truncated archive."""
         if image_id := (await self._find_image_to_offer(msgspec.convert(body, ImageRequest))).image_id:
             try:

@@ -52,7 +52,7 @@ class LogBuffer:
             self._size -= size
             self._missing += len(dropped)
 
-    def take(self) -> LogLines:
+    def take_batch(self) -> LogLines:
         """Remove and return about `BATCH_BYTES` of the oldest lines, preceded by a notice if any lines were dropped."""
         taken: LogLines = []
         left = BATCH_BYTES
@@ -75,7 +75,7 @@ async def read_ahead(
 
     An error from `lines` is raised by the iterator after the lines that preceded it.
     """
-    reader = _Reader(lines, now_s(), LogBuffer() if buffer is None else buffer)
+    reader = _ReadAheadIterator(lines, now_s(), LogBuffer() if buffer is None else buffer)
     failure: Exception | None = None
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reader.run)
@@ -89,7 +89,7 @@ async def read_ahead(
         raise failure
 
 
-class _Reader(AsyncIterator[LogLines]):
+class _ReadAheadIterator(AsyncIterator[LogLines]):
     def __init__(self, lines: AsyncIterator[LogLines], began_s: float, buffer: LogBuffer) -> None:
         self._lines = lines
         self._began_s = began_s
@@ -126,7 +126,7 @@ class _Reader(AsyncIterator[LogLines]):
             await self._changed.wait()
         await trio.sleep_until(self._last_batch_s + GATHER_S)
         self._last_batch_s = trio.current_time()
-        taken = self._buffer.take()
+        taken = self._buffer.take_batch()
         self._notify()
         return taken
 

@@ -22,16 +22,16 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus import clock
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.task import Task
 from runtime import labels
 from runtime.container_access import LogLine, LogLines
+from runtime.directory_listing import read_entries
 from runtime.engine.base import Engine, LogFiles
-from runtime.engine.docker.json_file import read_json_files
+from runtime.engine.docker.json_file_logs import read_json_log_files
 from runtime.engine.errors import EngineError
-from runtime.engine.process.logs import LogIterator, encode_record
-from runtime.folders import read_entries
-from runtime.logs.former_container import FormerContainer
+from runtime.engine.process.logs import LogIterator, encode_log_record
+from runtime.logs.removed_container import FormerContainer
 
 log = structlog.get_logger()
 
@@ -88,7 +88,7 @@ class RetainedLogs:
         self._entries: dict[str, _IndexEntry] | None = None
         self._lock = trio.Lock()
 
-    async def keep(
+    async def retain_log(
         self, engine: Engine, engine_id: str, former: FormerContainer | None = None, *, failed: str = ""
     ) -> None:
         """Store the log of a stopped container. A failure is logged, not raised.
@@ -111,7 +111,7 @@ class RetainedLogs:
             with trio.fail_after(READ_TIMEOUT_S):
                 lines = await _read_log_tail(engine, engine_id)
             async with self._lock:
-                write = partial(_write_records, lines=[lines])
+                write = partial(_write_log_records, lines=[lines])
                 await trio.to_thread.run_sync(self._store, container_id, kept, write)
         except (EngineError, OSError, trio.TooSlowError) as error:
             log.info("log_not_kept", container=container_id, reason=str(error) or type(error).__name__)
@@ -120,23 +120,23 @@ class RetainedLogs:
         """Delete old logs, until cancelled."""
         while True:
             async with self._lock:
-                await trio.to_thread.run_sync(self._delete_old)
+                await trio.to_thread.run_sync(self._delete_logs_over_limits)
             await trio.sleep(CLEAN_S)
 
-    def has(self, container_id: str) -> bool:
+    def has_log(self, container_id: str) -> bool:
         return (self._folder / container_id).is_dir()
 
     async def former(self, *, namespace: str = "", app: str = "", container_id: str = "") -> list[FormerContainer]:
         """Return the removed containers with retained logs, for an app or job, or for `container_id`."""
         async with self._lock:
-            entries = await trio.to_thread.run_sync(self._known)
+            entries = await trio.to_thread.run_sync(self._load_index)
             formers = [entry.former for entry in entries.values() if entry.former is not None]
         if container_id:
             return [former for former in formers if former.task.id == container_id]
         return [
             former
             for former in formers
-            if (former.namespace, short(former.task.app)) == (namespace, app)
+            if (former.namespace, strip_namespace(former.task.app)) == (namespace, app)
             and not labels.is_side_container(former.task.id)
         ]
 
@@ -152,7 +152,7 @@ class RetainedLogs:
 
     # The methods below run in a worker thread, one at a time.
 
-    def _known(self) -> dict[str, _IndexEntry]:
+    def _load_index(self) -> dict[str, _IndexEntry]:
         """Return the index of retained logs, oldest first, loading it on first use."""
         if self._entries is None:
             found = {}
@@ -178,7 +178,7 @@ class RetainedLogs:
 
     def _store(self, container_id: str, kept: _LogMetadata, write: Callable[[Path], None]) -> None:
         """Store a log and its metadata. `write` is called with the directory in which to put the log's files."""
-        entries = self._known()
+        entries = self._load_index()
         new, target = self._folder / f".{container_id}", self._folder / container_id
         self._folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         new.mkdir(mode=0o700)
@@ -193,10 +193,10 @@ class RetainedLogs:
             shutil.rmtree(target, ignore_errors=True)
         new.rename(target)
         entries[container_id] = _build_index_entry(target, kept)
-        self._delete_old()
+        self._delete_logs_over_limits()
 
-    def _delete_old(self) -> None:
-        entries = self._known()
+    def _delete_logs_over_limits(self) -> None:
+        entries = self._load_index()
         for old in _select_for_deletion(entries, clock.expiry_s(self._now_s())):
             del entries[old]
             shutil.rmtree(self._folder / old, ignore_errors=True)
@@ -254,10 +254,10 @@ def _link_log_files(files: LogFiles, folder: Path) -> None:
             continue  # rotated away since it was listed
         except OSError:
             if not compressed:
-                _copy_end(path, new)
+                _copy_file_tail(path, new)
 
 
-def _copy_end(path: Path, new: Path) -> None:
+def _copy_file_tail(path: Path, new: Path) -> None:
     """Copy the last `MAX_BYTES` of a file, starting at a line boundary."""
     with path.open("rb") as file:
         start = max(0, os.fstat(file.fileno()).st_size - MAX_BYTES)
@@ -267,10 +267,10 @@ def _copy_end(path: Path, new: Path) -> None:
         new.write_bytes(file.read())
 
 
-def _write_records(folder: Path, lines: Iterable[LogLines]) -> None:
+def _write_log_records(folder: Path, lines: Iterable[LogLines]) -> None:
     with (folder / _RECORDS).open("wb") as file:
         for batch in lines:
-            file.write(b"".join(map(encode_record, batch)))
+            file.write(b"".join(map(encode_log_record, batch)))
 
 
 def _convert(folder: Path) -> None:
@@ -281,7 +281,7 @@ def _convert(folder: Path) -> None:
     new = folder / f".{secrets.token_hex(4)}"
     new.mkdir()
     try:
-        _write_records(new, read_json_files(paths))
+        _write_log_records(new, read_json_log_files(paths))
         (new / _RECORDS).replace(folder / _RECORDS)
         for path in paths:
             path.unlink(missing_ok=True)

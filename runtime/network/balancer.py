@@ -33,7 +33,7 @@ class SmoothRoundRobin:
         self._credit: dict[str, int] = {}
         self._skip = skip
 
-    def keep(self, keys: set[str]) -> None:
+    def drop_all_except(self, keys: set[str]) -> None:
         self._credit = {key: credit for key, credit in self._credit.items() if key in keys}
 
     def next(self, keys: Sequence[str], weights: Sequence[int]) -> int:
@@ -80,14 +80,14 @@ class Balancer:
         self._weights = {b.task_id: weight for b, weight in zip(route.backends, route.weights, strict=True)}
         keys = set(self._backends)
         self.circuit.threshold = route.policy.unhealthy_threshold
-        self.circuit.keep(keys)
-        self._turns.keep(keys)
+        self.circuit.drop_all_except(keys)
+        self._turns.drop_all_except(keys)
 
-    def has(self, backend: Backend) -> bool:
+    def has_backend(self, backend: Backend) -> bool:
         """Return whether `backend` is still part of the route."""
         return self._backends.get(backend.task_id) == backend
 
-    def candidates(self, client: str, now_s: float, *, local: str = "") -> list[Backend]:
+    def rank_backends(self, client: str, now_s: float, *, local: str = "") -> list[Backend]:
         """Return the backends to try for one connection from `client`, in order of preference.
 
         The strategy's choice comes first and backends with an open circuit come last. `local` is the id of the node
@@ -99,8 +99,8 @@ class Balancer:
         groups = [closed, [key for key in usable if key not in closed_keys]]
         if self._policy.prefer_local:
             groups = [part for group in groups for part in self._split_by_locality(group, local)]
-        keys = [key for group in groups if group for key in self._pick_next_index(group, client)]
-        sticky = self._sticky_backend(client, now_s)
+        keys = [key for group in groups if group for key in self._order_by_strategy(group, client)]
+        sticky = self._find_sticky_backend(client, now_s)
         if sticky in closed:
             keys.remove(sticky)
             keys.insert(0, sticky)
@@ -119,7 +119,7 @@ class Balancer:
         self.circuit.record_failure(backend.task_id, now_s)
 
     @contextmanager
-    def connected(self, backend: Backend) -> Iterator[None]:
+    def track_connection(self, backend: Backend) -> Iterator[None]:
         """Count a connection to `backend` while the context is open."""
         key = backend.task_id
         self._connections[key] = self._connections.get(key, 0) + 1
@@ -134,11 +134,11 @@ class Balancer:
         near = [key for key in keys if self._backends[key].node_id == local]
         return near, [key for key in keys if self._backends[key].node_id != local]
 
-    def _sticky_backend(self, client: str, now_s: float) -> str:
+    def _find_sticky_backend(self, client: str, now_s: float) -> str:
         key, until_s = self._clients.get(client, ("", 0.0))
         return key if self._policy.sticky_s and now_s < until_s else ""
 
-    def _pick_next_index(self, keys: list[str], client: str) -> list[str]:
+    def _order_by_strategy(self, keys: list[str], client: str) -> list[str]:
         """Return `keys` in the order in which to try them, starting with the strategy's choice."""
         match self._policy.strategy:
             case Strategy.RANDOM:
@@ -151,15 +151,15 @@ class Balancer:
                 loads = [self._connections.get(key, 0) / self._weights[key] for key in keys]
                 lowest = min(loads)
                 least = [key for key, load in zip(keys, loads, strict=True) if load == lowest]
-                pick = self._next_in_round(least)
+                pick = self._pick_round_robin_backend(least)
                 rest = sorted(zip(loads, keys, strict=True))
                 return [pick, *(key for _, key in rest if key != pick)]
             case _:
-                pick = self._next_in_round(keys)
+                pick = self._pick_round_robin_backend(keys)
                 at = keys.index(pick)
                 return [*keys[at:], *keys[:at]]
 
-    def _next_in_round(self, keys: list[str]) -> str:
+    def _pick_round_robin_backend(self, keys: list[str]) -> str:
         return keys[self._turns.next(keys, [self._weights[key] for key in keys])]
 
     def _compute_rendezvous_score(self, key: str, uniform: float) -> float:

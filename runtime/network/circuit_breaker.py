@@ -9,7 +9,7 @@ AVOID_S = 5.0
 MAX_AVOID_S = 60.0
 
 
-class _Failures(Struct, frozen=True):
+class _BackendFailureState(Struct, frozen=True):
     count: int
     until_s: float
 
@@ -23,9 +23,9 @@ class CircuitBreaker:
 
     def __init__(self, threshold: int) -> None:
         self.threshold = threshold
-        self._failures: dict[str, _Failures] = {}
+        self._failures: dict[str, _BackendFailureState] = {}
 
-    def keep(self, keys: set[str]) -> None:
+    def drop_all_except(self, keys: set[str]) -> None:
         """Drop the state of all backends but `keys`."""
         self._failures = {key: failures for key, failures in self._failures.items() if key in keys}
 
@@ -34,7 +34,7 @@ class CircuitBreaker:
         count = 1 if previous is None else previous.count + 1
         doublings = min(10, max(0, count - self.threshold))
         pause_s = min(MAX_AVOID_S, AVOID_S * 2**doublings)
-        self._failures[key] = _Failures(count, now_s + pause_s)
+        self._failures[key] = _BackendFailureState(count, now_s + pause_s)
 
     def record_success(self, key: str) -> None:
         self._failures.pop(key, None)
@@ -44,6 +44,6 @@ class CircuitBreaker:
         failures = self._failures.get(key)
         return failures is not None and now_s < failures.until_s
 
-    def broken(self, now_s: float) -> list[str]:
+    def list_failing_backends(self, now_s: float) -> list[str]:
         """Return the currently skipped backends that have failed at least `threshold` times in a row."""
         return [k for k, f in self._failures.items() if f.count >= self.threshold and now_s < f.until_s]

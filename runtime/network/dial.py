@@ -15,11 +15,11 @@ import trio
 
 from consensus.model.task import Task
 from consensus.replica.state_machine import StateMachine
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
-from runtime.network.datagrams import Datagrams, SocketDatagrams, StreamDatagrams, exchange
-from runtime.network.pump import ByteStream, SocketByteStream, pump
 from runtime.network.routes import Backend, make_backend
+from runtime.network.stream_relay import ByteStream, SocketByteStream, relay_streams
+from runtime.network.udp_relay import DatagramFlow, SocketDatagrams, StreamDatagrams, exchange
 from runtime.peers.channel import PeerStream, PeerStreams
 from runtime.peers.errors import PeerError
 
@@ -37,7 +37,7 @@ CONNECTION_ERRORS = (trio.BrokenResourceError, trio.ClosedResourceError, OSError
 
 
 @asynccontextmanager
-async def dial_local(backend: Backend) -> AsyncIterator[ByteStream]:
+async def dial_local_tcp(backend: Backend) -> AsyncIterator[ByteStream]:
     """Open a direct TCP connection to a backend. Raises DialFailed."""
     try:
         with trio.fail_after(CONNECT_TIMEOUT_S):
@@ -49,7 +49,7 @@ async def dial_local(backend: Backend) -> AsyncIterator[ByteStream]:
 
 
 @asynccontextmanager
-async def dial_local_udp(backend: Backend) -> AsyncIterator[Datagrams]:
+async def dial_local_udp(backend: Backend) -> AsyncIterator[DatagramFlow]:
     """Open a UDP socket connected directly to a backend. Raises DialFailed."""
     with trio.socket.socket(trio.socket.AF_INET, trio.socket.SOCK_DGRAM) as socket:
         try:
@@ -66,12 +66,12 @@ class Dialer:
         self.node_id = node_id
         self._peers = peers
 
-    def dial(self, backend: Backend) -> AbstractAsyncContextManager[ByteStream]:
+    def dial_tcp(self, backend: Backend) -> AbstractAsyncContextManager[ByteStream]:
         """Open a TCP connection to a backend on any node. Entering the context raises DialFailed on failure."""
-        return dial_local(backend) if self._is_local(backend) else self._dial_remote(backend, "tcp")
+        return dial_local_tcp(backend) if self._is_local(backend) else self._dial_remote(backend, "tcp")
 
     @asynccontextmanager
-    async def dial_udp(self, backend: Backend) -> AsyncIterator[Datagrams]:
+    async def dial_udp(self, backend: Backend) -> AsyncIterator[DatagramFlow]:
         """Open a UDP flow to a backend on any node. Entering the context raises DialFailed on failure."""
         if self._is_local(backend):
             async with dial_local_udp(backend) as datagrams:
@@ -94,7 +94,7 @@ class Dialer:
             async with self._peers.open_stream(backend.node_id, SERVICE, request) as stream:
                 upstream = None
                 with trio.move_on_after(2 * CONNECT_TIMEOUT_S):
-                    upstream = await _await_ready(label, stream)
+                    upstream = await _read_dial_status(label, stream)
                 if upstream is None:
                     raise DialFailed(f"{label}: no response within {2 * CONNECT_TIMEOUT_S:g} s")
                 opened = True
@@ -105,7 +105,7 @@ class Dialer:
             raise DialFailed(f"{label}: {error}") from error
 
 
-async def _await_ready(label: str, stream: PeerStream) -> ByteStream:
+async def _read_dial_status(label: str, stream: PeerStream) -> ByteStream:
     """Read the status byte. Raises DialFailed if the other node could not connect."""
     answer = await stream.receive()
     if answer[:1] != _READY:
@@ -143,16 +143,16 @@ class MeshServer:
     async def handle(self, peer: str, request: Any, stream: PeerStream) -> None:
         """Serve one stream; registered with `PeerStreams.serve_stream(SERVICE, …)`."""
         try:
-            backend = self._requested_backend(request)
+            backend = self._resolve_requested_backend(request)
             if request.get("protocol") == "udp":
                 async with dial_local_udp(backend) as local:
                     await stream.send(_READY)
                     remote = StreamDatagrams(stream)
                     await exchange(remote, local, broken=CONNECTION_ERRORS, idle_s=self._udp_idle_s)
             else:
-                async with dial_local(backend) as connection:
+                async with dial_local_tcp(backend) as connection:
                     await stream.send(_READY)
-                    await pump(stream, connection, broken=CONNECTION_ERRORS, idle_s=self._idle_s)
+                    await relay_streams(stream, connection, broken=CONNECTION_ERRORS, idle_s=self._idle_s)
         except DialFailed as error:
             try:
                 await stream.send(_FAILED + str(error).encode())
@@ -161,7 +161,7 @@ class MeshServer:
         except PeerError:
             return
 
-    def _requested_backend(self, request: Any) -> Backend:
+    def _resolve_requested_backend(self, request: Any) -> Backend:
         """Validate a peer's request and return the backend that it names.
 
         Raises DialFailed if the request is malformed, or names anything other than a served port of a task on this
@@ -186,11 +186,11 @@ def _is_port_exposed(state: State, task: Task, container_port: int) -> bool:
     """Return whether the task's spec or service declares the port, or a route uses it for forward authentication."""
     app = state.apps.get(task.app)
     services = [state.services.get(name) for name in (() if app is None else app.service_names)]
-    if container_port in state.resolve_spec(task).container_ports or any(
+    if container_port in state.resolve_task_spec(task).container_ports or any(
         port.target == container_port for service in services if service is not None for port in service.ports
     ):
         return True
     # Compose files rarely declare the port of an authentication server.
-    apps = map(state.apps.__getitem__, state.get_indexed_keys(lookups.APPS_BY_TRAIT, "forward auth"))
+    apps = map(state.apps.__getitem__, state.get_indexed_keys(secondary_indexes.APPS_BY_TRAIT, "forward auth"))
     asking = (route.forward_auth for each in apps for route in each.spec.routes)
     return any(auth is not None and auth.server.service_port == container_port for auth in asking)

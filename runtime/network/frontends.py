@@ -16,7 +16,7 @@ No route has a frontend with this address.
 """
 
 
-class ServiceAddress(Struct, frozen=True, order=True):
+class VirtualAddressPort(Struct, frozen=True, order=True):
     """One port of a service's virtual IP address."""
 
     virtual_ip: str
@@ -27,7 +27,7 @@ class ServiceAddress(Struct, frozen=True, order=True):
         return f"{self.virtual_ip}:{self.port}/{self.protocol}"
 
 
-SinglePort = PublishedPort | ServiceAddress
+SinglePort = PublishedPort | VirtualAddressPort
 """A port published on every node, or a port of a virtual IP address inside the overlay network."""
 
 
@@ -47,8 +47,8 @@ class PortGroup(Struct, frozen=True):
 
     def port(self, number: int) -> SinglePort:
         """Return the group's single port with this number."""
-        if isinstance(self.first, ServiceAddress):
-            return ServiceAddress(self.first.virtual_ip, number, self.protocol)
+        if isinstance(self.first, VirtualAddressPort):
+            return VirtualAddressPort(self.first.virtual_ip, number, self.protocol)
         return PublishedPort(number, self.protocol, self.first.address)
 
     def __str__(self) -> str:
@@ -63,9 +63,9 @@ def first_port(frontend: Frontend) -> SinglePort:
 
 
 def port_number(port: SinglePort) -> int:
-    return port.port if isinstance(port, ServiceAddress) else port.host_port
+    return port.port if isinstance(port, VirtualAddressPort) else port.host_port
 
 
 def port_address(port: SinglePort) -> str:
     """Return the address that clients connect to, or "" for all of a node's addresses."""
-    return port.virtual_ip if isinstance(port, ServiceAddress) else port.address
+    return port.virtual_ip if isinstance(port, VirtualAddressPort) else port.address

@@ -17,7 +17,7 @@ def read_ephemeral_port_range(proc: Path = PROC) -> range:
     return range(first, last + 1)
 
 
-def ports_listened_on(bind: str, protocol: str, matters: Callable[[int], bool], proc: Path = PROC) -> set[int]:
+def list_listening_ports(bind: str, protocol: str, matters: Callable[[int], bool], proc: Path = PROC) -> set[int]:
     """Return the ports on which a listening socket conflicts with binding to the address `bind`. Blocks.
 
     Only ports for which `matters` returns True are considered.

@@ -24,37 +24,37 @@ import structlog
 import trio
 from msgspec import Struct
 
+from consensus.cooperative_steps import Steps
 from consensus.model.published_port import ALL_IPV4, PublishedPort
 from consensus.replica.state_machine import StateMachine
-from consensus.steps import Steps
 from consensus.store.state import State
-from runtime.addresses.listeners import AddressChanges, list_uncovered
+from runtime.addresses.listeners import FloatingAddressWatcher, list_unbound_addresses
 from runtime.backoff import Backoff
 from runtime.network.balancer import Balancer
-from runtime.network.closed_ports import ClosedPorts
+from runtime.network.cooperative_steps import run_steps_cooperatively
 from runtime.network.dial import SERVICE, Dialer, MeshServer
+from runtime.network.fd_budget import FileDescriptorBudget
 from runtime.network.frontends import (
     ALL_IPV6,
     Frontend,
     PortGroup,
-    ServiceAddress,
     SinglePort,
+    VirtualAddressPort,
     first_port,
     port_address,
     port_number,
 )
-from runtime.network.group_proxy import GroupProxy
-from runtime.network.group_sockets import open_socket
 from runtime.network.host_ports import read_ephemeral_port_range
-from runtime.network.nft.balance import LocalOverlay, kernel_can_balance, kernel_can_redirect
-from runtime.network.open_files import FileBudget
-from runtime.network.pacing import run_paced
+from runtime.network.nft.load_balancing import LocalOverlayConfig, kernel_can_balance, kernel_can_redirect
 from runtime.network.policy_check import PolicyCheck
+from runtime.network.port_failures import PortOpenFailureReporter
+from runtime.network.port_group_proxy import PortGroupProxy
+from runtime.network.port_group_sockets import open_bound_socket
 from runtime.network.port_groups import PortGroups
 from runtime.network.route_table import RouteTable, select_route_input_tables
 from runtime.network.routes import Route, offset_backend_port
-from runtime.network.tcp_port import BackendMapper, PolicyPredicate, TcpPortProxy, listen_tcp
-from runtime.network.udp_port import UdpPortProxy
+from runtime.network.tcp_proxy import BackendMapper, PolicyPredicate, TcpPortProxy, listen_tcp
+from runtime.network.udp_proxy import UdpPortProxy
 from runtime.peers.channel import PeerStreams
 from runtime.supervision.restarts import run_with_restarts
 
@@ -119,8 +119,8 @@ class Mesh:
         peers: PeerStreams,
         rng: random.Random,
         config: MeshConfig | None = None,
-        local_overlay: Callable[[State, str], LocalOverlay | None] = lambda state, node_id: None,
-        closed: ClosedPorts | None = None,
+        local_overlay: Callable[[State, str], LocalOverlayConfig | None] = lambda state, node_id: None,
+        closed: PortOpenFailureReporter | None = None,
     ) -> None:
         self._closed = closed
         self._fsm = fsm
@@ -128,11 +128,11 @@ class Mesh:
         self._is_everywhere = ipaddress.ip_address(self._config.bind_address).is_unspecified
         self.has_ipv6 = self._config.bind_address == ALL_IPV6
         self._address = ALL_IPV4 if self.has_ipv6 else self._config.bind_address
-        self._floating = AddressChanges(fsm)
+        self._floating = FloatingAddressWatcher(fsm)
         self._uncovered: tuple[str, ...] = ()
         self._rng = rng
         self._local_overlay = local_overlay
-        self._overlay: LocalOverlay | None = None
+        self._overlay: LocalOverlayConfig | None = None
         self._policies = PolicyCheck(node_id)
         self._table = RouteTable(node_id)
         self._touched_apps: set[str] = set()
@@ -153,8 +153,8 @@ class Mesh:
         self._taken_in_groups: frozenset[PublishedPort] = frozenset()
         self._lasting_in_groups: frozenset[PublishedPort] = frozenset()
         self._taken_changed = trio.Event()
-        self._files = FileBudget()
-        self._groups = self._make_groups()
+        self._files = FileDescriptorBudget()
+        self._groups = self._make_port_groups()
         self.open_ports: set[Frontend] = set()
         self.proxied: dict[Frontend, int] = {}
 
@@ -177,7 +177,7 @@ class Mesh:
 
     def list_own_port_numbers(self) -> dict[str, set[int]]:
         """Return, by protocol, the host ports that the mesh has opened, plus all host ports of port groups."""
-        numbers = {protocol: self._groups.sockets.numbers(protocol) for protocol in ("tcp", "udp")}
+        numbers = {protocol: self._groups.sockets.list_port_numbers(protocol) for protocol in ("tcp", "udp")}
         for port in self.open_ports:
             if isinstance(port, PublishedPort):
                 numbers[port.protocol].add(port.host_port)
@@ -185,7 +185,7 @@ class Mesh:
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled, which closes all connections."""
-        self._fsm.add_app_change_listener(self._touch)
+        self._fsm.add_app_change_listener(self._on_apps_changed)
         self._touched_apps |= set(self._fsm.state.apps)
         try:
             async with trio.open_nursery() as nursery:
@@ -193,18 +193,18 @@ class Mesh:
                 task_status.started()
                 while True:
                     inputs = select_route_input_tables(self._fsm.state)
-                    await run_paced(self._reconcile(nursery))
+                    await run_steps_cooperatively(self._reconcile(nursery))
                     await self._fsm.wait_for_change(**inputs)
         finally:
-            self._fsm.remove_app_change_listener(self._touch)
+            self._fsm.remove_app_change_listener(self._on_apps_changed)
             # The listeners have ended with the nursery, so a new run opens all ports again.
             self._table, self._listeners, self._overlay = RouteTable(self._node_id), {}, None
-            self._groups = self._make_groups()
+            self._groups = self._make_port_groups()
             for frontend in list(self.problems):
-                self._clear_problem(frontend)
+                self._clear_port_open_failure(frontend)
 
-    def _make_groups(self) -> PortGroups:
-        address, set_taken = self._address, self._set_taken_in_groups
+    def _make_port_groups(self) -> PortGroups:
+        address, set_taken = self._address, self._set_group_ports_held_by_others
         return PortGroups(address, self._files, self._make_backoff(), closed=self._closed, set_taken=set_taken)
 
     def _make_backoff(self) -> Backoff:
@@ -213,7 +213,7 @@ class Mesh:
     def _make_balancer(self) -> Balancer:
         return Balancer(self._rng, first=zlib.crc32(self._node_id.encode()))
 
-    def _touch(self, apps: Set[str]) -> None:
+    def _on_apps_changed(self, apps: Set[str]) -> None:
         self._touched_apps |= apps
 
     def _reconcile(self, nursery: trio.Nursery) -> Steps[None]:
@@ -226,11 +226,11 @@ class Mesh:
                 self._close_listeners([port for port in self._listeners if _has_gateway_socket(port)])
             self._overlay = overlay
             changed |= self._table.routes.keys()
-        if (uncovered := list_uncovered(state, (self._config.bind_address,))) != self._uncovered:
+        if (uncovered := list_unbound_addresses(state, (self._config.bind_address,))) != self._uncovered:
             self._uncovered = uncovered
             changed |= self._table.routes.keys()
         if groups := [frontend for frontend in changed if isinstance(frontend, PortGroup)]:
-            self._update_groups(groups, nursery)
+            self._update_port_groups(groups, nursery)
         for frontend in changed:
             route = self._table.routes.get(frontend)
             self._update_listener(frontend, route, nursery)
@@ -239,11 +239,11 @@ class Mesh:
                 self._update_listener(second, route if self._serves_ipv6(frontend, route) else None, nursery)
             yield
         if groups:
-            for frontend in self._find_gateway_clashes():
+            for frontend in self._find_gateway_port_conflicts():
                 self._close_listeners([frontend])
                 self._update_listener(frontend, self._table.routes[frontend], nursery)
 
-    def _update_groups(self, groups: Iterable[PortGroup], nursery: trio.Nursery) -> None:
+    def _update_port_groups(self, groups: Iterable[PortGroup], nursery: trio.Nursery) -> None:
         for group in groups:
             route = self._table.routes.get(group)
             if route is None or not self._needs_proxy(group.first, route):
@@ -254,20 +254,20 @@ class Mesh:
                 self._groups.put(
                     group, route, make, in_kernel=in_kernel, has_ipv6=self._serves_ipv6(group.first, route)
                 )
-        self._groups.commit()
+        self._groups.apply_port_changes()
 
     def _serves_ipv6(self, port: SinglePort, route: Route | None) -> bool:
         """Return whether `port` needs a second socket that listens on all IPv6 addresses."""
         is_everywhere = isinstance(port, PublishedPort) and not port.address
         return self.has_ipv6 and is_everywhere and route is not None and not route.exposure.is_ipv4_only
 
-    def _make_group_proxy(self, group: PortGroup, nursery: trio.Nursery) -> tuple[Balancer, GroupProxy]:
+    def _make_group_proxy(self, group: PortGroup, nursery: trio.Nursery) -> tuple[Balancer, PortGroupProxy]:
         balancer = self._make_balancer()
 
         def aim(number: int) -> BackendMapper:
             return lambda backend: offset_backend_port(self._fsm.state, backend, number - port_number(group.first))
 
-        proxy = GroupProxy(
+        proxy = PortGroupProxy(
             group,
             nursery,
             self._files,
@@ -277,13 +277,13 @@ class Mesh:
         )
         return balancer, proxy
 
-    def _find_gateway_clashes(self) -> list[Frontend]:
+    def _find_gateway_port_conflicts(self) -> list[Frontend]:
         """Return the frontends whose gateway sockets occupy port numbers that a group now publishes."""
         sockets = self._groups.sockets
         return [
             frontend
             for frontend, port in self.proxied.items()
-            if frontend in self._listeners and sockets.wants(port, frontend.protocol)
+            if frontend in self._listeners and sockets.is_desired(port, frontend.protocol)
             if _has_gateway_socket(frontend)
         ]
 
@@ -332,25 +332,25 @@ class Mesh:
         async def open_again_and_again() -> None:
             while True:
                 try:
-                    await self._open(frontend, listener, nursery)
+                    await self._serve_frontend(frontend, listener, nursery)
                 except OSError as error:
-                    self._add_problem(frontend, error)
+                    self._record_port_open_failure(frontend, error)
                     if error.errno == errno.EADDRINUSE and self._closed and isinstance(frontend, PublishedPort):
                         await self._closed.add_port_holder_to_message(frontend)
-                    await trio.sleep(backoff.next_s())
+                    await trio.sleep(backoff.next_delay_s())
 
         with listener.scope:
             await run_with_restarts(f"port {frontend}", open_again_and_again)
         # If the frontend was published again meanwhile, its new listener owns the problem.
         if frontend not in self._listeners:
-            self._clear_problem(frontend)
+            self._clear_port_open_failure(frontend)
 
-    async def _open(self, frontend: Frontend, listener: _Listener, nursery: trio.Nursery) -> None:
+    async def _serve_frontend(self, frontend: Frontend, listener: _Listener, nursery: trio.Nursery) -> None:
         """Serve `frontend` until cancelled. Raises OSError if its port cannot be opened."""
         if isinstance(frontend, PortGroup):
             with (
                 self._charge_file_budget(frontend),
-                self._open_at_gateway(frontend) as gateway,
+                self._open_gateway_socket(frontend) as gateway,
                 self._track_open_port(frontend, gateway.getsockname()[1]),
             ):
                 while True:
@@ -358,7 +358,7 @@ class Mesh:
                     self._groups.handle_redirected_socket(frontend, gateway)
             return
         if isinstance(frontend, PublishedPort):
-            await self._groups.sockets.wait_released(frontend)
+            await self._groups.sockets.wait_until_port_released(frontend)
         with self._charge_file_budget(frontend):
             if frontend.protocol == "udp":
                 await self._serve_udp(frontend, listener)
@@ -366,26 +366,32 @@ class Mesh:
                 await self._serve_tcp(frontend, listener, nursery)
 
     async def _serve_udp(self, frontend: SinglePort, listener: _Listener) -> None:
-        if isinstance(frontend, ServiceAddress):
-            opened = self._open_at_gateway(frontend)
+        if isinstance(frontend, VirtualAddressPort):
+            opened = self._open_gateway_socket(frontend)
         else:
-            opened = open_socket(*self._bind_address(frontend), "udp")
+            opened = open_bound_socket(*self._bind_address(frontend), "udp")
         udp = self._udp(frontend, listener.balancer)
 
         async def serve_at(address: str) -> None:
-            await udp.serve(trio.socket.from_stdlib_socket(open_socket(address, port_number(frontend), "udp")))
+            await udp.serve(trio.socket.from_stdlib_socket(open_bound_socket(address, port_number(frontend), "udp")))
 
         with trio.socket.from_stdlib_socket(opened) as own, self._track_open_port(frontend, own.getsockname()[1]):
-            await _run_all([partial(udp.serve, own), *self._list_floating_tasks(frontend, listener, serve_at)])
+            await _run_concurrently(
+                [partial(udp.serve, own), *self._make_floating_ip_listeners(frontend, listener, serve_at)]
+            )
 
     async def _serve_tcp(self, frontend: SinglePort, listener: _Listener, nursery: trio.Nursery) -> None:
         with ExitStack() as opened:
-            listeners = [] if isinstance(frontend, ServiceAddress) else await listen_tcp(*self._bind_address(frontend))
+            listeners = (
+                [] if isinstance(frontend, VirtualAddressPort) else await listen_tcp(*self._bind_address(frontend))
+            )
             for each in listeners:
                 opened.enter_context(each.socket)
             # Firewalls let connections pass that the kernel redirects to the gateway address.
-            if isinstance(frontend, ServiceAddress) or (_has_gateway_socket(frontend) and self._overlay is not None):
-                gateway = opened.enter_context(trio.socket.from_stdlib_socket(self._open_at_gateway(frontend)))
+            if isinstance(frontend, VirtualAddressPort) or (
+                _has_gateway_socket(frontend) and self._overlay is not None
+            ):
+                gateway = opened.enter_context(trio.socket.from_stdlib_socket(self._open_gateway_socket(frontend)))
                 listeners.insert(0, trio.SocketListener(gateway))
             tcp = self._tcp(frontend, listener.balancer)
 
@@ -394,10 +400,10 @@ class Mesh:
                 await tcp.serve(floating, nursery)
 
             with self._track_open_port(frontend, listeners[0].socket.getsockname()[1]):
-                more = self._list_floating_tasks(frontend, listener, serve_at)
-                await _run_all([*(partial(tcp.serve, each, nursery) for each in listeners), *more])
+                more = self._make_floating_ip_listeners(frontend, listener, serve_at)
+                await _run_concurrently([*(partial(tcp.serve, each, nursery) for each in listeners), *more])
 
-    def _list_floating_tasks(
+    def _make_floating_ip_listeners(
         self, frontend: SinglePort, listener: _Listener, serve_at: Callable[[str], Awaitable[None]]
     ) -> list[Callable[[], Awaitable[None]]]:
         """Return the task that also opens this port on floating IP addresses, if the daemon binds a single address.
@@ -414,7 +420,7 @@ class Mesh:
 
         return [partial(self._floating.serve_floating_addresses, (self._config.bind_address,), serve_if_published)]
 
-    def _open_at_gateway(self, frontend: Frontend) -> socket.socket:
+    def _open_gateway_socket(self, frontend: Frontend) -> socket.socket:
         """Open a socket on a free port of the gateway address, avoiding ports that a group publishes if possible.
 
         Raises OSError.
@@ -422,18 +428,18 @@ class Mesh:
         if self._overlay is None:
             raise OSError("this node has left the overlay")
         for _ in range(_GATEWAY_ATTEMPTS):
-            opened = open_socket(self._overlay.gateway, 0, frontend.protocol)
-            if not self._groups.sockets.wants(opened.getsockname()[1], frontend.protocol):
+            opened = open_bound_socket(self._overlay.gateway, 0, frontend.protocol)
+            if not self._groups.sockets.is_desired(opened.getsockname()[1], frontend.protocol):
                 return opened
             opened.close()
-        return open_socket(self._overlay.gateway, 0, frontend.protocol)
+        return open_bound_socket(self._overlay.gateway, 0, frontend.protocol)
 
     @contextmanager
     def _charge_file_budget(self, frontend: Frontend) -> Iterator[None]:
         """Charge the sockets of `frontend` to the file descriptor budget. Raises OSError if it is exhausted."""
         port = first_port(frontend)
         count = 2 if isinstance(port, PublishedPort) and _has_gateway_socket(port) else 1
-        self._files.take(count)
+        self._files.acquire(count)
         try:
             yield
         finally:
@@ -473,19 +479,19 @@ class Mesh:
     def _track_open_port(self, frontend: Frontend, port: int) -> Iterator[None]:
         if frontend in self.problems:
             log.info("port_open_at_last", port=str(frontend))
-            self._clear_problem(frontend)
+            self._clear_port_open_failure(frontend)
         self.open_ports.add(frontend)
-        if self._is_at_gateway(frontend):
-            self._set_proxied(frontend, port)
+        if self._accepts_gateway_connections(frontend):
+            self._set_proxy_gateway_port(frontend, port)
         try:
             yield
         finally:
             # A successor of this listener may be open at another port of the gateway already.
             if self.proxied.get(frontend, port) == port:
                 self.open_ports.discard(frontend)
-                self._set_proxied(frontend, None)
+                self._set_proxy_gateway_port(frontend, None)
 
-    def _is_at_gateway(self, frontend: Frontend) -> bool:
+    def _accepts_gateway_connections(self, frontend: Frontend) -> bool:
         """Return whether the first socket of `frontend` also accepts connections to the overlay's gateway address."""
         if not isinstance(frontend, PublishedPort):
             return True
@@ -493,7 +499,7 @@ class Mesh:
             return frontend.protocol == "tcp" and _has_gateway_socket(frontend) and self._overlay is not None
         return frontend.protocol == "tcp" and self._is_everywhere
 
-    def _set_proxied(self, frontend: Frontend, port: int | None) -> None:
+    def _set_proxy_gateway_port(self, frontend: Frontend, port: int | None) -> None:
         if port is not None:
             self.proxied[frontend] = port
         elif self.proxied.pop(frontend, None) is None:
@@ -501,28 +507,28 @@ class Mesh:
         self._proxied_changed.set()
         self._proxied_changed = trio.Event()
 
-    def _add_problem(self, frontend: Frontend, error: OSError) -> None:
+    def _record_port_open_failure(self, frontend: Frontend, error: OSError) -> None:
         if frontend not in self.problems:
             address, _ = self._bind_address(frontend)
             log.warning("port_not_open", port=str(frontend), address=address, reason=str(error))
         self.problems[frontend] = str(error)
-        self._mark_port_taken(frontend, taken=error.errno == errno.EADDRINUSE)
+        self._set_port_held_by_other_program(frontend, taken=error.errno == errno.EADDRINUSE)
         if self._closed is not None and isinstance(frontend, PublishedPort):
-            self._closed.failed(frontend, error)
+            self._closed.record_failure(frontend, error)
 
-    def _clear_problem(self, frontend: Frontend) -> None:
+    def _clear_port_open_failure(self, frontend: Frontend) -> None:
         self.problems.pop(frontend, None)
-        self._mark_port_taken(frontend, taken=False)
+        self._set_port_held_by_other_program(frontend, taken=False)
         if self._closed is not None and isinstance(frontend, PublishedPort):
             self._closed.resolved(frontend)
 
-    def _mark_port_taken(self, frontend: Frontend, *, taken: bool) -> None:
+    def _set_port_held_by_other_program(self, frontend: Frontend, *, taken: bool) -> None:
         if not isinstance(frontend, PublishedPort) or (frontend in self._taken_singles) is taken:
             return
         self._taken_singles ^= {frontend}
-        self._update_taken_ports()
+        self._update_ports_held_by_others()
 
-    def _set_taken_in_groups(self, taken: frozenset[PublishedPort]) -> None:
+    def _set_group_ports_held_by_others(self, taken: frozenset[PublishedPort]) -> None:
         if taken == self._taken_in_groups:
             return
         try:
@@ -532,9 +538,9 @@ class Mesh:
             ephemeral = range(0)
         self._taken_in_groups = taken
         self._lasting_in_groups = frozenset(port for port in taken if port.host_port not in ephemeral)
-        self._update_taken_ports()
+        self._update_ports_held_by_others()
 
-    def _update_taken_ports(self) -> None:
+    def _update_ports_held_by_others(self) -> None:
         self.taken = self._taken_singles | self._taken_in_groups
         lasting = self._taken_singles | self._lasting_in_groups
         self.taken_for_good = frozenset(port for port in lasting if port.address != ALL_IPV6)
@@ -547,11 +553,11 @@ def _has_gateway_socket(frontend: Frontend) -> bool:
     return not isinstance(frontend, PublishedPort) or frontend.address not in ("", ALL_IPV6)
 
 
-def _get_gateway_address(overlay: LocalOverlay | None) -> str:
+def _get_gateway_address(overlay: LocalOverlayConfig | None) -> str:
     return "" if overlay is None else overlay.gateway
 
 
-async def _run_all(tasks: Iterable[Callable[[], Awaitable[None]]]) -> None:
+async def _run_concurrently(tasks: Iterable[Callable[[], Awaitable[None]]]) -> None:
     """Run `tasks` concurrently, and wait for all of them."""
     async with trio.open_nursery() as nursery:
         for task in tasks:

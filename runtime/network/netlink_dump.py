@@ -11,8 +11,8 @@ from runtime.network.netlink_messages import (
     DUMP,
     DUMP_INTERRUPTED,
     ERROR,
-    error_code,
-    message,
+    encode_message,
+    parse_errno,
     parse_messages_with_flags,
 )
 
@@ -21,7 +21,7 @@ _READ_BYTES = 256 * 1024
 _MAX_ATTEMPTS = 5
 
 
-def dump(protocol: int, kind: int, body: bytes) -> list[bytes]:
+def request_netlink_dump(protocol: int, kind: int, body: bytes) -> list[bytes]:
     """Send a dump request and return the response bodies. Blocks briefly, so run it in a thread. Raises OSError.
 
     If objects changed during the dump, making it inconsistent, it is repeated. After `_MAX_ATTEMPTS`, the last dump is
@@ -36,7 +36,7 @@ def dump(protocol: int, kind: int, body: bytes) -> list[bytes]:
 
 def dump_over_socket(kernel: socket.socket, kind: int, body: bytes) -> list[bytes]:
     """Send a dump request over an already open netlink socket, and return the response bodies."""
-    request = message(kind, body, DUMP)
+    request = encode_message(kind, body, DUMP)
     bodies: list[bytes] = []
     for _ in range(_MAX_ATTEMPTS):
         kernel.send(request)
@@ -55,6 +55,6 @@ def _read_responses(kernel: socket.socket) -> tuple[list[bytes], bool]:
             interrupted = interrupted or bool(flags & DUMP_INTERRUPTED)
             if kind == DONE:
                 return bodies, interrupted
-            if kind == ERROR and (code := error_code(body)):
+            if kind == ERROR and (code := parse_errno(body)):
                 raise OSError(code, os.strerror(code))
             bodies.append(body)

@@ -27,7 +27,7 @@ class AttributeTooLong(ValueError):
     """The value is too long for a netlink attribute, whose length field has 16 bits."""
 
 
-def message(kind: int, body: bytes, flags: int = 0, number: int = 0) -> bytes:
+def encode_message(kind: int, body: bytes, flags: int = 0, number: int = 0) -> bytes:
     """Encode a request."""
     return HEADER.pack(HEADER.size + len(body), kind, flags | _REQUEST, number, 0) + body
 
@@ -39,7 +39,7 @@ def encode_attribute(kind: int, value: bytes) -> bytes:
     return ATTRIBUTE.pack(ATTRIBUTE.size + len(value), kind) + value + bytes(-len(value) % 4)
 
 
-def encode_nested(kind: int, *inner: bytes) -> bytes:
+def encode_nested_attribute(kind: int, *inner: bytes) -> bytes:
     return encode_attribute(kind | NESTED, b"".join(inner))
 
 
@@ -61,7 +61,7 @@ def parse_attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
         yield kind, value
 
 
-def error_code(body: bytes) -> int:
+def parse_errno(body: bytes) -> int:
     """Return the errno in the body of an ERROR message, or 0 if it is an acknowledgement."""
     return -int(struct.unpack_from("=i", body)[0])
 

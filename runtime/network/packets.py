@@ -21,7 +21,7 @@ def compute_checksum(data: bytes) -> int:
     return -total % 0xFFFF
 
 
-def encode_ack(source: Endpoint, target: Endpoint, sequence: int) -> bytes:
+def encode_tcp_ack_packet(source: Endpoint, target: Endpoint, sequence: int) -> bytes:
     """Return a packet with an empty TCP segment. The kernel fills in the checksum of an IPv4 header."""
     ours, theirs = (ipaddress.ip_address(address).packed for address, _ in (source, target))
 

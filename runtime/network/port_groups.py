@@ -15,11 +15,11 @@ import structlog
 from consensus.model.published_port import PublishedPort
 from runtime.backoff import Backoff
 from runtime.network.balancer import Balancer
-from runtime.network.closed_ports import ClosedPorts
+from runtime.network.fd_budget import FileDescriptorBudget
 from runtime.network.frontends import ALL_IPV6, PortGroup
-from runtime.network.group_proxy import GroupProxy
-from runtime.network.group_sockets import BindTarget, ClosedPortSet, GroupSockets
-from runtime.network.open_files import FileBudget
+from runtime.network.port_failures import PortOpenFailureReporter
+from runtime.network.port_group_proxy import PortGroupProxy
+from runtime.network.port_group_sockets import BindTarget, GroupSockets, UnopenablePortSet
 from runtime.network.routes import Route
 
 log = structlog.get_logger()
@@ -31,7 +31,7 @@ class _ServedGroup:
     `in_kernel` says whether kernel rules redirect its clients, so that it works without its ports' own sockets.
     """
 
-    def __init__(self, balancer: Balancer, proxy: GroupProxy) -> None:
+    def __init__(self, balancer: Balancer, proxy: PortGroupProxy) -> None:
         self.balancer = balancer
         self.proxy = proxy
         self.in_kernel = False
@@ -52,17 +52,17 @@ class PortGroups:
     def __init__(
         self,
         bind_address: str,
-        files: FileBudget,
+        files: FileDescriptorBudget,
         backoff: Backoff,
         *,
-        closed: ClosedPorts | None,
+        closed: PortOpenFailureReporter | None,
         set_taken: Callable[[frozenset[PublishedPort]], None],
     ) -> None:
         self._closed = closed
         self._set_taken = set_taken
         self._served: dict[PortGroup, _ServedGroup] = {}
         self._published: dict[BindTarget, list[_ServedGroup]] = {}
-        self._last_report: tuple[list[ClosedPortSet], frozenset[PublishedPort]] = [], frozenset()
+        self._last_report: tuple[list[UnopenablePortSet], frozenset[PublishedPort]] = [], frozenset()
         self.sockets = GroupSockets(
             bind_address, files, backoff, ready=self._handle_ready_socket, report=self._report_closed_ports
         )
@@ -70,18 +70,18 @@ class PortGroups:
     def handle_redirected_socket(self, group: PortGroup, gateway: socket.socket) -> None:
         """Accept one connection or datagram from the socket to which the kernel redirects all ports of `group`."""
         if (served := self._served.get(group)) is not None:
-            served.proxy.take(gateway)
+            served.proxy.handle_ready_socket(gateway)
 
     def put(
         self,
         group: PortGroup,
         route: Route,
-        make: Callable[[], tuple[Balancer, GroupProxy]],
+        make: Callable[[], tuple[Balancer, PortGroupProxy]],
         *,
         in_kernel: bool,
         has_ipv6: bool,
     ) -> None:
-        """Add or update `group` with `route`; its ports are opened at the next `commit`.
+        """Add or update `group` with `route`; its ports are opened at the next `apply_port_changes`.
 
         `make` creates the balancer and proxy if the group is new. `has_ipv6` says whether its ports also get IPv6
         sockets, at `ALL_IPV6`.
@@ -96,7 +96,7 @@ class PortGroups:
         if (served := self._served.pop(group, None)) is not None:
             served.proxy.end_udp_flows()
 
-    def commit(self) -> None:
+    def apply_port_changes(self) -> None:
         """Open and close ports to match the groups that were added or removed."""
         self._published = {}
         for group, served in self._served.items():
@@ -119,10 +119,10 @@ class PortGroups:
         """Pass a ready socket to its group's proxy. A port in no group is ignored, since it is about to be closed."""
         for served in self._published.get((port.protocol, port.address), ()):
             if port.host_port in served.proxy.group.numbers:
-                served.proxy.take(ready, port.host_port)
+                served.proxy.handle_ready_socket(ready, port.host_port)
                 return
 
-    def _report_closed_ports(self, closed: list[ClosedPortSet], taken: frozenset[PublishedPort]) -> None:
+    def _report_closed_ports(self, closed: list[UnopenablePortSet], taken: frozenset[PublishedPort]) -> None:
         """Log and report the ports that could not be opened.
 
         A port without a socket is not a problem if the kernel redirects it, unless another program listens on it.
@@ -139,14 +139,16 @@ class PortGroups:
                 part for ports in closed for part in self._select_unreachable_ports(ports, taken)
             )
 
-    def _select_unreachable_ports(self, ports: ClosedPortSet, taken: Iterable[PublishedPort]) -> list[ClosedPortSet]:
+    def _select_unreachable_ports(
+        self, ports: UnopenablePortSet, taken: Iterable[PublishedPort]
+    ) -> list[UnopenablePortSet]:
         if ports.place[1] == ALL_IPV6:
             return [ports]
         held = ports.numbers & {port.host_port for port in taken if (port.protocol, port.address) == ports.place}
         redirected = _collect_port_numbers(
             served for served in self._published.get(ports.place, ()) if served.in_kernel
         )
-        closed_set = partial(ClosedPortSet, ports.place)
+        closed_set = partial(UnopenablePortSet, ports.place)
         if ports.errno == errno.EADDRINUSE:
             return [closed_set(ports.errno, held | (ports.numbers - redirected))]
         return [closed_set(errno.EADDRINUSE, held), closed_set(ports.errno, ports.numbers - redirected - held)]

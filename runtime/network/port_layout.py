@@ -11,12 +11,12 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
+from consensus.cooperative_steps import Steps, split_work
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.published_port import ALL_IPV4, PublishedPort, check_host_address
 from consensus.model.service import Service, ServicePort
-from consensus.steps import Steps, split_work
-from runtime.network.frontends import Frontend, PortGroup, ServiceAddress, SinglePort
+from runtime.network.frontends import Frontend, PortGroup, SinglePort, VirtualAddressPort
 from runtime.supervision.error_boundary import report_error
 
 MIN_GROUP_PORTS = 32
@@ -33,7 +33,7 @@ An offset is None if replicas with that spec do not serve the port.
 """
 
 
-class Exposure(Struct, frozen=True):
+class PublishOptions(Struct, frozen=True):
     """Options for how the nodes publish a port.
 
     Attributes:
@@ -45,9 +45,9 @@ class Exposure(Struct, frozen=True):
     is_ipv4_only: bool = False
 
 
-_Destination = tuple[_PortOffsets, ServicePort | None, Exposure]
+_Destination = tuple[_PortOffsets, ServicePort | None, PublishOptions]
 """Where a frontend port forwards to: its container port offsets, external service port and publishing options."""
-_DEFAULT_EXPOSURE = Exposure()
+_DEFAULT_EXPOSURE = PublishOptions()
 
 
 class FrontendMapping(Struct, frozen=True):
@@ -61,7 +61,7 @@ class FrontendMapping(Struct, frozen=True):
     frontend: Frontend
     targets: tuple[int | None, ...]
     external: ServicePort | None = None
-    exposure: Exposure = _DEFAULT_EXPOSURE
+    exposure: PublishOptions = _DEFAULT_EXPOSURE
 
 
 class _ContainerPortIndex:
@@ -75,12 +75,12 @@ class _ContainerPortIndex:
         self.in_service: dict[tuple[int, str], int] = {}
         self._named: dict[tuple[str, str], int] = {}
 
-    def read(self, service: Service) -> Steps[None]:
+    def build_in_steps(self, service: Service) -> Steps[None]:
         app, spec = self.app, self._spec
         own = app.list_service_ports(service.name, spec)
         for piece in split_work(own):
             for port in piece:
-                self.in_service.setdefault((port.number_in_service, port.protocol), port.container_port)
+                self.in_service.setdefault((port.effective_service_port, port.protocol), port.container_port)
             yield
         if any(isinstance(port.target, str) for port in service.ports):
             self._named = {(port.name, port.protocol): port.container_port for port in spec.ports if port.name}
@@ -104,10 +104,10 @@ class _ContainerPortIndex:
         for piece in split_work(present):
             for port in piece:
                 if (port.container_port, port.protocol) in exposed:
-                    self.in_service.setdefault((port.number_in_service, port.protocol), port.container_port)
+                    self.in_service.setdefault((port.effective_service_port, port.protocol), port.container_port)
             yield
 
-    def find_published(self, port: Port, published: PublishedPort) -> int | None:
+    def find_for_published_port(self, port: Port, published: PublishedPort) -> int | None:
         """Return this spec's container port for a published port, or None.
 
         An outdated replica may publish the same host port on another address, or map that host port to a different
@@ -117,13 +117,13 @@ class _ContainerPortIndex:
             return port.container_port
         return self._published.get(published) or self._by_host_port.get((published.host_port, published.protocol))
 
-    def find_target(self, port: ServicePort) -> int | None:
+    def find_for_service_port(self, port: ServicePort) -> int | None:
         """Return this spec's container port for a service port, or None if the spec lacks the named target port."""
         target = port.target
         return target if isinstance(target, int) else self._named.get((target, port.protocol))
 
 
-def lay_out(service: Service, variants: Sequence[Variant]) -> Steps[list[FrontendMapping]]:
+def compute_port_layout(service: Service, variants: Sequence[Variant]) -> Steps[list[FrontendMapping]]:
     """Return all frontends of `service`. `variants` must include each of its apps with that app's current spec.
 
     A port published by an app forwards to that app's replicas. The virtual address and the ports published by the
@@ -131,7 +131,7 @@ def lay_out(service: Service, variants: Sequence[Variant]) -> Steps[list[Fronten
     """
     targets = [_ContainerPortIndex(*variant) for variant in variants]
     for each in targets:
-        yield from each.read(service)
+        yield from each.build_in_steps(service)
     leads: dict[_Key, _Destination] = {}
     for app in (app for app, spec in variants if spec is app.spec):
         for piece in split_work(app.list_service_ports(service.name, app.spec), weight=len(targets)):
@@ -149,11 +149,11 @@ def _add_app_port(
     leads: dict[_Key, _Destination], service: Service, app: App, port: Port, targets: Sequence[_ContainerPortIndex]
 ) -> None:
     if (published := port.published) is not None and _has_valid_host_address(app, published):
-        found = [each.find_published(port, published) if each.app is app else None for each in targets]
-        exposure = Exposure(is_local=port.mode == "host", is_ipv4_only=port.host_address == ALL_IPV4)
+        found = [each.find_for_published_port(port, published) if each.app is app else None for each in targets]
+        exposure = PublishOptions(is_local=port.mode == "host", is_ipv4_only=port.host_address == ALL_IPV4)
         lead = _compute_port_offsets(found, published.host_port), None, exposure
         leads[False, published.address, port.protocol, published.host_port] = lead
-    number = port.number_in_service
+    number = port.effective_service_port
     key = True, service.virtual_ip, port.protocol, number
     if service.virtual_ip and key not in leads:
         leads[key] = (
@@ -180,10 +180,10 @@ def _has_valid_host_address(app: App, published: PublishedPort) -> bool:
 def _add_service_port(
     leads: dict[_Key, _Destination], service: Service, port: ServicePort, targets: Sequence[_ContainerPortIndex]
 ) -> None:
-    found = [each.find_target(port) for each in targets]
+    found = [each.find_for_service_port(port) for each in targets]
     external = port if service.endpoints else None
     if port.host_port is not None:
-        exposure = Exposure(is_local=port.mode == "host")
+        exposure = PublishOptions(is_local=port.mode == "host")
         leads[False, "", port.protocol, port.host_port] = (
             _compute_port_offsets(found, port.host_port),
             external,
@@ -221,7 +221,7 @@ def _make_frontends(
     is_group = len(numbers) >= MIN_GROUP_PORTS
     for number in [min(numbers)] if is_group else numbers:
         first: SinglePort = (
-            ServiceAddress(address, number, protocol) if is_virtual else PublishedPort(number, protocol, address)
+            VirtualAddressPort(address, number, protocol) if is_virtual else PublishedPort(number, protocol, address)
         )
         targets = tuple(None if shift is None else number + shift for shift in shifts)
         yield FrontendMapping(PortGroup(first, frozenset(numbers)) if is_group else first, targets, external, exposure)

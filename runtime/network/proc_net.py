@@ -17,12 +17,12 @@ _ALL = ipaddress.IPv6Address("::")
 """The IPv6 wildcard address. As a bind address, it covers both IPv4 and IPv6."""
 
 
-def _accept_any_port(port: int) -> bool:
+def _match_any_port(port: int) -> bool:
     return True
 
 
 def parse_listening_tcp_ports(
-    lines: Iterable[str], bind: str, matters: Callable[[int], bool] = _accept_any_port
+    lines: Iterable[str], bind: str, matters: Callable[[int], bool] = _match_any_port
 ) -> Iterator[PublishedPort]:
     """Yield the listening TCP ports that conflict with binding to `bind`.
 
@@ -38,7 +38,7 @@ def parse_listening_tcp_ports(
 
 
 def parse_listening_udp_ports(
-    lines: Iterable[str], bind: str, matters: Callable[[int], bool] = _accept_any_port
+    lines: Iterable[str], bind: str, matters: Callable[[int], bool] = _match_any_port
 ) -> Iterator[PublishedPort]:
     """Yield the bound UDP ports that conflict with binding to `bind`, from the lines of /proc/net/udp or udp6."""
     for line in lines:

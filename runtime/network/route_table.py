@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from itertools import chain
 
-from consensus.steps import Steps, run_steps, split_work
+from consensus.cooperative_steps import Steps, run_steps_to_completion, split_work
 from consensus.store.state import State
-from runtime.network.routes import Frontend, Route, ServiceRouter, restrict_to_node
-from runtime.supervision.error_boundary import UnitErrorBoundary
+from runtime.network.routes import Frontend, Route, ServiceRouter, restrict_host_mode_route
+from runtime.supervision.error_boundary import PersistentErrorBoundary
 
 _INPUT_TABLES = (
     "tasks",
@@ -30,7 +30,7 @@ _INPUT_TABLES = (
 
 def select_route_input_tables(state: State) -> dict[str, object]:
     """Return the state tables that routes and nftables rules are derived from, by name."""
-    return state.select(*_INPUT_TABLES)
+    return state.select_fields(*_INPUT_TABLES)
 
 
 class RouteTable:
@@ -42,11 +42,11 @@ class RouteTable:
         self._state = State()
         self._by_service: dict[str, dict[Frontend, Route]] = {}
         self._routers: dict[str, ServiceRouter] = {}
-        self._services = UnitErrorBoundary("service")
+        self._services = PersistentErrorBoundary("service")
 
     def update(self, state: State, touched_apps: Iterable[str]) -> set[Frontend]:
         """Recompute the routes that may have changed, without yielding. See `update_in_steps`."""
-        return run_steps(self.update_in_steps(state, touched_apps))
+        return run_steps_to_completion(self.update_in_steps(state, touched_apps))
 
     def update_in_steps(self, state: State, touched_apps: Iterable[str]) -> Steps[set[Frontend]]:
         """Recompute the services that may have changed and return the frontends that were added, removed or changed.
@@ -68,7 +68,7 @@ class RouteTable:
         # A service whose routes cannot be made has none.
         with self._services.guard(name):
             if service is not None:
-                new = yield from router.route(self._state, service)
+                new = yield from router.compute_routes(self._state, service)
         if new:
             self._by_service[name], self._routers[name] = new, router
         changed: set[Frontend] = set()
@@ -78,7 +78,7 @@ class RouteTable:
                     continue
                 changed.add(frontend)
                 if frontend in new:
-                    self.routes[frontend] = restrict_to_node(new[frontend], self._node_id)
+                    self.routes[frontend] = restrict_host_mode_route(new[frontend], self._node_id)
                 elif frontend in self.routes and self.routes[frontend].service == name:
                     # Otherwise another service has taken the frontend over.
                     del self.routes[frontend]
@@ -109,9 +109,11 @@ def list_apps_with_changed_deploys(before: State, state: State) -> list[str]:
 
 def have_serving_nodes_changed(before: State, state: State) -> bool:
     """Return whether the set of nodes whose replicas can receive traffic has changed."""
-    return any(_holds_tasks(before, key) != _holds_tasks(state, key) for key in state.nodes.diff(before.nodes))
+    return any(
+        _node_has_live_tasks(before, key) != _node_has_live_tasks(state, key) for key in state.nodes.diff(before.nodes)
+    )
 
 
-def _holds_tasks(state: State, node_id: str) -> bool:
+def _node_has_live_tasks(state: State, node_id: str) -> bool:
     node = state.nodes.get(node_id)
-    return node is not None and node.has_live_tasks
+    return node is not None and node.tasks_count_as_alive

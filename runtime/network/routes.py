@@ -10,17 +10,17 @@ from collections.abc import Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus.cooperative_steps import Steps, run_steps_to_completion, split_work
 from consensus.model.app import App
-from consensus.model.quantity import duration_s
 from consensus.model.service import GivenEndpoint, Service, ServicePort, Strategy
+from consensus.model.sizes_and_durations import duration_s
 from consensus.model.task import Task
 from consensus.queries.network.endpoints import is_endpoint
-from consensus.steps import Steps, run_steps, split_work
 from consensus.store.state import State
 from runtime.network.frontends import Frontend as Frontend
-from runtime.network.frontends import ServiceAddress as ServiceAddress
-from runtime.network.nft.literals import encode_address
-from runtime.network.port_layout import Exposure, FrontendMapping, Variant, lay_out
+from runtime.network.frontends import VirtualAddressPort as VirtualAddressPort
+from runtime.network.nft.input_sanitizing import normalize_ipv4_address
+from runtime.network.port_layout import FrontendMapping, PublishOptions, Variant, compute_port_layout
 from runtime.network.weights import compute_weights
 
 
@@ -61,10 +61,10 @@ class Route(Struct, frozen=True):
     policy: BalancingPolicy
     backends: tuple[Backend, ...]
     weights: tuple[int, ...]
-    exposure: Exposure = Exposure()
+    exposure: PublishOptions = PublishOptions()
 
 
-def restrict_to_node(route: Route, node_id: str) -> Route:
+def restrict_host_mode_route(route: Route, node_id: str) -> Route:
     """Return the route as served by `node_id`: for a port in `host` mode, only that node's own replicas remain.
 
     A userspace proxy would hide the client's address from those replicas, so the balancing policy is replaced by the
@@ -116,7 +116,7 @@ class ServiceRouter:
         self._inputs: object = None
         self._layout: list[FrontendMapping] = []
 
-    def route(self, state: State, service: Service) -> Steps[dict[Frontend, Route]]:
+    def compute_routes(self, state: State, service: Service) -> Steps[dict[Frontend, Route]]:
         """Return the routes of all frontends of `service`, including frontends without a backend.
 
         Each replica is looked up in the spec of its own revision, because an outdated one may serve a frontend from
@@ -126,14 +126,14 @@ class ServiceRouter:
         if not service.ports and not any(app.spec.ports for app in apps):
             # Return before walking the replicas: this runs for every status report, and there may be many replicas.
             return {}
-        variants, replicas = _find_replicas(state, service, apps)
+        variants, replicas = _find_serving_replicas(state, service, apps)
         specs = [
             (app.name, app.service_name, app.spec.has_alias(service.name), spec is app.spec, spec.ports)
             for app, spec in variants
         ]
         inputs = service.virtual_ip, service.ports, bool(service.endpoints), specs
         if inputs != self._inputs:
-            self._layout = yield from lay_out(service, variants)
+            self._layout = yield from compute_port_layout(service, variants)
             self._inputs = inputs
         policy, routes = make_balancing_policy(service), {}
         for piece in split_work(self._layout, weight=4 + len(replicas) + len(service.endpoints)):
@@ -145,10 +145,12 @@ class ServiceRouter:
 
 def compute_service_routes(state: State, service: Service) -> dict[Frontend, Route]:
     """Return the routes of all frontends of `service`, computed in one go and without a cache."""
-    return run_steps(ServiceRouter().route(state, service))
+    return run_steps_to_completion(ServiceRouter().compute_routes(state, service))
 
 
-def _find_replicas(state: State, service: Service, apps: Sequence[App]) -> tuple[list[Variant], list[tuple[Task, int]]]:
+def _find_serving_replicas(
+    state: State, service: Service, apps: Sequence[App]
+) -> tuple[list[Variant], list[tuple[Task, int]]]:
     """Return the app specs with distinct port lists, and each serving task with the index of its spec."""
     variants: list[Variant] = []
     replicas: list[tuple[Task, int]] = []
@@ -160,7 +162,7 @@ def _find_replicas(state: State, service: Service, apps: Sequence[App]) -> tuple
             if not is_endpoint(state, task, service.name):
                 continue
             if task.revision not in index_by_revision:
-                spec = state.resolve_spec(task)
+                spec = state.resolve_task_spec(task)
                 same = (i for i in range(first, len(variants)) if variants[i][1].ports == spec.ports)
                 index = index_by_revision[task.revision] = next(same, len(variants))
                 if index == len(variants):
@@ -169,7 +171,7 @@ def _find_replicas(state: State, service: Service, apps: Sequence[App]) -> tuple
     return variants, replicas
 
 
-def _weigh_per_node(state: State, service: Service, tasks: Sequence[Task]) -> list[int]:
+def _compute_weights_per_node(state: State, service: Service, tasks: Sequence[Task]) -> list[int]:
     """Compute weights separately among each node's own replicas.
 
     That way a node that has only replicas of a revision that is being rolled back still serves traffic.
@@ -189,17 +191,19 @@ def _build_route(
         for task, variant in replicas
         if (target := port.targets[variant]) is not None and (backend := make_backend(task, target)) is not None
     ]
-    external = [] if port.external is None else [_external_backend(each, port.external) for each in service.endpoints]
+    external = (
+        [] if port.external is None else [_make_external_backend(each, port.external) for each in service.endpoints]
+    )
     tasks = [task for task, _ in reachable]
     if port.exposure.is_local:
-        weights = (*_weigh_per_node(state, service, tasks), *(0 for _ in external))
+        weights = (*_compute_weights_per_node(state, service, tasks), *(0 for _ in external))
     else:
         weights = compute_weights(state, service, tasks, len(external))
     return Route(service.name, policy, (*(backend for _, backend in reachable), *external), weights, port.exposure)
 
 
-def _external_backend(endpoint: GivenEndpoint, port: ServicePort) -> Backend:
+def _make_external_backend(endpoint: GivenEndpoint, port: ServicePort) -> Backend:
     number = endpoint.port or port.target
     assert isinstance(number, int), "refused when the service was stored"
-    address = encode_address(endpoint.ip_address)
+    address = normalize_ipv4_address(endpoint.ip_address)
     return Backend(f"{address}:{number}", "", number, address, number)

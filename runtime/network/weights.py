@@ -10,10 +10,10 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from fractions import Fraction
 
-from consensus.model.deployment import Deployment, DeploymentStatus, RequestShare, compute_traffic_split
+from consensus.model.deployment import Deployment, DeploymentStatus, RevisionTrafficShare, compute_traffic_split
 from consensus.model.service import Service, Strategy
-from consensus.model.strategy import ABTesting
 from consensus.model.task import Task
+from consensus.model.update_strategy import ABTesting
 from consensus.store.state import State
 
 
@@ -39,25 +39,25 @@ def compute_weights(state: State, service: Service, tasks: Sequence[Task], exter
 def _compute_task_shares(state: State, tasks: Sequence[Task]) -> dict[str, Fraction]:
     """Return each task's share of its app's requests, by task id."""
     app = state.apps.get(tasks[0].app)
-    deployment = None if app is None else state.find_deployment(app)
+    deployment = None if app is None else state.find_active_deployment(app)
     if app is None or deployment is None:
         return {task.id: Fraction(1, len(tasks)) for task in tasks}
     counts, wanted = Counter(task.revision for task in tasks), compute_traffic_split(app, deployment)
-    losers = _map_losing_variants(state, deployment, set(counts))
-    shares = _cap_rejected_shares(_compute_revision_shares(wanted, counts), losers, counts)
+    losers = _map_ab_test_losers_to_shares(state, deployment, set(counts))
+    shares = _cap_rejected_revision_shares(_compute_revision_shares(wanted, counts), losers, counts)
     if deployment.status is DeploymentStatus.ROLLING_BACK:
         # Using the current counts would raise the limits when a rejected replica becomes ready, or another replica
         # stops.
         then = Counter({each.revision: each.replicas for each in deployment.serving_at_rollback}) or counts
-        before = _cap_rejected_shares(_compute_revision_shares(wanted, then), losers, then)
+        before = _cap_rejected_revision_shares(_compute_revision_shares(wanted, then), losers, then)
         rejected = {*deployment.new_revisions, *losers} - {app.revision}
-        shares = _cap_rejected_shares(
+        shares = _cap_rejected_revision_shares(
             shares, {revision: before.get(revision, Fraction(0)) for revision in rejected}, counts
         )
     return {task.id: shares[task.revision] / counts[task.revision] for task in tasks}
 
 
-def _map_losing_variants(state: State, deployment: Deployment, revisions: set[int]) -> dict[int, Fraction]:
+def _map_ab_test_losers_to_shares(state: State, deployment: Deployment, revisions: set[int]) -> dict[int, Fraction]:
     """Return the revisions that lost an A/B test, each with the traffic share that it had in the test."""
     if not isinstance(strategy := deployment.strategy, ABTesting):
         return {}
@@ -70,7 +70,7 @@ def _map_losing_variants(state: State, deployment: Deployment, revisions: set[in
     }
 
 
-def _cap_rejected_shares(
+def _cap_rejected_revision_shares(
     shares: dict[int, Fraction], limits: Mapping[int, Fraction], counts: Counter[int]
 ) -> dict[int, Fraction]:
     """Shift traffic away from rejected revisions. `limits` maps each rejected revision to its maximum share.
@@ -92,7 +92,9 @@ def _cap_rejected_shares(
     return {revision: kept.get(revision, rest * Fraction(count, others)) for revision, count in counts.items()}
 
 
-def _compute_revision_shares(wanted: Mapping[int, RequestShare], revisions: Mapping[int, int]) -> dict[int, Fraction]:
+def _compute_revision_shares(
+    wanted: Mapping[int, RevisionTrafficShare], revisions: Mapping[int, int]
+) -> dict[int, Fraction]:
     """Return each revision's share of the app's requests, summing to 1. `revisions` counts the serving tasks."""
     total = sum(revisions.values())
     even = {revision: Fraction(count, total) for revision, count in revisions.items()}

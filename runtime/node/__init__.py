@@ -6,6 +6,6 @@ oom_kills    detects processes killed because the node, or all containers togeth
 devices      finds GPUs and other devices in CDI files
 time_service checks whether a time service synchronises this machine's clock
 conditions   the node's current problems, such as a full disk or an unavailable engine
-former_nodes removes the containers left by earlier nodes on this machine
-reporter     keeps the cluster's record of this node up to date
+former_node_cleanup removes the containers left by earlier nodes on this machine
+node_record_reporter  keeps the cluster's record of this node up to date
 """

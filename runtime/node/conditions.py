@@ -10,11 +10,11 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import ReportConditions
-from consensus.log.features import FINDINGS, LEVEL, VALUES_SINCE
+from consensus.log.feature_levels import FINDINGS, LEVEL, VALUES_SINCE
 from consensus.model.node import ConditionKind, Node, NodeCondition
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from runtime.node.reporter import NodeReporter
+from runtime.node.node_record_reporter import NodeRecordReporter
 
 log = structlog.get_logger()
 
@@ -49,23 +49,23 @@ class NodeConditions:
         changed, self._changed = self._changed, trio.Event()
         changed.set()
 
-    async def changed(self) -> None:
+    async def wait_for_change(self) -> None:
         """Wait for the next change."""
         await self._changed.wait()
 
-    async def until(self, kind: ConditionKind) -> None:
+    async def wait_until_set(self, kind: ConditionKind) -> None:
         """Wait until the condition is set."""
         while not self.has(kind):
-            await self.changed()
+            await self.wait_for_change()
 
     def all(self) -> tuple[NodeCondition, ...]:
         """Return all conditions in `ConditionKind` order. They have no timestamps, because the cluster adds those."""
         return tuple(self._conditions[kind] for kind in ConditionKind if kind in self._conditions)
 
 
-def condition_reporter(
+def make_condition_reporter(
     node_id: str, boot_id: str, fsm: StateMachine, proposer: Proposer, conditions: NodeConditions
-) -> NodeReporter:
+) -> NodeRecordReporter:
     """Build the reporter that sends changes of `conditions` to the cluster."""
 
     def due(node: Node) -> ReportConditions | None:
@@ -82,6 +82,6 @@ def condition_reporter(
     async def changed() -> None:
         # Poll while the feature level can still rise, because a higher level may allow a condition to be reported.
         with trio.move_on_after(_LEVEL_CHECK_S if fsm.state.feature_level < LEVEL else math.inf):
-            await conditions.changed()
+            await conditions.wait_for_change()
 
-    return NodeReporter(node_id, boot_id, fsm, proposer, due=due, changed=changed)
+    return NodeRecordReporter(node_id, boot_id, fsm, proposer, due=due, changed=changed)

@@ -17,14 +17,14 @@ from msgspec import Struct
 
 from consensus.commands import ReportDevices
 from consensus.encoding import bounded_yaml
-from consensus.log.features import COMMANDS_SINCE
+from consensus.log.feature_levels import COMMANDS_SINCE
 from consensus.model.devices import ALL, MAX_DEVICES, NVIDIA, is_cdi_name
 from consensus.model.node import Node
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
-from runtime.node.reporter import NodeReporter
+from runtime.node.node_record_reporter import NodeRecordReporter
 
 log = structlog.get_logger()
 
@@ -52,7 +52,7 @@ class _CdiSpec(Struct, rename="camel"):
     devices: list[_Device]
 
 
-def read_devices(folders: Iterable[str]) -> tuple[dict[str, frozenset[str]], list[str]]:
+def read_cdi_devices(folders: Iterable[str]) -> tuple[dict[str, frozenset[str]], list[str]]:
     """Return the device files of each CDI device name, and the errors of the CDI files that were skipped.
 
     Later folders take precedence, as in the engine.
@@ -83,7 +83,7 @@ def _parse_cdi_file(path: Path) -> dict[str, frozenset[str]]:
     return found
 
 
-def map_device_units(files: Mapping[str, frozenset[str]]) -> dict[str, tuple[str, ...]]:
+def map_cdi_names_to_devices(files: Mapping[str, frozenset[str]]) -> dict[str, tuple[str, ...]]:
     """Map each CDI device name to the allocatable units that it covers.
 
     A unit is a single device, such as one GPU. A name such as ``nvidia.com/gpu=all`` can cover several units. It covers
@@ -123,18 +123,18 @@ class DeviceWatch:
                 return None
             return ReportDevices(node_id, boot_id=boot_id, devices=self._offer)
 
-        self._reporter = NodeReporter(node_id, boot_id, fsm, proposer, due=due, changed=self._rescan_after_delay)
+        self._reporter = NodeRecordReporter(node_id, boot_id, fsm, proposer, due=due, changed=self._rescan_after_delay)
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await self._scan()
+        await self._scan_cdi_files()
         await self._reporter.run()
 
     async def _rescan_after_delay(self) -> None:
         await trio.sleep(POLL_S if self._may_have_devices else math.inf)
-        await self._scan()
+        await self._scan_cdi_files()
 
-    async def _scan(self) -> None:
+    async def _scan_cdi_files(self) -> None:
         try:
             info = await self._engine.info() if self._may_have_devices else None
         except EngineError as error:
@@ -143,10 +143,10 @@ class DeviceWatch:
         if info is None or info.name != "docker":
             self._offer = {}
             return
-        files, problems = await trio.to_thread.run_sync(read_devices, info.cdi_folders or DEFAULT_FOLDERS)
+        files, problems = await trio.to_thread.run_sync(read_cdi_devices, info.cdi_folders or DEFAULT_FOLDERS)
         if not info.cdi_folders:
             # Even without CDI support, Docker has its own driver for NVIDIA GPUs.
             files = {name: each for name, each in files.items() if name.startswith(f"{NVIDIA}/gpu=")}
         for problem in set(problems).difference(self._problems):
             log.warning("cdi_file_unreadable", reason=problem)
-        self._offer, self._problems = await trio.to_thread.run_sync(map_device_units, files), problems
+        self._offer, self._problems = await trio.to_thread.run_sync(map_cdi_names_to_devices, files), problems

@@ -19,7 +19,7 @@ import structlog
 from msgspec import Struct
 
 from runtime.engine.cgroups import Cgroups
-from runtime.engine.reserve import GROUP, SLICE
+from runtime.engine.system_reserve import GROUP, SLICE
 
 log = structlog.get_logger()
 
@@ -47,7 +47,7 @@ class OomKill(Struct, frozen=True):
     process: str = ""
 
 
-class OomKills:
+class OomKillDetector:
     """Watches for OOM kills until `close` is called.
 
     With `look_back`, it also finds machine-wide kills from the preceding `LOOK_BACK_S` seconds.
@@ -55,7 +55,7 @@ class OomKills:
 
     def __init__(self, *, look_back: bool, cgroups: Cgroups | None = None, kernel_log: str = "/dev/kmsg") -> None:
         cgroups = cgroups or Cgroups()
-        counter = _CgroupV2OomWatch if cgroups.is_unified else _CounterV1
+        counter = _CgroupV2OomWatch if cgroups.is_unified else _CgroupV1OomWatch
         self._machine, *self._containers = (counter(cgroups.folder("memory", group)) for group in ("", GROUP, SLICE))
         self._since_s = time.monotonic() - LOOK_BACK_S if look_back else 0.0
         self._log: int | None = None
@@ -68,13 +68,13 @@ class OomKills:
 
     def poll(self) -> OomKill | None:
         """Return the most informative kill since the last call, or None. Reads only kernel memory, not the disk."""
-        process, of_machine = self._read_log(), self._machine.poll()
+        process, of_machine = self._read_killed_process_from_kmsg(), self._machine.poll()
         of_containers = [counter.poll() for counter in self._containers]
         if process or of_machine:
             return OomKill(of_containers=False, process=process)
         return OomKill(of_containers=True) if any(of_containers) else None
 
-    def _read_log(self) -> str:
+    def _read_killed_process_from_kmsg(self) -> str:
         process = ""
         while self._log is not None:
             try:
@@ -102,9 +102,9 @@ class _CgroupV2OomWatch:
 
     def __init__(self, folder: Path) -> None:
         self._file = folder / "memory.events.local"
-        self._count = self._read()
+        self._count = self._read_oom_count()
 
-    def _read(self) -> int:
+    def _read_oom_count(self) -> int:
         try:
             lines = self._file.read_text().splitlines()
         except OSError:
@@ -112,14 +112,14 @@ class _CgroupV2OomWatch:
         return next((int(line.split()[1]) for line in lines if line.startswith("oom ")), 0)
 
     def poll(self) -> bool:
-        before, self._count = self._count, self._read()
+        before, self._count = self._count, self._read_oom_count()
         return self._count > before
 
     def close(self) -> None:
         """Do nothing, because no file is kept open."""
 
 
-class _CounterV1:
+class _CgroupV1OomWatch:
     """Detects when a cgroup v1 group, or one of its parent groups, reaches its memory limit.
 
     Version 1 has no counter, only a notification.
@@ -139,13 +139,13 @@ class _CounterV1:
         if inode != self._inode:
             # Resubscribe, because the removal of a group triggers the same notification as a kill.
             self.close()
-            self._inode, self._events = inode, self._subscribe() if inode else None
+            self._inode, self._events = inode, self._open_oom_eventfd() if inode else None
         if self._events is not None:
             with suppress(BlockingIOError):
                 return os.eventfd_read(self._events) > 0
         return False
 
-    def _subscribe(self) -> int | None:
+    def _open_oom_eventfd(self) -> int | None:
         events = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         try:
             with (self._folder / "memory.oom_control").open("rb") as control:

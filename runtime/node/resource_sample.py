@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 
-class NodeVitals(Struct, frozen=True, kw_only=True, array_like=True):
+class NodeResourceSample(Struct, frozen=True, kw_only=True, array_like=True):
     """One sample of a node's resource usage.
 
     Percentages refer to the whole node. `load` is the one-minute load average. The `disk_*` fields describe the file

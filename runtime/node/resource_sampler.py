@@ -14,7 +14,7 @@ import psutil
 import structlog
 import trio
 
-from runtime.node.resource_sample import NodeVitals
+from runtime.node.resource_sample import NodeResourceSample
 
 log = structlog.get_logger()
 
@@ -28,17 +28,17 @@ HISTORY_LENGTH = 120
 MAX_PACKED_BYTES = 256
 
 
-def pack(vitals: NodeVitals) -> bytes:
+def encode_sample(vitals: NodeResourceSample) -> bytes:
     """Encode a sample for gossip, in at most `MAX_PACKED_BYTES`."""
     return msgspec.msgpack.encode(vitals)
 
 
-def unpack(data: bytes) -> NodeVitals | None:
+def unpack(data: bytes) -> NodeResourceSample | None:
     """Decode a sample. Return None if `data` is invalid, as it may be from a node of another version."""
     if len(data) > MAX_PACKED_BYTES:
         return None
     try:
-        return msgspec.msgpack.decode(data, type=NodeVitals)
+        return msgspec.msgpack.decode(data, type=NodeResourceSample)
     except msgspec.DecodeError:
         return None
 
@@ -69,16 +69,16 @@ class ResourceSampler:
         self._count_nodes = count_nodes
         self._sample_s = sample_s
         self._now_s = now_s
-        self.newest: NodeVitals | None = None
-        self.history: deque[NodeVitals] = deque(maxlen=HISTORY_LENGTH)
+        self.newest: NodeResourceSample | None = None
+        self.history: deque[NodeResourceSample] = deque(maxlen=HISTORY_LENGTH)
         # psutil measures CPU use since the previous call, so the first result is meaningless.
         psutil.cpu_percent(interval=None)
 
-    def sample(self) -> NodeVitals:
+    def sample(self) -> NodeResourceSample:
         """Take a sample now. Raises OSError."""
         memory = psutil.virtual_memory()
         disk = psutil.disk_usage(str(self._data_dir))
-        vitals = NodeVitals(
+        vitals = NodeResourceSample(
             timestamp_s=self._now_s(),
             cpu_percent=psutil.cpu_percent(interval=None),
             load=round(os.getloadavg()[0], 2),
@@ -103,7 +103,7 @@ class ResourceSampler:
                 since_published += 1
                 if since_published * NODES_PER_SAMPLE >= self._count_nodes():
                     since_published = 0
-                    self._publish(pack(vitals))
+                    self._publish(encode_sample(vitals))
             except OSError as error:
                 log.warning("vitals_not_sampled", reason=str(error))
             await trio.sleep(self._sample_s)

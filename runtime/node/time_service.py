@@ -11,7 +11,7 @@ _TIME_ERROR = 5
 _TIMEX_BYTES = 256
 
 
-def is_synchronised() -> bool | None:
+def is_clock_synchronised() -> bool | None:
     """Return whether the clock is synchronised, or None if unknown. Calls adjtimex(2) without changing the clock."""
     adjtimex = getattr(load_libc(), "adjtimex", None)
     if adjtimex is None:

@@ -9,19 +9,19 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from typing import Any, Protocol
 
-from runtime.network.bulk import Steps
+from runtime.network.bulk_transfer import Steps
 
 
 class PeerStream(Protocol):
     """A bidirectional byte stream with half-close, for one sender and one receiver at a time.
 
     `sending` and `receiving` are generator versions of `send` and `receive`, for bulk transfers in worker threads
-    (`runtime.network.bulk.transfer`). Only one of them may run at a time, and nothing else may use the stream
-    meanwhile.
+    (`runtime.network.bulk_transfer.run_transfer_in_threads`). Only one of them may run at a time, and nothing else may
+    use the stream meanwhile.
 
     `left` returns when the other side has closed the stream, even if input from it is still unread. However, any data
     that the other side's kernel has yet to send must arrive first. The other side can avoid that delay by calling
-    `discard_unsent`.
+    `discard_unsent_on_close`.
     """
 
     async def send(self, data: bytes | bytearray | memoryview) -> None: ...
@@ -30,7 +30,7 @@ class PeerStream(Protocol):
     def receiving(self) -> Steps[bytes]: ...
     async def send_eof(self) -> None: ...
     async def left(self) -> None: ...
-    def discard_unsent(self) -> None: ...
+    def discard_unsent_on_close(self) -> None: ...
     async def aclose(self) -> None: ...
 
 

@@ -12,8 +12,8 @@ from msgspec import Struct
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader, send_frame
-from runtime.peers.nodes import Nodes, StreamingService
-from runtime.peers.responses import ErrorFamily, Response
+from runtime.peers.responses import ErrorCodeMapping, Response
+from runtime.peers.rpc import NodeRpc, StreamingService
 
 Q = TypeVar("Q")
 R = TypeVar("R")
@@ -38,7 +38,7 @@ async def send_chunks(stream: PeerStream, pieces: AsyncIterator[bytes]) -> None:
     await send_frame(stream, Chunk(end=True))
 
 
-async def next_chunk(frames: FrameReader) -> bytes:
+async def receive_next_chunk(frames: FrameReader) -> bytes:
     """Receive the next chunk. Raises StopAsyncIteration at the end, and FrameError if the archive is incomplete."""
     data = await frames.next()
     if data is None:
@@ -57,32 +57,34 @@ class ReceivedChunks(AsyncIterator[bytes]):
     Raises the exception class `incomplete` if the archive is cut off, or `errors.unreachable` if the connection fails.
     """
 
-    def __init__(self, node_id: str, frames: FrameReader, errors: ErrorFamily, incomplete: type[Exception]) -> None:
+    def __init__(
+        self, node_id: str, frames: FrameReader, errors: ErrorCodeMapping, incomplete: type[Exception]
+    ) -> None:
         self._node_id = node_id
         self._frames = frames
         self._errors = errors
         self._incomplete = incomplete
 
     async def __anext__(self) -> bytes:
-        with self._errors.translate(self._node_id):
+        with self._errors.translate_peer_errors(self._node_id):
             try:
-                return await next_chunk(self._frames)
+                return await receive_next_chunk(self._frames)
             except (FrameError, msgspec.MsgspecError) as error:
                 raise self._incomplete(f"the archive from node {self._node_id} is incomplete: {error}") from error
 
 
-def declare_download(name: str, request_type: type[Q], errors: ErrorFamily) -> StreamingService[[Q], Download]:
+def declare_download(name: str, request_type: type[Q], errors: ErrorCodeMapping) -> StreamingService[[Q], Download]:
     """Declare a streaming service that downloads an archive from a node.
 
     The serving node first sends an empty `Response` or an error, and then the chunks.
     """
 
     @asynccontextmanager
-    async def download(nodes: Nodes, node_id: str, request: Q) -> AsyncIterator[AsyncIterator[bytes]]:
-        with errors.translate(node_id, decodes=False):
+    async def download(nodes: NodeRpc, node_id: str, request: Q) -> AsyncIterator[AsyncIterator[bytes]]:
+        with errors.translate_peer_errors(node_id, decodes=False):
             async with nodes.open_stream(node_id, name, request) as stream:
                 frames = FrameReader(stream)
-                await errors.require(frames, node_id)
+                await errors.require_response(frames, node_id)
                 yield ReceivedChunks(node_id, frames, errors, errors.base)
 
     async def respond(handler: Callable[[Q], Download], peer: str, body: Any, stream: PeerStream) -> None:
@@ -95,27 +97,29 @@ def declare_download(name: str, request_type: type[Q], errors: ErrorFamily) -> S
                     has_started = True
                     await send_chunks(stream, pieces)
             except errors.base as error:
-                await send_frame(stream, Chunk(problem=str(error)) if has_started else errors.encode(error))
+                await send_frame(stream, Chunk(problem=str(error)) if has_started else errors.encode_error(error))
 
     return StreamingService(name, download, respond)
 
 
 def declare_upload(
-    name: str, request_type: type[Q], response_type: type[R], errors: ErrorFamily, incomplete: type[Exception]
+    name: str, request_type: type[Q], response_type: type[R], errors: ErrorCodeMapping, incomplete: type[Exception]
 ) -> StreamingService[[Q, AsyncIterator[bytes]], Awaitable[R]]:
     """Declare a streaming service that uploads an archive to a node, which replies with one `Response`.
 
     The handler's chunk iterator raises the exception class `incomplete` if the archive is cut off.
     """
 
-    async def upload(nodes: Nodes, node_id: str, request: Q, pieces: AsyncIterator[bytes]) -> R:
-        with errors.translate(node_id):
+    async def upload(nodes: NodeRpc, node_id: str, request: Q, pieces: AsyncIterator[bytes]) -> R:
+        with errors.translate_peer_errors(node_id):
             async with nodes.open_stream(node_id, name, request) as stream:
                 # The node closes the stream if it rejects the upload. Its response has the reason.
                 with suppress(PeerError):
                     await send_chunks(stream, pieces)
                     await stream.send_eof()
-                return msgspec.convert((await errors.require(FrameReader(stream), node_id)).value, response_type)
+                return msgspec.convert(
+                    (await errors.require_response(FrameReader(stream), node_id)).value, response_type
+                )
 
     async def respond(
         handler: Callable[[Q, AsyncIterator[bytes]], Awaitable[R]], peer: str, body: Any, stream: PeerStream
@@ -124,7 +128,7 @@ def declare_upload(
         try:
             response = Response(value=await handler(errors.decode_request(body, request_type), pieces))
         except errors.base as error:
-            response = errors.encode(error)
+            response = errors.encode_error(error)
         with suppress(PeerError):
             await send_frame(stream, response)
 

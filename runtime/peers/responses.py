@@ -35,7 +35,7 @@ class Response(Struct, frozen=True, kw_only=True, omit_defaults=True):
     message: str = ""
 
 
-class ErrorFamily(Struct, frozen=True):
+class ErrorCodeMapping(Struct, frozen=True):
     """The mapping between exceptions and wire error codes for a group of services.
 
     Attributes:
@@ -50,7 +50,7 @@ class ErrorFamily(Struct, frozen=True):
     unreachable: type[Exception]
     by_code: Mapping[str, type[Exception]]
 
-    def encode(self, error: Exception) -> Response:
+    def encode_error(self, error: Exception) -> Response:
         code = next((code for code, kind in self.by_code.items() if isinstance(error, kind)), "error")
         return Response(error=code, message=str(error))
 
@@ -61,13 +61,13 @@ class ErrorFamily(Struct, frozen=True):
         except msgspec.ValidationError as error:
             raise self.base(f"invalid request: {error}") from error
 
-    def check(self, code: str, message: str) -> None:
+    def raise_if_error(self, code: str, message: str) -> None:
         """Raise the error that another node has sent, unless `code` is empty."""
         if code:
             raise self.by_code.get(code, self.base)(message)
 
     @contextmanager
-    def translate(self, node_id: str, *, decodes: bool = True) -> Iterator[None]:
+    def translate_peer_errors(self, node_id: str, *, decodes: bool = True) -> Iterator[None]:
         """Translate the peer channel's errors into this group's exceptions.
 
         With `decodes`, framing and decoding errors are translated too.
@@ -83,14 +83,14 @@ class ErrorFamily(Struct, frozen=True):
 
     async def read(self, frames: FrameReader, node_id: str) -> Response | None:
         """Read the next `Response` from a stream, and raise its error if it has one. Returns None at the end."""
-        with self.translate(node_id):
+        with self.translate_peer_errors(node_id):
             data = await frames.next()
             response = None if data is None else msgspec.msgpack.decode(data, type=Response)
         if response is not None:
-            self.check(response.error, response.message)
+            self.raise_if_error(response.error, response.message)
         return response
 
-    async def require(self, frames: FrameReader, node_id: str) -> Response:
+    async def require_response(self, frames: FrameReader, node_id: str) -> Response:
         """Read the next `Response` from a stream, and raise its error if it has one. Raises `unreachable` at the end of
         the stream.
         """
@@ -100,4 +100,4 @@ class ErrorFamily(Struct, frozen=True):
 
 
 _KINDS = (ContainerGone, EngineTrouble, FileMissing, EngineRefusal, ScannerMissing, ImageNotScanned)
-GATEWAY_ERRORS = ErrorFamily(GatewayError, NodeUnreachable, {kind.code: kind for kind in _KINDS})
+GATEWAY_ERRORS = ErrorCodeMapping(GatewayError, NodeUnreachable, {kind.code: kind for kind in _KINDS})

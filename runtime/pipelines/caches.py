@@ -11,22 +11,22 @@ import structlog
 import trio
 
 from consensus.model.pipeline import Pipeline
-from consensus.model.quantity import memory_bytes
+from consensus.model.sizes_and_durations import memory_bytes
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
-from runtime.engine.docker.caches import DockerCaches
-from runtime.engine.docker.step_cgroups import StepLimits
-from runtime.engine.docker.workspaces import DockerWorkspace
+from runtime.engine.docker.build_step_cgroups import StepLimits
+from runtime.engine.docker.pipeline_caches import PipelineCacheVolumes
+from runtime.engine.docker.pipeline_workspaces import DockerWorkspace
 from runtime.engine.errors import EngineError
-from runtime.pipelines.progress import Progress
-from runtime.pipelines.tools import Tools
+from runtime.pipelines.deps import PipelineDeps
+from runtime.pipelines.progress import AttemptProgress
 
 log = structlog.get_logger()
 
 _MEASURE_S = 300.0
 
 
-def volumes(pipeline: Pipeline, node_id: str) -> dict[str, str]:
+def map_cache_volume_names(pipeline: Pipeline, node_id: str) -> dict[str, str]:
     """Return the names of the pipeline's cache volumes, by path. A recreated pipeline gets different names."""
     names = {}
     for path in pipeline.spec.cache_config.paths:
@@ -35,9 +35,11 @@ def volumes(pipeline: Pipeline, node_id: str) -> dict[str, str]:
     return names
 
 
-async def trim(pipeline: Pipeline, image: str, place: DockerWorkspace, tools: Tools, progress: Progress) -> None:
+async def empty_cache_if_too_large(
+    pipeline: Pipeline, image: str, place: DockerWorkspace, tools: PipelineDeps, progress: AttemptProgress
+) -> None:
     """Empty the pipeline's cache if it is too large or cannot be measured. `image` must provide ``du``."""
-    own = volumes(pipeline, tools.node_id)
+    own = map_cache_volume_names(pipeline, tools.node_id)
     if not own or tools.workspaces is None:
         return
     caches, most = tools.workspaces.caches, memory_bytes(pipeline.spec.cache_config.size)
@@ -46,10 +48,12 @@ async def trim(pipeline: Pipeline, image: str, place: DockerWorkspace, tools: To
             list(own), caches.mounts(tools.node_id, own), image, place, tools.limits(pipeline.namespace)
         )
         if problem or size > most:
-            await progress.line(f"the cache is emptied: {problem or f'{size:,} bytes are more than {most:,}'}")
+            await progress.append_log_line(
+                f"the cache is emptied: {problem or f'{size:,} bytes are more than {most:,}'}"
+            )
             await caches.delete(tools.node_id, only=own.values())
     except EngineError as error:
-        await progress.line(f"the cache was not measured: {error}")
+        await progress.append_log_line(f"the cache was not measured: {error}")
 
 
 async def _measure_cache_size(
@@ -73,7 +77,7 @@ async def _measure_cache_size(
 class CacheCleaner:
     """Deletes the cache volumes of deleted pipelines, and of cache paths that a pipeline no longer declares."""
 
-    def __init__(self, fsm: StateMachine, node_id: str, caches: DockerCaches) -> None:
+    def __init__(self, fsm: StateMachine, node_id: str, caches: PipelineCacheVolumes) -> None:
         self._fsm = fsm
         self._node_id = node_id
         self._caches = caches
@@ -94,10 +98,10 @@ class CacheCleaner:
             wanted = {
                 name
                 for pipeline in self._fsm.state.pipelines.values()
-                for name in volumes(pipeline, self._node_id).values()
+                for name in map_cache_volume_names(pipeline, self._node_id).values()
             }
             try:
                 return await self._caches.delete(self._node_id, but=wanted)
             except EngineError as error:
                 log.info("pipeline_cache_not_deleted", reason=str(error))
-                await trio.sleep(backoff.next_s())
+                await trio.sleep(backoff.next_delay_s())

@@ -26,16 +26,16 @@ import msgspec
 import trio
 from msgspec import Struct
 
+from consensus.model.address_validation import without_credentials
 from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_run import Commit
-from consensus.model.urls import without_credentials
 from runtime import oom_scores
-from runtime.outgoing_tls import find_git_ca, provide_ca_file
+from runtime.outgoing_tls import find_git_ca_file, provide_combined_ca_bundle
 from runtime.pipelines import git_urls, lfs
 from runtime.pipelines.deploy_keys import DeployKey, Unreachable, make_ssh_error
 from runtime.pipelines.git_urls import CheckoutFailed, check_url, parse_server
 from runtime.request_errors import REQUEST_ERRORS, describe_error
-from runtime.user_urls import Address, UserUrls
+from runtime.ssrf_protection import Address, UserUrlGuard
 
 TIMEOUT_S = 600.0
 LS_REMOTE_TIMEOUT_S = 30.0
@@ -122,7 +122,7 @@ class Repository:
     """
 
     def __init__(
-        self, url: str, login: str, urls: UserUrls, *, personal: bool = False, key: DeployKey | None = None
+        self, url: str, login: str, urls: UserUrlGuard, *, personal: bool = False, key: DeployKey | None = None
     ) -> None:
         self._url = url
         self._login = login
@@ -163,8 +163,8 @@ class Repository:
             await git("checkout", "--quiet", "--detach", name)
             summary = await git("log", "-1", "--no-show-signature", "--format=%H%n%an%n%s")
         hash_, author, message = os.fsencode(summary).decode(errors="replace").split("\n")[:3]
-        await self._add_lfs_files(folder, show, wanted=extras.lfs)
-        await self._add_submodules(folder, show, extras, depth)
+        await self._check_out_lfs_files(folder, show, wanted=extras.lfs)
+        await self._check_out_submodules(folder, show, extras, depth)
         return Commit(hash=hash_, message=message[:200], author=author[:200])
 
     async def check_out_sparse(self, ref: str, folder: Path, patterns: Sequence[str]) -> str:
@@ -177,12 +177,14 @@ class Repository:
         git = partial(self._run_git, folder, _discard_output_line, {})
         with _git_timeout(TIMEOUT_S):
             await git("init", "--quiet", "--template=")
-            await self._run_remote(folder, _discard_output_line, *_FETCH, "--quiet", "--filter=blob:none", refs=(ref,))
+            await self._run_git_following_redirect(
+                folder, _discard_output_line, *_FETCH, "--quiet", "--filter=blob:none", refs=(ref,)
+            )
             hash_ = (await git("rev-parse", "--verify", "FETCH_HEAD^{commit}")).strip()
             await trio.Path(folder / ".git/info").mkdir(exist_ok=True)
             await trio.Path(folder / ".git/info/sparse-checkout").write_text("\n".join(patterns))
             # Git asks the server for the contents only now.
-            await self._connect(
+            await self._run_git_with_auth(
                 folder, _discard_output_line, "-c", "core.sparseCheckout=true", "checkout", "--quiet", hash_
             )
         return hash_
@@ -190,7 +192,7 @@ class Repository:
     async def _fetch(self, ref: str, folder: Path, show: Show) -> str:
         """Fetch `ref`, and return a name for its commit."""
         try:
-            await self._run_remote(folder, show, *_FETCH, refs=(ref,))
+            await self._run_git_following_redirect(folder, show, *_FETCH, refs=(ref,))
         except CheckoutFailed as error:
             if ref.startswith("refs/heads/") and isinstance(error, RefMissing):
                 raise CheckoutFailed(_describe_missing_branch(ref.removeprefix("refs/heads/"))) from error
@@ -198,7 +200,9 @@ class Repository:
                 raise
             # Some servers serve only the tips of branches, and no server resolves short hashes.
             refs = ("refs/heads/*:refs/remotes/origin/*", "refs/tags/*:refs/tags/*")
-            await self._run_remote(folder, show, "fetch", "--quiet", "--no-recurse-submodules", refs=refs)
+            await self._run_git_following_redirect(
+                folder, show, "fetch", "--quiet", "--no-recurse-submodules", refs=refs
+            )
             try:
                 return (
                     await self._run_git(folder, _discard_output_line, {}, "rev-parse", "--verify", f"{ref}^{{commit}}")
@@ -207,7 +211,7 @@ class Repository:
                 raise error from None
         return "FETCH_HEAD"
 
-    async def _add_submodules(self, folder: Path, show: Show, extras: CheckoutOptions, depth: int) -> None:
+    async def _check_out_submodules(self, folder: Path, show: Show, extras: CheckoutOptions, depth: int) -> None:
         listing = await self._run_git(folder, show, {}, "ls-files", "--stage", "-z")
         links = re.findall("(?:^|(?<=\0))160000 ([0-9a-f]+) 0\t([^\0]+)", listing)
         if links and not extras.submodules:
@@ -221,7 +225,7 @@ class Repository:
                 await show(f"submodule {path!r} is left out: .gitmodules has `update = none`")
                 continue
             try:
-                repository = self._open_submodule(settings.get(f"{names.get(path)}.url", ""), depth)
+                repository = self._make_submodule_repository(settings.get(f"{names.get(path)}.url", ""), depth)
                 place = await trio.to_thread.run_sync(_resolve_checkout_directory, folder, path)
                 await show(f"submodule {path!r}: {hash_}")
                 await repository.check_out_ref(hash_, place, show, extras, depth=depth + 1)
@@ -233,17 +237,17 @@ class Repository:
                 raise ExtraFailed(extra, f"submodule {path!r}: {error}") from error
             await trio.to_thread.run_sync(shutil.rmtree, place / ".git")
 
-    def _open_submodule(self, given: str, depth: int) -> Repository:
+    def _make_submodule_repository(self, given: str, depth: int) -> Repository:
         if not given:
             raise CheckoutFailed("expected its url in .gitmodules")
         if depth >= _MAX_SUBMODULE_DEPTH:
             raise CheckoutFailed(f"expected at most {_MAX_SUBMODULE_DEPTH} levels of submodules")
-        url = self._choose_protocol(git_urls.resolve_submodule(given, self._url))
+        url = self._validate_and_convert_url(git_urls.resolve_submodule_url(given, self._url))
         if parse_server(url) != parse_server(self._url):
             return Repository(url, "", self._urls, personal=self._personal)
         return Repository(url, self._login, self._urls, personal=self._personal, key=self._key)
 
-    def _choose_protocol(self, url: str) -> str:
+    def _validate_and_convert_url(self, url: str) -> str:
         """Validate a URL that the repository names, converting an SSH URL to HTTPS if there is no key for it."""
         if not (self._personal or (self._key is not None and git_urls.shares_ssh_server(url, self._url))):
             url = git_urls.convert_to_https(url, self._url)
@@ -262,7 +266,7 @@ class Repository:
             raise ExtraFailed(extra, f"{name}: {error}") from error
         return {key: value for key, _, value in (entry.partition("\n") for entry in text.split("\0")[:-1])}
 
-    async def _add_lfs_files(self, folder: Path, show: Show, *, wanted: bool) -> None:
+    async def _check_out_lfs_files(self, folder: Path, show: Show, *, wanted: bool) -> None:
         names = (await self._run_git(folder, show, {}, "ls-files", "-z", "--", ":(attr:filter=lfs)")).split("\0")[:-1]
         if names and not wanted:
             await show("the contents of files in Git LFS are left out")
@@ -282,32 +286,34 @@ class Repository:
         check_url(link.href, schemes)
         if link.header is None and parse_server(link.href) == parse_server(self._url):
             link = lfs.Link(link.href, _make_auth_headers(self._login, self._url))
-        async with self._urls.client(timeout_s=_LFS_TIMEOUT_S, ca_file=find_git_ca()) as client:
+        async with self._urls.client(timeout_s=_LFS_TIMEOUT_S, ca_file=find_git_ca_file()) as client:
             try:
-                await lfs.LfsServer(client, link, schemes).download(pointers, folder)
+                await lfs.LfsClient(client, link, schemes).download(pointers, folder)
             except lfs.LoginNeeded:
                 if link.header or not self._personal:
                     raise
                 link = lfs.Link(
                     link.href, _make_auth_headers(await self._ask_credential_helpers(link.href, folder), link.href)
                 )
-                await lfs.LfsServer(client, link, schemes).download(pointers, folder)
+                await lfs.LfsClient(client, link, schemes).download(pointers, folder)
 
     async def _find_lfs_server(self, folder: Path) -> lfs.Link:
         settings = await self._read_git_config_file(folder, ".lfsconfig", "lfs")
         given = settings.get("lfs.url") or settings.get("remote.origin.lfsurl") or ""
         if given and not git_urls.convert_scp_to_ssh_url(given).startswith("ssh://"):
             return lfs.Link(without_credentials(given))
-        url = self._choose_protocol(given or self._url)
+        url = self._validate_and_convert_url(given or self._url)
         if parse_server(url).scheme != "ssh":
             return lfs.Link(git_urls.derive_lfs_url(url))
-        await self._resolve(url)
+        await self._resolve_and_check_host(url)
         server, path = git_urls.split_ssh_address(url)
         # An alias runs in a shell, with the ssh command that git itself would use.
         alias = 'alias.lfs-login=!eval "${GIT_SSH_COMMAND:-$(git config core.sshCommand || echo ssh)}" \'"$@"\' #'
         command = f"git-lfs-authenticate {shlex.quote(path)} download"
         with _git_timeout(TIMEOUT_S):
-            answer = await self._connect(folder, _discard_output_line, "-c", alias, "lfs-login", *server, command)
+            answer = await self._run_git_with_auth(
+                folder, _discard_output_line, "-c", alias, "lfs-login", *server, command
+            )
         try:
             return msgspec.json.decode(os.fsencode(answer), type=lfs.Link)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
@@ -333,7 +339,9 @@ class Repository:
         options = ("--tags", "--sort=-version:refname") if tags else ()
         refs = () if tags else (f"refs/heads/{spec.branch}",)
         with _git_timeout(LS_REMOTE_TIMEOUT_S):
-            found = await self._run_remote(folder, _discard_output_line, "ls-remote", *options, refs=refs)
+            found = await self._run_git_following_redirect(
+                folder, _discard_output_line, "ls-remote", *options, refs=refs
+            )
         lines = (line.partition("\t") for line in os.fsencode(found).decode(errors="replace").split("\n")[:-1])
         hashes = {ref: hash_ for hash_, _, ref in lines}
         for ref, hash_ in hashes.items():
@@ -349,7 +357,7 @@ class Repository:
     async def list_branches(self, folder: Path) -> tuple[str, list[str]]:
         """Return the default branch, and all branches. `folder` may be any directory outside of a repository."""
         with _git_timeout(LS_REMOTE_TIMEOUT_S):
-            found = await self._run_remote(
+            found = await self._run_git_following_redirect(
                 folder, _discard_output_line, "ls-remote", "--symref", refs=("HEAD", "refs/heads/*")
             )
         text = os.fsencode(found).decode(errors="replace")
@@ -368,7 +376,9 @@ class Repository:
         git = partial(self._run_git, folder, _discard_output_line, {})
         with _git_timeout(TIMEOUT_S):
             await git("init", "--quiet", "--bare", "--template=", *_choose_object_format(new))
-            fetch = partial(self._run_remote, folder, _discard_output_line, *_FETCH, "--quiet", "--filter=blob:none")
+            fetch = partial(
+                self._run_git_following_redirect, folder, _discard_output_line, *_FETCH, "--quiet", "--filter=blob:none"
+            )
             await fetch(refs=(new,))
             try:
                 await fetch(refs=(old,))
@@ -377,17 +387,17 @@ class Repository:
             found = await git("diff-tree", "-r", "-z", "--name-only", "--no-renames", old, new)
         return os.fsencode(found).decode(errors="replace").split("\0")[:-1]
 
-    async def _run_remote(self, folder: Path, show: Show, *command: str, refs: Sequence[str]) -> str:
+    async def _run_git_following_redirect(self, folder: Path, show: Show, *command: str, refs: Sequence[str]) -> str:
         """Run a git command against the remote URL, following one redirect, and return its output."""
 
         async def ask() -> str:
-            return await self._connect(folder, show, *command, "--", self._url, *refs)
+            return await self._run_git_with_auth(folder, show, *command, "--", self._url, *refs)
 
         try:
             try:
                 return await ask()
             except _Moved:
-                self._url = await self._new_url()
+                self._url = await self._follow_redirect()
                 return await ask()
         except _LoginRefused as error:
             if self._personal:
@@ -396,7 +406,7 @@ class Repository:
                 raise
             raise CheckoutFailed("the server rejects the credentials in repository_secret") from error
 
-    async def _connect(self, folder: Path, show: Show, *arguments: str) -> str:
+    async def _run_git_with_auth(self, folder: Path, show: Show, *arguments: str) -> str:
         """Return the output of a git command that connects to the repository's server."""
         if (key := self._key) is None:
             return await self._run_git(folder, show, await self._make_http_config_env(), *arguments)
@@ -417,13 +427,13 @@ class Repository:
                 return await connect(address)
         return await connect(last)
 
-    async def _new_url(self) -> str:
+    async def _follow_redirect(self) -> str:
         """Follow the server's redirect, and return the repository's new URL."""
         asked = "/info/refs?service=git-upload-pack"
         try:
             async with (
                 self._urls.client(
-                    timeout_s=LS_REMOTE_TIMEOUT_S, follow_redirects=True, ca_file=find_git_ca()
+                    timeout_s=LS_REMOTE_TIMEOUT_S, follow_redirects=True, ca_file=find_git_ca_file()
                 ) as client,
                 client.stream(
                     "GET", self._url.rstrip("/") + asked, headers=_make_auth_headers(self._login, self._url)
@@ -447,7 +457,7 @@ class Repository:
         settings = {"http.followRedirects": "false"}
         for name, value in _make_auth_headers(self._login, self._url).items():
             settings["http.extraHeader"] = f"{name}: {value}"
-        if resolved := await self._resolve(self._url):
+        if resolved := await self._resolve_and_check_host(self._url):
             settings["http.curloptResolve"] = resolved
         # The user's own settings in the environment stay.
         first = int(os.environ.get("GIT_CONFIG_COUNT") or 0) if self._personal else 0
@@ -456,7 +466,7 @@ class Repository:
             variables |= {f"GIT_CONFIG_KEY_{number}": name, f"GIT_CONFIG_VALUE_{number}": value}
         return variables
 
-    async def _resolve(self, url: str) -> str:
+    async def _resolve_and_check_host(self, url: str) -> str:
         """Resolve the host of `url` and check that its addresses are allowed.
 
         Returns a value for `http.curloptResolve` that pins those addresses, or "" if none is needed.
@@ -557,7 +567,7 @@ def _copy_user_environment() -> dict[str, str]:
 
 
 def _make_node_environment() -> dict[str, str]:
-    ca_file = provide_ca_file(find_git_ca())
+    ca_file = provide_combined_ca_bundle(find_git_ca_file())
     return {
         **{name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ},
         **({"GIT_SSL_CAINFO": ca_file} if ca_file else {}),

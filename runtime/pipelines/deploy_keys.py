@@ -131,7 +131,7 @@ class DeployKey:
                 reason = f"the server shows {error} as its host key, expected {expected}"
                 raise CheckoutFailed(f"{reason}; if its key was replaced: {self._way_out}") from error
             except _KeyRefused as error:
-                raise CheckoutFailed(await trio.to_thread.run_sync(self._explain_refusal)) from error
+                raise CheckoutFailed(await trio.to_thread.run_sync(self._explain_key_rejection)) from error
             if not self._host_keys:
                 await self._trust(await trio.Path(hosts).read_text())
 
@@ -143,7 +143,7 @@ class DeployKey:
         await self._pin(key)
         self._host_keys = [key]
 
-    def _explain_refusal(self) -> str:
+    def _explain_key_rejection(self) -> str:
         load = load_ssh_private_key if "OPENSSH" in self._private_key else load_pem_private_key
         try:
             key = load(self._private_key.encode(), None)

@@ -11,8 +11,8 @@ from urllib.parse import urljoin, urlsplit
 
 from msgspec import Struct
 
+from consensus.model.address_validation import url_problems, without_credentials
 from consensus.model.ssh import parse_ssh_address
-from consensus.model.urls import url_problems, without_credentials
 
 _SCP = re.compile(r"(?P<server>(?:\w[\w.+-]*@)?(?:\w[\w.-]*|\[[0-9a-fA-F:.]+\])):(?![:]|//)(?P<path>[^-].*)")
 _PORTS = {"https": 443, "http": 80, "ssh": 22, "git": 9418}
@@ -22,7 +22,7 @@ class CheckoutFailed(Exception):
     """The repository could not be read. The message gives the reason."""
 
 
-class Server(Struct, frozen=True):
+class UrlOrigin(Struct, frozen=True):
     """The scheme, host and port of a URL. Credentials are sent only to a server that is equal in all three."""
 
     scheme: str
@@ -36,10 +36,10 @@ def convert_scp_to_ssh_url(url: str) -> str:
     return url if match is None else f"ssh://{match['server']}/{match['path'].lstrip('/')}"
 
 
-def parse_server(url: str) -> Server:
+def parse_server(url: str) -> UrlOrigin:
     """Return the server of a URL that passed `check_url`."""
     place = urlsplit(convert_scp_to_ssh_url(url))
-    return Server(place.scheme, place.hostname or "", place.port or _PORTS.get(place.scheme, 0))
+    return UrlOrigin(place.scheme, place.hostname or "", place.port or _PORTS.get(place.scheme, 0))
 
 
 def is_same_server_redirect(url: str, new_url: str) -> bool:
@@ -48,7 +48,7 @@ def is_same_server_redirect(url: str, new_url: str) -> bool:
         old, new = parse_server(url), parse_server(new_url)
     except ValueError:
         return False
-    return old == new or (old, new) == (Server("http", old.host, 80), Server("https", old.host, 443))
+    return old == new or (old, new) == (UrlOrigin("http", old.host, 80), UrlOrigin("https", old.host, 443))
 
 
 def shares_ssh_server(url: str, other: str) -> bool:
@@ -82,7 +82,7 @@ def convert_to_https(url: str, parent: str) -> str:
     return f"https://{f'[{host}]' if ':' in host else host}{place.path}"
 
 
-def resolve_submodule(url: str, parent: str) -> str:
+def resolve_submodule_url(url: str, parent: str) -> str:
     """Return the address of a submodule whose `url` may be relative to the repository `parent`."""
     if not url.startswith(("./", "../")):
         return url if url.startswith("ssh://") else without_credentials(url)

@@ -24,12 +24,12 @@ class ReportInvalid(ValueError):
     """The file is not a JUnit report. The message gives the reason."""
 
 
-def read(report: bytes, hide: Callable[[str], str] = str) -> CaseCounts:
+def parse_report(report: bytes, hide: Callable[[str], str] = str) -> CaseCounts:
     """Parse one report into counts of test results. Raises ReportInvalid.
 
     `hide` masks secrets in test names and failure messages before they are truncated.
     """
-    reader = _Reader(hide)
+    reader = _JunitParser(hide)
     if not report.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         report = _REFERENCE.sub(b"", _CONTROL.sub(b"", report))
     try:
@@ -50,12 +50,12 @@ def sum_counts(counts: Iterable[CaseCounts]) -> CaseCounts:
     )
 
 
-class _Reader:
+class _JunitParser:
     def __init__(self, hide: Callable[[str], str]) -> None:
         self._hide = hide
         self.parser = expat.ParserCreate()
         self.parser.buffer_text = True
-        self.parser.StartElementHandler = self._start
+        self.parser.StartElementHandler = self._on_element_start
         self.parser.EndElementHandler = self._on_element_end
         self.parser.CharacterDataHandler = self._on_text
         self.parser.StartDoctypeDeclHandler = self._reject_doctype
@@ -79,7 +79,7 @@ class _Reader:
         # Entities can make a small file large, or name other files.
         raise ReportInvalid("a document type declaration is not allowed")
 
-    def _start(self, name: str, attributes: dict[str, str]) -> None:
+    def _on_element_start(self, name: str, attributes: dict[str, str]) -> None:
         kind = name.rpartition(":")[2]
         if kind == "testcase":
             group, case = attributes.get("classname", ""), attributes.get("name", "")

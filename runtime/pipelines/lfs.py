@@ -86,7 +86,7 @@ def find_pointers(folder: Path, names: Iterable[str]) -> dict[Pointer, list[str]
     return pointers
 
 
-class LfsServer:
+class LfsClient:
     """A client for the LFS server at `link`.
 
     `client` restricts which addresses may be reached, and `schemes` restricts the protocols.
@@ -106,7 +106,9 @@ class LfsServer:
                 found = await self._request_download_links(batch)
                 for pointer in batch:
                     first, *others = pointers[pointer]
-                    await self._write(pointer, self._choose_link(found.get(pointer.oid), first), folder, first)
+                    await self._download_object(
+                        pointer, self._get_download_link(found.get(pointer.oid), first), folder, first
+                    )
                     for name in others:
                         await trio.to_thread.run_sync(shutil.copyfile, folder / first, folder / name)
         except REQUEST_ERRORS as error:
@@ -116,7 +118,9 @@ class LfsServer:
         headers = {**(self._link.header or {}), "Accept": _MEDIA_TYPE, "Content-Type": _MEDIA_TYPE}
         body = msgspec.json.encode({"operation": "download", "transfers": ["basic"], "objects": pointers})
         data = bytearray()
-        async with self._open("POST", Link(f"{self._link.href.rstrip('/')}/objects/batch", headers), body) as answer:
+        async with self._send_with_redirects(
+            "POST", Link(f"{self._link.href.rstrip('/')}/objects/batch", headers), body
+        ) as answer:
             if answer.status_code == 401:
                 raise LoginNeeded("the server requires valid credentials")
             if not answer.is_success:
@@ -130,7 +134,7 @@ class LfsServer:
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise CheckoutFailed(f"the server's response is invalid: {error}") from None
 
-    def _choose_link(self, item: _Object | None, name: str) -> Link:
+    def _get_download_link(self, item: _Object | None, name: str) -> Link:
         link = None if item is None else (item.actions or {}).get("download")
         if item is None or link is None:
             reason = item.error.message[:200] if item is not None and item.error is not None else "no download"
@@ -140,9 +144,9 @@ class LfsServer:
             return link
         return Link(link.href, self._link.header)
 
-    async def _write(self, pointer: Pointer, link: Link, folder: Path, name: str) -> None:
+    async def _download_object(self, pointer: Pointer, link: Link, folder: Path, name: str) -> None:
         digest, size = hashlib.sha256(), 0
-        async with self._open("GET", link) as answer:
+        async with self._send_with_redirects("GET", link) as answer:
             if not answer.is_success:
                 raise CheckoutFailed(f"the server responded with status {answer.status_code} for {name!r}")
             async with await trio.open_file(folder / name, "wb") as file:
@@ -156,7 +160,9 @@ class LfsServer:
             raise CheckoutFailed(f"the server sent other contents for {name!r} than the commit has")
 
     @asynccontextmanager
-    async def _open(self, method: str, link: Link, body: bytes | None = None) -> AsyncIterator[httpx2.Response]:
+    async def _send_with_redirects(
+        self, method: str, link: Link, body: bytes | None = None
+    ) -> AsyncIterator[httpx2.Response]:
         """Send a request and follow redirects, sending the headers of `link` only to the original server."""
         url = link.href
         for _ in range(_MAX_REDIRECTS):

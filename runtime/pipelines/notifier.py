@@ -16,11 +16,11 @@ from consensus.model.node import NodeStatus
 from consensus.model.pipeline_run import PipelineNotice, PipelineRun
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from runtime.pipelines import notice as notices
+from runtime.pipelines import notification_requests as notices
 from runtime.pipelines.deploy_keys import is_private_key
 from runtime.pipelines.logs import RunLogs
-from runtime.pipelines.notice import Notice
-from runtime.pipelines.poster import NoticePoster, NotTaken
+from runtime.pipelines.notification_requests import NotificationRequest
+from runtime.pipelines.notification_sender import NoticePoster, NotTaken
 from runtime.supervision.error_boundary import report_error
 
 log = structlog.get_logger()
@@ -67,20 +67,20 @@ class Notifier:
         served: set[str] = set()
 
         async def serve(notice_id: str) -> None:
-            while (due := self._get_pending(notice_id)) is not None:
+            while (due := self._find_own_pending_notice(notice_id)) is not None:
                 await self._deliver(due)
             served.remove(notice_id)
 
         async with trio.open_nursery() as nursery:
             while True:
                 for notice_id in self._fsm.state.pipeline_notices:
-                    if notice_id not in served and self._get_pending(notice_id) is not None:
+                    if notice_id not in served and self._find_own_pending_notice(notice_id) is not None:
                         served.add(notice_id)
                         nursery.start_soon(serve, notice_id)
-                await self._fsm.watch.wait_past(self._fsm.watch.index)
+                await self._fsm.watch.wait_past_index(self._fsm.watch.index)
                 await self._fsm.watch.wait_until(lambda: self._fsm.state.pipeline_notices)
 
-    def _get_pending(self, notice_id: str) -> PipelineNotice | None:
+    def _find_own_pending_notice(self, notice_id: str) -> PipelineNotice | None:
         """Return the pending notice if this node must send it, otherwise None.
 
         When a run ends, its pending notice is replaced by a new one with the same id.
@@ -91,7 +91,7 @@ class Notifier:
 
     async def _deliver(self, due: PipelineNotice) -> None:
         """Send a notice, retrying until it is accepted, rejected or no longer pending. Failures are logged."""
-        reason = await self._send(due)
+        reason = await self._send_with_retries(due)
         if reason is None:
             return
         if reason:
@@ -103,7 +103,7 @@ class Notifier:
         if due.run.node_id == self._node_id:
             await self._logs.add(due.run.id, "notice", [reason])
 
-    async def _send(self, due: PipelineNotice) -> str | None:
+    async def _send_with_retries(self, due: PipelineNotice) -> str | None:
         """Send a notice with retries, and return the reason why delivery failed.
 
         Returns "" on success, and None if the notice is no longer pending for this node.
@@ -111,11 +111,11 @@ class Notifier:
         reason, asked_s = "", 0.0
         for pause_s in self._pauses_s:
             with trio.move_on_after(max(pause_s, asked_s)):
-                while self._get_pending(due.id) is due:
-                    await self._fsm.watch.wait_past(self._fsm.watch.index)
+                while self._find_own_pending_notice(due.id) is due:
+                    await self._fsm.watch.wait_past_index(self._fsm.watch.index)
                 return None
             try:
-                request = self._request(due)
+                request = self._build_request(due)
                 if request is not None:
                     await self._poster.post(request)
                 return ""
@@ -132,7 +132,7 @@ class Notifier:
                 return f"{due.target}: internal error: {type(error).__name__}"
         return reason
 
-    def _request(self, due: PipelineNotice) -> Notice | None:
+    def _build_request(self, due: PipelineNotice) -> NotificationRequest | None:
         """Build the HTTP request for a notice, or return None if there is nothing to send.
 
         That is the case if the setting was removed from the pipeline, for example. Raises LookupError if a secret is
@@ -148,7 +148,9 @@ class Notifier:
             return value.decode("utf-8-sig", "replace").strip()
 
         if due.target == "webhook_url":
-            return notices.webhook(pipeline, run, secret(spec.webhook_secret)) if spec.webhook_url else None
+            return (
+                notices.build_webhook_request(pipeline, run, secret(spec.webhook_secret)) if spec.webhook_url else None
+            )
         if (target := spec.status_config) is None or run.commit is None:
             return None
         if target.type == "gitlab" and pipeline.preview_of is not None and not run.status.ended:
@@ -158,4 +160,4 @@ class Notifier:
         token = secret(target.secret) if target.secret else secret(spec.repository_secret).rpartition(":")[2]
         if is_private_key(token):
             raise LookupError("status_config.secret: expected an access token, got an SSH key")
-        return notices.commit_status(pipeline, run, run.commit.hash, target, token)
+        return notices.build_commit_status_request(pipeline, run, run.commit.hash, target, token)

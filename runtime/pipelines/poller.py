@@ -20,7 +20,7 @@ from consensus import clock
 from consensus.apply.pipeline_run import runs_of
 from consensus.commands import PushToPipeline, ReportPoll
 from consensus.log.errors import ConsensusError
-from consensus.log.features import OBSERVED_SYNC
+from consensus.log.feature_levels import OBSERVED_SYNC
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, is_commit_id
 from consensus.model.pipeline_trigger import PipelineTriggers
@@ -29,10 +29,10 @@ from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from runtime.peers.nodes import NOTHING, Service
+from runtime.peers.rpc import NOTHING, Service
 from runtime.pipelines.checkout import Repository
+from runtime.pipelines.deps import PipelineDeps, open_pipeline_repository
 from runtime.pipelines.git_urls import CheckoutFailed
-from runtime.pipelines.tools import Tools, repository_of
 from runtime.supervision.error_boundary import catch_and_report, report_error
 from runtime.supervision.problems import end_problem, record_problem
 
@@ -58,20 +58,20 @@ The timeout is short because a webhook triggers this call, and Gitea waits only 
 """
 
 
-def choose_poller(state: State, pipeline: Pipeline) -> str:
+def choose_polling_node(state: State, pipeline: Pipeline) -> str:
     """Return the id of the node that polls the pipeline's repository, or "" if no node can."""
-    return _assign_by_name_hash(_list_pollers(state), pipeline)
+    return _assign_by_name_hash(_list_nodes_able_to_poll(state), pipeline)
 
 
 def list_pipelines_polled_by(state: State, node_id: str) -> Iterator[Pipeline]:
     """Yield the pipelines whose repositories the node `node_id` polls for new commits."""
-    able = _list_pollers(state)
+    able = _list_nodes_able_to_poll(state)
     for pipeline in state.pipelines.values():
-        if pipeline.poll_s is not None and _assign_by_name_hash(able, pipeline) == node_id:
+        if pipeline.poll_interval_s is not None and _assign_by_name_hash(able, pipeline) == node_id:
             yield pipeline
 
 
-def _list_pollers(state: State) -> list[str]:
+def _list_nodes_able_to_poll(state: State) -> list[str]:
     return sorted(node.id for node in state.nodes.values() if node.schedulable and node.facts.engine == "docker")
 
 
@@ -79,7 +79,7 @@ def _assign_by_name_hash(able: Sequence[str], pipeline: Pipeline) -> str:
     return able[zlib.crc32(pipeline.name.encode()) % len(able)] if able else ""
 
 
-def build_run_command(state: State, pipeline: Pipeline, found: Commit) -> PushToPipeline | None:
+def build_start_run_command(state: State, pipeline: Pipeline, found: Commit) -> PushToPipeline | None:
     """Return the command that starts a run for `found`, the newest commit or tag.
 
     Returns None if a run for `found` has already started. Also returns None if the latest run is in progress and has
@@ -101,7 +101,7 @@ class PipelinePoller:
     """
 
     def __init__(
-        self, fsm: StateMachine, tools: Tools, proposer: Proposer, caught_up: Callable[[], Awaitable[None]]
+        self, fsm: StateMachine, tools: PipelineDeps, proposer: Proposer, caught_up: Callable[[], Awaitable[None]]
     ) -> None:
         self._fsm = fsm
         self._tools = tools
@@ -137,32 +137,32 @@ class PipelinePoller:
                     nursery.start_soon(self._poll_on_request, name)
                 for name, pipeline in own.items():
                     with catch_and_report(f"pipeline {name}"):
-                        interval_s = min(pipeline.poll_s or 0.0, RETRY_S if self._failures[name] else math.inf)
+                        interval_s = min(pipeline.poll_interval_s or 0.0, RETRY_S if self._failures[name] else math.inf)
                         if now_s >= self._looked_s.get(name, -float("inf")) + interval_s:
                             self._looked_s[name] = now_s
-                            nursery.start_soon(self.check_once, pipeline)
+                            nursery.start_soon(self.poll_repository, pipeline)
             await trio.sleep(TICK_S)
 
     async def _poll_on_request(self, name: str) -> None:
         _, attempts = self._asked.pop(name)
         pipeline = self._fsm.state.pipelines.get(name)
-        if pipeline is not None and not await self.check_once(pipeline) and attempts + 1 < MAX_POLL_ATTEMPTS:
+        if pipeline is not None and not await self.poll_repository(pipeline) and attempts + 1 < MAX_POLL_ATTEMPTS:
             self._asked.setdefault(name, (trio.current_time() + RETRY_S, attempts + 1))
 
-    async def check_once(self, pipeline: Pipeline) -> bool:
+    async def poll_repository(self, pipeline: Pipeline) -> bool:
         """Poll the repository, and start a run if a new commit or tag matches the pipeline's triggers.
 
         Returns False if the poll failed or was inconclusive and should be repeated.
         """
         try:
-            repository, built = repository_of(pipeline, self._tools), pipeline.newest
+            repository, built = open_pipeline_repository(pipeline, self._tools), pipeline.newest
             found = await repository.newest(pipeline.spec, self._tools.folder.parent)
             state = self._fsm.state
             pipeline = state.pipelines.get(pipeline.name, pipeline)
             # A webhook builds the most recently pushed tag, which need not be the highest tag.
             is_watched = pipeline.spec.poll_interval is not None or pipeline.is_waiting_for_webhook or not found.tag
-            command = build_run_command(state, pipeline, found) if is_watched else None
-            if command is not None and await self._has_relevant_changes(pipeline, found, repository):
+            command = build_start_run_command(state, pipeline, found) if is_watched else None
+            if command is not None and await self._have_trigger_paths_changed(pipeline, found, repository):
                 if self._fsm.state.pipelines.get(pipeline.name, pipeline).newest != built:
                     return False  # A run has started meanwhile, maybe for a newer commit.
                 outcome = (await self._proposer.propose(command)).outcome
@@ -187,7 +187,7 @@ class PipelinePoller:
     async def _report_poll_result(self, name: str, error: str) -> None:
         self._failures[name] = self._failures[name] + 1 if error else 0
         state = self._fsm.state
-        if (pipeline := state.pipelines.get(name)) is None or pipeline.poll_s is None:
+        if (pipeline := state.pipelines.get(name)) is None or pipeline.poll_interval_s is None:
             return
         if error:
             # A new message for an ongoing failure, such as a different duration, is not worth a Raft log entry.
@@ -197,9 +197,9 @@ class PipelinePoller:
         if is_news and state.feature_level >= OBSERVED_SYNC:
             await try_propose(self._proposer, ReportPoll(name, error[:500]))
 
-    async def _has_relevant_changes(self, pipeline: Pipeline, found: Commit, repository: Repository) -> bool:
+    async def _have_trigger_paths_changed(self, pipeline: Pipeline, found: Commit, repository: Repository) -> bool:
         """Return whether files that match the pipeline's trigger paths have changed since the last built commit."""
-        triggers, built = pipeline.triggers, pipeline.newest
+        triggers, built = pipeline.effective_triggers, pipeline.newest
         if not triggers.paths or not is_commit_id(built):
             return True  # So far the pipeline was triggered by tags, or never.
         looked = triggers, built, found.hash

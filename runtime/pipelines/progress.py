@@ -14,21 +14,21 @@ from consensus.commands import (
 )
 from consensus.model.pipeline_run import CLONE, CaseCounts, Commit, PipelineRun
 from consensus.model.pipeline_stack import IgnoredFile
-from runtime.pipelines.tools import StepFailed, Tools
+from runtime.pipelines.deps import PipelineDeps, StepFailed
 
 _LAST_LINES = 10
 _MIN_MASKED_LENGTH = 4
 _MASK = "***"
 
 
-class Progress:
+class AttemptProgress:
     """The progress of one attempt of a pipeline run.
 
     Attributes:
         step: the step that the attempt is currently executing.
     """
 
-    def __init__(self, run: PipelineRun, tools: Tools) -> None:
+    def __init__(self, run: PipelineRun, tools: PipelineDeps) -> None:
         self.step = CLONE
         self._run = run
         self._tools = tools
@@ -53,13 +53,13 @@ class Progress:
         """Report which repository file, if any, a stack deploy ignores. Raises StepFailed."""
         await self._tools.report(ReportIgnoredFile(self._run.pipeline, file))
 
-    async def give_way(self, newer: PipelineRun) -> None:
+    async def cancel_as_superseded(self, newer: PipelineRun) -> None:
         """Cancel this run because the run `newer` supersedes it. Raises StepFailed if it has already ended."""
         await self._tools.report(
             CancelPipelineRun(self._run.id, f"it was still queued, and was superseded by run {newer.number}")
         )
 
-    async def cancel_deploy(self, command: AdvanceStackDeploy) -> None:
+    async def cancel_unfinished_stack_deploy(self, command: AdvanceStackDeploy) -> None:
         """Cancel a stack deploy that an earlier run left unfinished. Raises StepFailed if the cluster rejects that."""
         await self._tools.report(command)
 
@@ -69,7 +69,7 @@ class Progress:
             AdvancePipelineRun(run_id=run.id, attempt=run.attempt, step=self.step, commit=commit, tests=tests)
         )
 
-    def hide(self, values: Iterable[str]) -> None:
+    def add_secrets_to_mask(self, values: Iterable[str]) -> None:
         """Mask these secret values in the log from now on.
 
         Each line of a multi-line value is masked separately. Very short values are not masked.
@@ -84,16 +84,16 @@ class Progress:
             text = text.replace(value, _MASK)
         return text
 
-    async def show(self, lines: Sequence[str]) -> None:
+    async def append_log(self, lines: Sequence[str]) -> None:
         """Append lines to the current step's log, with secrets masked."""
         shown = [self.mask_secrets(line) for line in lines]
         self._last.extend(shown)
         await self._tools.logs.add(self._run.id, self.step, shown)
 
-    async def line(self, line: str) -> None:
-        await self.show([line])
+    async def append_log_line(self, line: str) -> None:
+        await self.append_log([line])
 
-    def failed(self, reason: str) -> StepFailed:
+    def make_step_failure(self, reason: str) -> StepFailed:
         """Return the exception for a failure of the current step, including the step's last log lines."""
         lines = "".join(f"\n  {line[:300]}" for line in self._last if line.strip())
         return StepFailed(f"{self.step}: {reason}{lines}")

@@ -22,14 +22,14 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
 from runtime.engine.errors import EngineError
-from runtime.pipelines import workspace
+from runtime.pipelines import workspace_archives
 from runtime.pipelines.caches import CacheCleaner
-from runtime.pipelines.deploying import StackDeployer
-from runtime.pipelines.execution import Execution
+from runtime.pipelines.deploy_step import StackDeployer
+from runtime.pipelines.deps import PipelineDeps, StepFailed
+from runtime.pipelines.execution import PipelineAttempt
 from runtime.pipelines.notifier import Notifier
-from runtime.pipelines.tools import StepFailed, Tools
 from runtime.supervision.error_boundary import report_error
-from runtime.supervision.workers import Work, Workers
+from runtime.supervision.workers import KeyedTaskSet, Work
 
 log = structlog.get_logger()
 
@@ -53,7 +53,7 @@ class PipelineRunner:
     def __init__(
         self,
         fsm: StateMachine,
-        tools: Tools,
+        tools: PipelineDeps,
         notifier: Notifier,
         caught_up: Callable[[], Awaitable[None]],
         stacks: StackDeployer,
@@ -81,13 +81,13 @@ class PipelineRunner:
             if self._tools.workspaces is not None:
                 keeper = CacheCleaner(self._fsm, self._tools.node_id, self._tools.workspaces.caches)
                 nursery.start_soon(keeper.run)
-            workers = Workers(nursery)
+            workers = KeyedTaskSet(nursery)
             while True:
                 runs = self._fsm.state.pipeline_runs
                 if any(run_id not in runs for run_id in runs.diff(seen)):
                     nursery.start_soon(self._tools.logs.keep_only, frozenset(runs))
                 seen = runs
-                workers.update(self._plan(nursery))
+                workers.update(self._plan_attempts(nursery))
                 await self._fsm.wait_for_change(pipeline_runs=runs)
 
     async def _clean_up_files(self) -> None:
@@ -106,11 +106,11 @@ class PipelineRunner:
                 return await self._tools.workspaces.delete_all(self._tools.node_id, self._is_workspace_unused)
             except EngineError as error:
                 log.warning("workspaces_not_deleted", reason=str(error))
-                await trio.sleep(backoff.next_s())
+                await trio.sleep(backoff.next_delay_s())
 
     def _is_workspace_unused(self, name: str) -> bool:
         """Return whether no attempt in progress uses the workspace `name`."""
-        return all(name != workspace.volume_name(self._tools.node_id, *key) for key in self._executing)
+        return all(name != workspace_archives.volume_name(self._tools.node_id, *key) for key in self._executing)
 
     def _list_assigned_runs(self) -> dict[AttemptKey, PipelineRun]:
         return {
@@ -119,7 +119,7 @@ class PipelineRunner:
             if run.node_id == self._tools.node_id and not run.status.ended
         }
 
-    def _plan(self, nursery: trio.Nursery) -> dict[AttemptKey, tuple[str, Work]]:
+    def _plan_attempts(self, nursery: trio.Nursery) -> dict[AttemptKey, tuple[str, Work]]:
         """Return the attempts that this node should be executing, each with a label and its task.
 
         Once an attempt has started its deployment, the leader is responsible for it. Such an attempt may finish on this
@@ -128,7 +128,7 @@ class PipelineRunner:
         return {
             key: (f"pipeline {run.pipeline}", partial(self._execute, run, nursery))
             for key, run in self._list_assigned_runs().items()
-            if key in self._executing or not run.is_handed_over
+            if key in self._executing or not run.has_begun_deployment
         }
 
     async def _execute(self, run: PipelineRun, nursery: trio.Nursery) -> None:
@@ -153,7 +153,7 @@ class PipelineRunner:
         try:
             await self._tools.logs.begin(run.id)
             await trio.to_thread.run_sync(lambda: (folder / "source").mkdir(mode=0o700, parents=True))
-            await Execution(pipeline, run, self._tools, self._stacks, folder)()
+            await PipelineAttempt(pipeline, run, self._tools, self._stacks, folder)()
         except (StepFailed, OSError) as error:
             reason = str(error)[:_MAX_REASON_LENGTH]
         except Exception as error:
@@ -162,7 +162,7 @@ class PipelineRunner:
         if reason:
             log.info("pipeline_run_failed", pipeline=pipeline.name, run=run.id, reason=reason)
         now = self._fsm.state.pipeline_runs.get(run.id)
-        if not reason and now is not None and now.is_handed_over:
+        if not reason and now is not None and now.has_begun_deployment:
             return  # The leader ends the run when its deployment ends.
         try:
             await self._tools.report(EndPipelineRun(run_id=run.id, attempt=run.attempt, reason=reason))

@@ -12,8 +12,8 @@ from msgspec import Struct
 
 from consensus.model.pipeline_step import StepSecret
 from runtime.data_mounts.memory_folder import MemoryFolder
-from runtime.folders import list_folder
-from runtime.pipelines.tools import StepFailed
+from runtime.directory_listing import list_folder
+from runtime.pipelines.deps import StepFailed
 
 
 class OpenedSecrets(Struct, frozen=True):
@@ -53,7 +53,7 @@ async def open_secrets(
         return
     folder = await trio.to_thread.run_sync(lambda: memory.open() / name)
     try:
-        paths = await trio.to_thread.run_sync(_write, folder, list(files.values()))
+        paths = await trio.to_thread.run_sync(_write_secret_files, folder, list(files.values()))
         mounts = [
             {"Type": "bind", "Source": str(path), "Target": target, "ReadOnly": True}
             for path, target in zip(paths, files, strict=True)
@@ -74,7 +74,7 @@ def _decode_env_value(name: str, value: bytes) -> str:
     return text
 
 
-def _write(folder: Path, contents: Sequence[bytes]) -> list[Path]:
+def _write_secret_files(folder: Path, contents: Sequence[bytes]) -> list[Path]:
     """Write each secret to its own file in the new directory `folder`, and return the paths.
 
     The files are world-readable, but other users of the host cannot enter the directory. Users in the container do not

@@ -12,9 +12,9 @@ import structlog
 import trio
 from msgspec import Struct
 
-from runtime.peers.nodes import Service
-from runtime.proxy import holding
-from runtime.proxy.handled_request import HandledRequest, RequestQuery
+from runtime.peers.rpc import Service
+from runtime.proxy import request_holding
+from runtime.proxy.access_log_types import HandledRequest, RequestQuery
 from runtime.supervision.problems import record_problem
 
 log = structlog.get_logger()
@@ -127,7 +127,7 @@ def _to_handled_request(line: _AccessLogLine) -> HandledRequest:
         domain=line.host,
         path=line.path,
         status=line.status,
-        replica="" if line.replica in (_NO_SERVER, holding.SERVER) else line.replica,
+        replica="" if line.replica in (_NO_SERVER, request_holding.SERVER) else line.replica,
         response_s=None if line.response_ms < 0 else line.response_ms / 1000,
         duration_s=line.total_ms / 1000,
         sent_bytes=line.bytes,

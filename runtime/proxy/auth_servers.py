@@ -16,7 +16,7 @@ from consensus.model.task import Task
 from consensus.queries.network.endpoints import is_endpoint
 from consensus.store.state import State
 from runtime.network.dns.clients import ClientIdentifier
-from runtime.network.dns.names import find_service
+from runtime.network.dns.name_resolution import find_service_key
 from runtime.network.policy_check import may_connect
 from runtime.network.routes import Backend, make_backend
 
@@ -65,7 +65,7 @@ def resolve_auth_server(
 
 
 def _resolve_by_service(state: State, server: AuthServer, sources: Sequence[Task]) -> ResolvedAuthServer:
-    key = find_service(state, server.host, ClientIdentifier(state).describe(state, sources[0]))
+    key = find_service_key(state, server.host, ClientIdentifier(state).make_client_for_task(state, sources[0]))
     if key is None or not state.apps_by_service.get(key):
         raise _Unreachable(f"the app's containers reach no service {server.host} with replicas in this cluster")
     tasks = [task for task in state.list_service_tasks(key) if is_endpoint(state, task, key)]
@@ -81,7 +81,7 @@ def _resolve_by_service(state: State, server: AuthServer, sources: Sequence[Task
 
 def _map_to_container_port(state: State, service: str, task: Task, number: int) -> int | None:
     """Return the container port that the service port `number` maps to, or None if there is none."""
-    spec = state.resolve_spec(task)
+    spec = state.resolve_task_spec(task)
     for given in state.services[service].ports:
         if given.protocol == "tcp" and given.port == number:
             if isinstance(given.target, str):
@@ -90,7 +90,7 @@ def _map_to_container_port(state: State, service: str, task: Task, number: int) 
             break
     else:
         for port in state.apps[task.app].list_service_ports(service, spec):
-            if port.protocol == "tcp" and port.number_in_service == number:
+            if port.protocol == "tcp" and port.effective_service_port == number:
                 return port.container_port
     if any(port.protocol == "tcp" and port.container_port == number for port in spec.ports):
         return number
@@ -110,7 +110,7 @@ def _resolve_by_domain(
     """
     domain = own_domain if server.host == OWN_HOST else server.host
     path, mark, query = server.target.partition("?")
-    own_tenant = state.tenant_by_namespace.get(state.resolve_spec(sources[0]).namespace)
+    own_tenant = state.tenant_by_namespace.get(state.resolve_task_spec(sources[0]).namespace)
     having = [
         ((route.exact, len(route.path)), key, route)
         for key in state.apps_by_domain.get(domain, ())

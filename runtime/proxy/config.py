@@ -22,34 +22,39 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.http_route import MAX_TIMEOUT_S, OFF, WILDCARD, wildcard_of
-from consensus.model.quantity import duration_s
 from consensus.model.service import Strategy
+from consensus.model.sizes_and_durations import duration_s
 from runtime.network.policy_check import AllowedClients
 from runtime.proxy import (
     apache_hashes,
     body_limit,
-    durable,
+    durable_responses,
+    error_pages,
     forward_auth,
     headers,
-    holding,
-    login,
-    pages,
+    login_rules,
     rate_limits,
+    request_holding,
     rewrites,
     truncated_responses,
 )
 from runtime.proxy.encoding import (
     Unencodable,
-    encode_network,
+    normalize_cidr,
     quote_format_literal,
     quote_word,
-    server_address,
+    validate_server_address,
     validate_unquoted_name,
 )
-from runtime.proxy.forwarded import render_forwarded_header_rules
+from runtime.proxy.forwarded_headers import render_forwarded_header_rules
 from runtime.proxy.htpasswd import User
 from runtime.proxy.memo import Memo
-from runtime.proxy.paths import build_protected_path_maps, render_path_routing_rules, route_key, wildcard_exclusion_keys
+from runtime.proxy.path_routing import (
+    build_protected_path_maps,
+    make_route_map_key,
+    render_path_routing_rules,
+    wildcard_exclusion_keys,
+)
 from runtime.proxy.route_targets import API, PLAIN_HTTP_SUFFIX, Replica, RouteTarget
 
 CHALLENGES = "/.well-known/acme-challenge/"
@@ -174,7 +179,7 @@ class NodeEnvironment(Struct, frozen=True, kw_only=True):
     max_connections: int = 20_000
 
 
-class Access(Struct, frozen=True):
+class BasicAuthAccess(Struct, frozen=True):
     """The users who may access a route with `basic_auth`. If `problem` is set, nobody may, for that reason."""
 
     users: tuple[User, ...] = ()
@@ -190,7 +195,7 @@ class Server(Struct, frozen=True, kw_only=True):
     reuses_connections: bool = True
 
     @property
-    def arguments(self) -> str:
+    def server_line_arguments(self) -> str:
         # These are HAProxy's defaults, but a server that is added at runtime does not get them.
         pool = "pool-purge-delay 5s pool-max-conn -1" if self.reuses_connections else "pool-max-conn 0"
         return f"{self.address} weight {self.weight} {pool}{self.options}"
@@ -223,7 +228,7 @@ class Config(Struct, frozen=True, kw_only=True):
         return frozenset(self.files[GUARDS].split())
 
     def list_replicas(self, target: str) -> list[str]:
-        return [name for name in self.servers.get(target, ()) if name != holding.SERVER]
+        return [name for name in self.servers.get(target, ()) if name != request_holding.SERVER]
 
     @property
     def text(self) -> str:
@@ -231,7 +236,7 @@ class Config(Struct, frozen=True, kw_only=True):
         for name, lines in self.sections:
             parts.append(lines)
             for replica, server in self.servers.get(name, {}).items():
-                parts.append(f"  server {replica} {server.arguments}\n")
+                parts.append(f"  server {replica} {server.server_line_arguments}\n")
         return "".join(parts)
 
 
@@ -241,10 +246,10 @@ def compile_config(
     listening: ListenSettings,
     surroundings: NodeEnvironment,
     served: Mapping[str, str],
-    access: Mapping[str, Access],
+    access: Mapping[str, BasicAuthAccess],
     addresses: Mapping[str, Mapping[str, str]],
     clients: Mapping[str, AllowedClients],
-    logins: login.Logins = login.NO_LOGINS,
+    logins: login_rules.RouteLoginData = login_rules.NO_LOGINS,
     memo: Memo | None = None,
 ) -> Config:
     """Compile routes into an HAProxy configuration.
@@ -276,7 +281,7 @@ def compile_config(
                 access.get(name),
                 clients.get(name, _ALL_CLIENTS),
                 addresses.get(name),
-                addresses.get(forward_auth.name_verifier_backend(target)) if target.verifier else None,
+                addresses.get(forward_auth.make_auth_server_backend_name(target)) if target.verifier else None,
                 logins if target.app in apps_with_login else None,
                 listening.public_https_port,
                 surroundings,
@@ -304,19 +309,19 @@ def compile_config(
     scripts = _collect_lua_scripts(targets, access)
     if script := forward_auth.render_lua_script(targets, surroundings.folder):
         scripts[forward_auth.FILE] = script
-        lines = forward_auth.render_verifier_frontend(surroundings.folder, (surroundings.run_as or (None,))[0])
-        backends.append((forward_auth.FRONTEND, _section(f"frontend {forward_auth.FRONTEND}", lines)))
-    if twins := durable.render_write_backend_map(targets):
-        scripts[durable.FILE] = durable.render_lua_script(surroundings.folder)
+        lines = forward_auth.render_auth_server_frontend(surroundings.folder, (surroundings.run_as or (None,))[0])
+        backends.append((forward_auth.FRONTEND, _render_section(f"frontend {forward_auth.FRONTEND}", lines)))
+    if twins := durable_responses.render_write_backend_map(targets):
+        scripts[durable_responses.FILE] = durable_responses.render_lua_script(surroundings.folder)
     if tickets:
         resent = _render_resend_frontend(surroundings, has_twins=bool(twins))
-        backends.append((holding.FRONTEND, _section(f"frontend {holding.FRONTEND}", resent)))
+        backends.append((request_holding.FRONTEND, _render_section(f"frontend {request_holding.FRONTEND}", resent)))
     has_logins = bool(apps_with_login) and not logins.problem and any(each.route.login_groups for each in targets)
     sections = [
         (
             "",
             _render_global_and_defaults(
-                surroundings, scripts, [login.render_signing_key_line(logins)] if has_logins else []
+                surroundings, scripts, [login_rules.render_signing_key_line(logins)] if has_logins else []
             ),
         )
     ]
@@ -335,23 +340,23 @@ def compile_config(
                 has_logins=bool(apps_with_login),
                 has_holds=bool(tickets),
             )
-            sections.append((name, _section(f"frontend {name}", lines)))
+            sections.append((name, _render_section(f"frontend {name}", lines)))
     sections += _render_builtin_backends(listening, surroundings)
     if has_logins:
-        sections += [(name, _section(f"backend {name}", [table])) for name, table in login.TABLES.items()]
+        sections += [(name, _render_section(f"backend {name}", [table])) for name, table in login_rules.TABLES.items()]
     return Config(
         sections=(*sections, *backends),
         servers=servers,
         files={
             **{f"{kind}.hosts": each.hosts for kind, each in maps.items()},
             **{f"{kind}.paths": each.paths for kind, each in maps.items()},
-            **pages.make_page_files(target.page for target in targets),
+            **error_pages.make_page_files(target.page for target in targets),
             "certificates.list": _render_certificate_list(targets, served, surroundings.folder),
             GUARDS: "".join(f"{line}\n" for line in sorted(_list_access_restrictions(targets, access, clients))),
-            **({durable.MAP: twins} if twins else {}),
+            **({durable_responses.MAP: twins} if twins else {}),
             **guards,
             **scripts,
-            **holding.make_lua_and_map_files(tickets, surroundings.folder, surroundings.max_connections),
+            **request_holding.make_lua_and_map_files(tickets, surroundings.folder, surroundings.max_connections),
             truncated_responses.FILE: truncated_responses.SCRIPT,
         },
         addresses=lists,
@@ -373,11 +378,11 @@ class _CompiledTarget(Struct, frozen=True):
 
 def _compile_target(
     target: RouteTarget,
-    access: Access | None,
+    access: BasicAuthAccess | None,
     clients: AllowedClients,
     addresses: Mapping[str, str] | None,
     verifier_addresses: Mapping[str, str] | None,
-    logins: login.Logins | None,
+    logins: login_rules.RouteLoginData | None,
     public_https_port: int,
     surroundings: NodeEnvironment,
 ) -> _CompiledTarget | str:
@@ -389,28 +394,28 @@ def _compile_target(
         lists, checks = _build_client_ip_lists(target, clients), []
         if logins is not None:
             # Strip identity headers on all routes, because the app cannot tell which route a request came through.
-            checks.append(login.STRIP_IDENTITY)
+            checks.append(login_rules.STRIP_IDENTITY)
             if target.route.login_groups:
-                checks += login.write_login_rules(
+                checks += login_rules.render_login_rules(
                     target.name, target.route, logins, surroundings.folder, public_https_port
                 )
-        ticket = holding.make_resend_ticket(target, app_has_login=logins is not None)
-        sections = _sections(target, access, lists, surroundings, checks, ticket)
-        lists |= login.make_access_lists(target.route, logins or login.NO_LOGINS)
+        ticket = request_holding.make_resend_ticket(target, app_has_login=logins is not None)
+        sections = _render_target_sections(target, access, lists, surroundings, checks, ticket)
+        lists |= login_rules.make_access_lists(target.route, logins or login_rules.NO_LOGINS)
         by_backend = {
             target.name: addresses or {},
-            forward_auth.name_verifier_backend(target): verifier_addresses or {},
+            forward_auth.make_auth_server_backend_name(target): verifier_addresses or {},
         }
-        servers = list_servers(target, by_backend, surroundings.folder)
+        servers = build_backend_servers(target, by_backend, surroundings.folder)
     except Unencodable as error:
         return str(error)
     return _CompiledTarget(
-        target.omit_servers(), sections, servers, lists, {ticket: target.name} if target.may_hold else {}
+        target.omit_servers(), sections, servers, lists, {ticket: target.name} if target.may_queue_requests else {}
     )
 
 
 def _deduplicate_routes(targets: Sequence[RouteTarget], memo: Memo) -> tuple[dict[str, RouteTarget], list[RouteTarget]]:
-    """Deduplicate routes. Return the targets to serve, by `route_key`, and the omitted targets.
+    """Deduplicate routes. Return the targets to serve, by `make_route_map_key`, and the omitted targets.
 
     If two routes have the same path in different spellings, the one with an access restriction is kept.
     """
@@ -418,7 +423,7 @@ def _deduplicate_routes(targets: Sequence[RouteTarget], memo: Memo) -> tuple[dic
     others = []
     for target in targets:
         try:
-            key = memo.call(target.name, route_key, target.route)
+            key = memo.call(target.name, make_route_map_key, target.route)
         except Unencodable as error:
             others.append(replace(target, problem=f"domain: {error}"))
             continue
@@ -433,7 +438,7 @@ def _deduplicate_routes(targets: Sequence[RouteTarget], memo: Memo) -> tuple[dic
 
 
 def _list_access_restrictions(
-    targets: Sequence[RouteTarget], access: Mapping[str, Access], clients: Mapping[str, AllowedClients]
+    targets: Sequence[RouteTarget], access: Mapping[str, BasicAuthAccess], clients: Mapping[str, AllowedClients]
 ) -> Iterator[str]:
     """Yield the lines that list each served route and its access restrictions.
 
@@ -456,9 +461,9 @@ def _list_access_restrictions(
                 yield f"{target.name}={digest}"
 
 
-def _sections(
+def _render_target_sections(
     target: RouteTarget,
-    access: Access | None,
+    access: BasicAuthAccess | None,
     lists: Iterable[str],
     surroundings: NodeEnvironment,
     checks: Sequence[str],
@@ -474,37 +479,39 @@ def _sections(
             for user in access.users
             if not user.is_verified_by_lua
         )
-        sections.append((f"{name} users", _section(f"userlist {name}", users)))
+        sections.append((f"{name} users", _render_section(f"userlist {name}", users)))
     if target.verifier is not None:
-        verifier = forward_auth.name_verifier_backend(target)
-        sections.append((verifier, _section(f"backend {verifier}", forward_auth.render_verifier_backend())))
+        verifier = forward_auth.make_auth_server_backend_name(target)
+        sections.append((verifier, _render_section(f"backend {verifier}", forward_auth.render_auth_server_backend())))
     if target.route.rate_limit is not None:
-        table = rate_limits.name_stick_table(target)
+        table = rate_limits.make_stick_table_name(target)
         sections.append(
-            (table, _section(f"backend {table}", [rate_limits.render_stick_table(target.route.rate_limit)]))
+            (table, _render_section(f"backend {table}", [rate_limits.render_stick_table(target.route.rate_limit)]))
         )
-    checks = [*checks, *pages.render_page_rules(target.page, surroundings.folder)]
+    checks = [*checks, *error_pages.render_page_rules(target.page, surroundings.folder)]
     rules = list(_render_backend_rules(target, access, checks))
-    if target.may_hold and any(rule.startswith("http-request") for rule in rules):
-        rules.insert(0, holding.SKIP_IF_RESENT)
-    rules[:0] = _admission_rules(target, ticket, lists, surroundings)
+    if target.may_queue_requests and any(rule.startswith("http-request") for rule in rules):
+        rules.insert(0, request_holding.SKIP_IF_RESENT)
+    rules[:0] = _render_admission_rules(target, ticket, lists, surroundings)
     if target.app == API:
         # API URLs may contain tokens, and the API has its own audit log.
         rules += [
             "http-request set-log-level silent",
-            f"server api {server_address(f'unix@{surroundings.api_socket}')}",
+            f"server api {validate_server_address(f'unix@{surroundings.api_socket}')}",
         ]
     if target.route.durable_responses:
-        twin = durable.name_write_backend(target)
-        sections.append((twin, _section(f"backend {twin}", [*durable.render_write_backend_rules(target), *rules])))
-    return [*sections, (name, _section(f"backend {name}", rules))]
+        twin = durable_responses.make_write_backend_name(target)
+        sections.append(
+            (twin, _render_section(f"backend {twin}", [*durable_responses.render_write_backend_rules(target), *rules]))
+        )
+    return [*sections, (name, _render_section(f"backend {name}", rules))]
 
 
-def _section(title: str, lines: Iterable[str]) -> str:
+def _render_section(title: str, lines: Iterable[str]) -> str:
     return "".join([f"{title}\n", *(f"  {line}\n" for line in lines)])
 
 
-def _collect_lua_scripts(targets: Iterable[RouteTarget], access: Mapping[str, Access]) -> dict[str, str]:
+def _collect_lua_scripts(targets: Iterable[RouteTarget], access: Mapping[str, BasicAuthAccess]) -> dict[str, str]:
     """Return the Lua scripts that the routes need, by file name."""
     scripts = {}
     if by_lua := {
@@ -523,7 +530,7 @@ _LUA_SETTINGS = (".if version_atleast(3.2)", "tune.lua.bool-sample-conversion no
 def _render_global_and_defaults(surroundings: NodeEnvironment, scripts: Iterable[str], variables: Iterable[str]) -> str:
     run_as = surroundings.run_as
     loads = [f"lua-load-per-thread {surroundings.folder}/{name}" for name in scripts]
-    return _section(
+    return _render_section(
         "global",
         [
             f"maxconn {surroundings.max_connections}",
@@ -533,15 +540,17 @@ def _render_global_and_defaults(surroundings: NodeEnvironment, scripts: Iterable
             *_H2_WINDOW,
             "ssl-default-bind-options ssl-min-ver TLSv1.2",
             "tune.ssl.default-dh-param 2048",
-            *holding.wrap_in_lua_check(*_LUA_SETTINGS, f"lua-load-per-thread {surroundings.folder}/{holding.FILE}"),
+            *request_holding.wrap_in_lua_support_check(
+                *_LUA_SETTINGS, f"lua-load-per-thread {surroundings.folder}/{request_holding.FILE}"
+            ),
             *loads,
             *variables,
-            *truncated_responses.for_old_haproxy(
+            *truncated_responses.wrap_in_old_version_check(
                 f"lua-load-per-thread {surroundings.folder}/{truncated_responses.FILE}"
             ),
             *([] if run_as is None else [f"user {quote_word(run_as[0])}", f"group {quote_word(run_as[1])}"]),
         ],
-    ) + _section(
+    ) + _render_section(
         "defaults",
         [
             "mode http",
@@ -563,7 +572,7 @@ def _render_global_and_defaults(surroundings: NodeEnvironment, scripts: Iterable
             "timeout http-keep-alive 60s",
             "timeout server 60s",
             f"timeout tunnel {TUNNEL_TIMEOUT_S}s",
-            *pages.write_error_rules(surroundings.folder),
+            *error_pages.render_error_page_rules(surroundings.folder),
         ],
     )
 
@@ -592,7 +601,7 @@ def _render_frontend(
     yield "log stdout len 8192 format raw local0 info"
     yield f"log-format {quote_word(_LOG)}"
     if has_holds:
-        yield holding.TICKET_FORMAT
+        yield request_holding.TICKET_FORMAT
     # An old worker lives as long as its connections. Their clients must not stay under its outdated access restrictions
     # for that long.
     yield "tcp-request session set-var(proc.current_at) date"
@@ -614,9 +623,9 @@ def _render_frontend(
     yield from render_forwarded_header_rules(name, has_proxies=bool(proxies))
     yield "http-request set-var(txn.host) req.hdr(host),host_only,rtrim(.)"
     if has_logins:
-        yield from login.write_cookie_rules()
+        yield from login_rules.render_login_cookie_rules()
     if is_https:
-        yield from truncated_responses.for_old_haproxy(*truncated_responses.RULES)
+        yield from truncated_responses.wrap_in_old_version_check(*truncated_responses.RULES)
     kinds = [(name, "")]
     if proxies and not is_https:
         # The upstream proxy has terminated TLS for some of the requests.
@@ -634,16 +643,16 @@ def _render_frontend(
             challenge = f"{{ path_beg {CHALLENGES} }} !{{ {backend} -m end :{PLAIN_HTTP_SUFFIX} }}"
             yield f"use_backend challenges if {challenge}"
         if has_twins:
-            yield durable.write_backend_selector(backend, condition, folder)
+            yield durable_responses.render_write_backend_selector(backend, condition, folder)
         yield f"use_backend %[{backend}]" + (f" if {condition}" if condition else "")
     yield "default_backend no-route"
 
 
 def _render_resend_frontend(surroundings: NodeEnvironment, *, has_twins: bool) -> Iterator[str]:
-    yield from holding.render_resend_frontend(surroundings.folder, (surroundings.run_as or (None,))[0])
+    yield from request_holding.render_resend_frontend(surroundings.folder, (surroundings.run_as or (None,))[0])
     yield _COUNT_TUNNELS
     if has_twins:
-        yield durable.write_backend_selector("var(txn.target)", "", surroundings.folder)
+        yield durable_responses.render_write_backend_selector("var(txn.target)", "", surroundings.folder)
     yield "use_backend %[var(txn.target)]"
 
 
@@ -665,9 +674,9 @@ class _RoutingMaps(Struct, frozen=True):
 def _split_host_and_path_routes(
     routed: Mapping[str, RouteTarget],
 ) -> tuple[dict[str, RouteTarget], dict[str, RouteTarget]]:
-    """Split targets into those for `_RoutingMaps.hosts`, by domain, and the others, by `route_key`.
+    """Split targets into those for `_RoutingMaps.hosts`, by domain, and the others, by `make_route_map_key`.
 
-    `route_key` has already validated the domains.
+    `make_route_map_key` has already validated the domains.
     """
     routes_of = Counter([target.route.domain for target in routed.values()])
     hosts, paths = {}, {}
@@ -725,7 +734,7 @@ def _is_ip_address(domain: str) -> bool:
 
 def _render_source_acl(acl: str, ranges: Sequence[str]) -> Iterator[str]:
     """Yield the lines of an ACL that matches clients in `ranges`. Raises Unencodable."""
-    networks = [encode_network(each) for each in ranges]
+    networks = [normalize_cidr(each) for each in ranges]
     for first in range(0, len(networks), _MAX_VALUES_PER_LINE):
         yield f"acl {acl} src {' '.join(networks[first : first + _MAX_VALUES_PER_LINE])}"
 
@@ -741,15 +750,18 @@ def _render_builtin_backends(listening: ListenSettings, surroundings: NodeEnviro
         usual = "http-request redirect code 308 location https://%[var(txn.host)]%[pathq]"
         secure.insert(0, f"{usual} unless {{ req.hdr(host) -m sub : }}")
     waits = "This domain has no certificate yet. `hivemind domain info` says why.\\n"
-    yield "challenges", _section("backend challenges", ["retries 0", "timeout server 15s", _AWAIT_HALF_CLOSED, api])
-    yield "to-https", _section("backend to-https", secure)
-    yield "no-certificate", _section("backend no-certificate", [_static_response_rule(503, waits)])
+    yield (
+        "challenges",
+        _render_section("backend challenges", ["retries 0", "timeout server 15s", _AWAIT_HALF_CLOSED, api]),
+    )
+    yield "to-https", _render_section("backend to-https", secure)
+    yield "no-certificate", _render_section("backend no-certificate", [_static_response_rule(503, waits)])
     left_out = "This address is out of service. `hivemind domain info` says why.\\n"
-    yield _LEFT_OUT, _section(f"backend {_LEFT_OUT}", [_static_response_rule(503, left_out)])
+    yield _LEFT_OUT, _render_section(f"backend {_LEFT_OUT}", [_static_response_rule(503, left_out)])
     table = "stick-table type string len 255 size 100k expire 1m store conn_cur"
-    yield TUNNELS, _section(f"backend {TUNNELS}", [table])
-    yield GUARDS, _section("backend guards", [f"acl loaded be_name -f {surroundings.folder}/{GUARDS}"])
-    yield "no-route", _section("backend no-route", [_static_response_rule(404, "No app has this address.\\n")])
+    yield TUNNELS, _render_section(f"backend {TUNNELS}", [table])
+    yield GUARDS, _render_section("backend guards", [f"acl loaded be_name -f {surroundings.folder}/{GUARDS}"])
+    yield "no-route", _render_section("backend no-route", [_static_response_rule(404, "No app has this address.\\n")])
 
 
 def _static_response_rule(status: int, text: str) -> str:
@@ -772,7 +784,7 @@ def _render_network_policy_rules(lists: Iterable[str], surroundings: NodeEnviron
         yield f"http-request deny deny_status 403 {condition}"
 
 
-def _admission_rules(
+def _render_admission_rules(
     target: RouteTarget, ticket: str, lists: Iterable[str], surroundings: NodeEnvironment
 ) -> Iterator[str]:
     """Yield the first rules of a backend.
@@ -787,8 +799,8 @@ def _admission_rules(
     if route.allow_from:
         yield from _render_source_acl("allowed", route.allow_from)
         yield "http-request deny deny_status 403 unless allowed"
-    if target.may_hold:
-        yield from holding.write_hold_rules(target, ticket, surroundings.folder)
+    if target.may_queue_requests:
+        yield from request_holding.render_hold_rules(target, ticket, surroundings.folder)
     # Policies depend on the replicas, so they are checked after the wait.
     yield from _render_network_policy_rules(lists, surroundings)
     if (surroundings.relayed or route.durable_responses) and route.redirect is None:
@@ -797,14 +809,14 @@ def _admission_rules(
         yield "retry-on conn-failure empty-response"
         yield "http-request disable-l7-retry unless { method GET HEAD OPTIONS }"
         if not surroundings.relayed:
-            yield durable.SKIP_RETRY_IF_BUSY
+            yield durable_responses.SKIP_RETRY_IF_BUSY
     if route.sticky:
         # Earlier versions had one cookie for all apps.
-        for name in (STICKY_COOKIE, _name_sticky_cookie(target)):
+        for name in (STICKY_COOKIE, _make_sticky_cookie_name(target)):
             yield f"http-request set-var(txn.stuck) req.cook({name})"
 
 
-def _name_sticky_cookie(target: RouteTarget) -> str:
+def _make_sticky_cookie_name(target: RouteTarget) -> str:
     """Return the name of the sticky session cookie for the target's app.
 
     Each app on a domain needs its own cookie. All routes of one app share a cookie.
@@ -812,29 +824,29 @@ def _name_sticky_cookie(target: RouteTarget) -> str:
     return f"{STICKY_COOKIE}_{hashlib.blake2s(target.app.encode(), digest_size=4).hexdigest()}"
 
 
-def _render_backend_rules(target: RouteTarget, access: Access | None, checks: Sequence[str]) -> Iterator[str]:
+def _render_backend_rules(target: RouteTarget, access: BasicAuthAccess | None, checks: Sequence[str]) -> Iterator[str]:
     route = target.route
     if route.cors is not None:
-        yield from headers.write_cors_rules(route.cors)
+        yield from headers.render_cors_rules(route.cors)
     if route.headers is not None:
-        yield from headers.write_response_rules(route.headers)
+        yield from headers.render_response_header_rules(route.headers)
     if route.cors is not None and route.cors.anonymous_preflight:
-        yield headers.write_preflight_rule(route.cors)
+        yield headers.render_preflight_rule(route.cors)
     if route.rate_limit is not None:
         yield from rate_limits.render_rate_limit_rules(target, route.rate_limit)
     yield from checks
     if access is not None:
-        yield from _basic_auth_rules(target, access)
+        yield from _render_basic_auth_rules(target, access)
     if route.forward_auth is not None:
         yield from forward_auth.render_forward_auth_rules(target, route.forward_auth)
     if route.cors is not None and not route.cors.anonymous_preflight:
-        yield headers.write_preflight_rule(route.cors)
+        yield headers.render_preflight_rule(route.cors)
     stripped = route.stripped_prefix
     if route.redirects or route.rewrites:
         yield from rewrites.render_normalisation_rules(route.path)
-        stripped = rewrites.normalise(stripped)
+        stripped = rewrites.normalise_path(stripped)
     if route.redirects:
-        yield from rewrites.write_redirects(route.redirects)
+        yield from rewrites.render_redirect_rules(route.redirects)
     redirect = route.redirection
     if redirect is not None:
         if not redirect.keep_path:
@@ -852,34 +864,34 @@ def _render_backend_rules(target: RouteTarget, access: Access | None, checks: Se
         yield f"timeout tunnel {timeout_ms}ms"
     else:
         yield _AWAIT_HALF_CLOSED
-    if target.may_hold and target.is_single:
+    if target.may_queue_requests and target.is_single:
         yield f"timeout connect {_SINGLE_CONNECT_TIMEOUT_S}s"
     if route.max_body_bytes is not None:
         yield from body_limit.render_body_limit_rules(route.max_body_bytes)
     if route.compress:
         yield from ("filter compression", "compression algo gzip", f"compression type {_COMPRESSED_TYPES}")
-        yield from truncated_responses.for_old_haproxy(truncated_responses.BEFORE_COMPRESSION)
+        yield from truncated_responses.wrap_in_old_version_check(truncated_responses.BEFORE_COMPRESSION)
     if stripped:
         yield f"http-request set-header X-Forwarded-Prefix {quote_format_literal(route.stripped_prefix)}"
         # Other spellings of the same path have a different length.
         yield f"http-request deny deny_status 400 unless {{ path -m beg {quote_word(stripped)} }}"
         yield f"http-request set-path /%[path,bytes({len(stripped)}),ltrim(/)]"
     if route.rewrites:
-        yield from rewrites.write_rewrites(route.rewrites)
+        yield from rewrites.render_rewrite_rules(route.rewrites)
     if route.headers is not None:
-        yield from headers.write_request_rules(route.headers)
-    if target.may_hold:
-        yield holding.RESEND
+        yield from headers.render_request_header_rules(route.headers)
+    if target.may_queue_requests:
+        yield request_holding.RESEND
     if route.sticky:
-        # The pattern keeps clients from choosing `holding.SERVER`.
+        # The pattern keeps clients from choosing `request_holding.SERVER`.
         yield "use-server %[var(txn.stuck)] if { var(txn.stuck) -m reg ^[A-Za-z0-9] }"
         yield "http-response set-var(txn.server) srv_name"
-        cookie = f"{_name_sticky_cookie(target)}=%[srv_name]; Path=/; HttpOnly; SameSite=Lax"
-        is_known = f"{{ var(txn.stuck),strcmp(txn.server) eq 0 }} || {holding.WAS_RESENT}"
+        cookie = f"{_make_sticky_cookie_name(target)}=%[srv_name]; Path=/; HttpOnly; SameSite=Lax"
+        is_known = f"{{ var(txn.stuck),strcmp(txn.server) eq 0 }} || {request_holding.WAS_RESENT}"
         yield f"http-response add-header Set-Cookie '{cookie}' unless {is_known}"
 
 
-def _basic_auth_rules(target: RouteTarget, access: Access) -> Iterator[str]:
+def _render_basic_auth_rules(target: RouteTarget, access: BasicAuthAccess) -> Iterator[str]:
     """Yield the basic auth rules of a backend.
 
     A table caches the digests of valid credentials, so that the slow password hash is computed only once for each.
@@ -899,31 +911,36 @@ def _basic_auth_rules(target: RouteTarget, access: Access) -> Iterator[str]:
     yield "http-request sc-set-gpt0(0) 1"
 
 
-def list_servers(
+def build_backend_servers(
     target: RouteTarget, addresses: Mapping[str, Mapping[str, str]], folder: Path
 ) -> dict[str, dict[str, Server]]:
     """Return the servers of the target's backends, by backend name. Raises Unencodable."""
-    servers = {target.name: _servers(target.replicas, target.route.scheme, addresses.get(target.name, {}))}
-    if target.may_hold:
+    servers = {
+        target.name: _build_replica_servers(target.replicas, target.route.scheme, addresses.get(target.name, {}))
+    }
+    if target.may_queue_requests:
         # This server is listed last, so it is updated after replicas are added and before any is removed.
-        servers[target.name][holding.SERVER] = Server(
-            address=holding.backup_server_address(folder),
+        servers[target.name][request_holding.SERVER] = Server(
+            address=request_holding.backup_server_address(folder),
             weight=target.hold,
-            options=holding.render_backup_server_options(target.route.scheme),
+            options=request_holding.render_backup_server_options(target.route.scheme),
             reuses_connections=False,
         )
     if (verifier := target.verifier) is not None:
-        name, replicas = forward_auth.name_verifier_backend(target), [Replica(each, 1) for each in verifier.backends]
-        servers[name] = _servers(replicas, verifier.scheme, addresses.get(name, {}))
+        name, replicas = (
+            forward_auth.make_auth_server_backend_name(target),
+            [Replica(each, 1) for each in verifier.backends],
+        )
+        servers[name] = _build_replica_servers(replicas, verifier.scheme, addresses.get(name, {}))
     if target.route.durable_responses:
         # A write on an idle connection to a lost node would fail, because writes must not be retried.
-        servers[durable.name_write_backend(target)] = {
+        servers[durable_responses.make_write_backend_name(target)] = {
             name: replace(server, reuses_connections=False) for name, server in servers[target.name].items()
         }
     return servers
 
 
-def _servers(replicas: Sequence[Replica], scheme: str, addresses: Mapping[str, str]) -> dict[str, Server]:
+def _build_replica_servers(replicas: Sequence[Replica], scheme: str, addresses: Mapping[str, str]) -> dict[str, Server]:
     """Return the HAProxy server for each replica, by name. Replicas without an address are skipped."""
     largest = max((replica.weight for replica in replicas), default=1)
     options = _SERVER_OPTIONS[scheme]
@@ -933,6 +950,6 @@ def _servers(replicas: Sequence[Replica], scheme: str, addresses: Mapping[str, s
         if task_id in addresses:
             weight = replica.weight if largest <= _MAX_WEIGHT else -(-replica.weight * _MAX_WEIGHT // largest)
             servers[validate_unquoted_name(task_id)] = Server(
-                address=server_address(addresses[task_id]), weight=weight, options=options
+                address=validate_server_address(addresses[task_id]), weight=weight, options=options
             )
     return servers

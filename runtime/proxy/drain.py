@@ -15,10 +15,10 @@ from collections.abc import Awaitable, Callable
 import structlog
 import trio
 
-from consensus.queries.network.interruptions import Availability, assess_availability, list_dependents
+from consensus.queries.network.app_availability import Availability, assess_availability, list_runtime_dependents
 from consensus.store.state import State
 from runtime.container_access import GatewayError, NodeUnreachable
-from runtime.peers.nodes import Nodes, Service
+from runtime.peers.rpc import NodeRpc, Service
 from runtime.proxy.haproxy import ProxyError
 
 log = structlog.get_logger()
@@ -40,24 +40,26 @@ def choose_drain_timeout_s(state: State, task_id: str) -> float:
     app = state.apps.get(task.app)
     if app is None:
         # A deleted app finishes its requests if another app has taken over its domain, as after a rename.
-        routes = state.resolve_spec(task).routes
+        routes = state.resolve_task_spec(task).routes
         return DRAIN_TIMEOUT_S if any(route.domain in state.apps_by_domain for route in routes) else 0.0
     grace_s = app.spec.stop_grace_period_s
     if not app.spec.routes or not app.spec.drain_timeout_s:
-        return grace_s if _list_held_dependents(state, task_id) else 0.0
+        return grace_s if _list_paused_dependent_replicas(state, task_id) else 0.0
     # Without another replica, the app may be down until this replica has stopped, and a single event stream would use
     # up any timeout.
     is_replaced = any(other.id != task_id and state.takes_traffic(other) for other in state.list_app_tasks(app.name))
     return max(grace_s, DRAIN_TIMEOUT_S) if is_replaced else grace_s
 
 
-def _list_held_dependents(state: State, task_id: str) -> list[str]:
+def _list_paused_dependent_replicas(state: State, task_id: str) -> list[str]:
     """Return the replicas of dependent apps whose new requests are held back because this task is stopping."""
     task = state.tasks.get(task_id)
     app = None if task is None else state.apps.get(task.app)
     if app is None or (app.spec.drain_timeout is not None and not app.spec.drain_timeout_s):
         return []
-    held = [each for each in list_dependents(state, app) if any(route.hold_timeout_s for route in each.spec.routes)]
+    held = [
+        each for each in list_runtime_dependents(state, app) if any(route.hold_timeout_s for route in each.spec.routes)
+    ]
     if not held or assess_availability(state, app) is not Availability.INTERRUPTED:
         return []
     return [replica.id for each in held for replica in state.list_app_tasks(each.name)]
@@ -73,7 +75,7 @@ class RequestDrain:
 
     def __init__(
         self,
-        nodes: Nodes,
+        nodes: NodeRpc,
         get_state: Callable[[], State],
         find_busy: Callable[[list[str]], Awaitable[list[str]]],
         may_choose: Callable[[str], bool],
@@ -98,21 +100,21 @@ class RequestDrain:
         bound_s = _REMOVED_TASK_TIMEOUT_S if is_missed else choose_drain_timeout_s(self._get_state(), task_id)
         if not bound_s:
             return
-        awaited = frozenset((task_id, *_list_held_dependents(self._get_state(), task_id)))
+        awaited = frozenset((task_id, *_list_paused_dependent_replicas(self._get_state(), task_id)))
         self._waiting.append(awaited)
         # An earlier poll may have found a dependent replica idle before its requests were held back.
         self._asked -= awaited
         try:
             with trio.move_on_after(bound_s) as bound:
                 # HAProxy sends no notification when a request ends, so poll.
-                while (is_missed and self._may_choose(task_id)) or await self._is_busy(awaited):  # noqa: ASYNC110
+                while (is_missed and self._may_choose(task_id)) or await self._has_requests_in_progress(awaited):  # noqa: ASYNC110
                     await trio.sleep(_POLL_S)
         finally:
             self._waiting.remove(awaited)
         if bound.cancelled_caught:
             log.warning("stopped_with_open_requests", task=task_id, after_s=bound_s)
 
-    async def _is_busy(self, task_ids: frozenset[str]) -> bool:
+    async def _has_requests_in_progress(self, task_ids: frozenset[str]) -> bool:
         """Return whether any of `task_ids` has a request in progress on any node.
 
         All draining replicas share one round of polls.
@@ -120,7 +122,7 @@ class RequestDrain:
         async with self._asking:
             if not task_ids <= self._asked or trio.current_time() >= self._asked_at_s + _POLL_S:
                 asked = frozenset[str]().union(*self._waiting)
-                node_ids = [node.id for node in self._get_state().nodes.values() if node.has_live_tasks]
+                node_ids = [node.id for node in self._get_state().nodes.values() if node.tasks_count_as_alive]
                 self._busy_by_node = {each: self._busy_by_node.get(each, []) for each in node_ids}
                 async with trio.open_nursery() as nursery:
                     for node_id in node_ids:

@@ -22,32 +22,39 @@ from msgspec.structs import replace
 
 from consensus.model.certificate import PemBundle
 from consensus.model.domain_settings import DomainSettings
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import ConditionKind
 from consensus.model.published_port import PublishedPort
 from consensus.model.setting import read_settings_section
 from consensus.queries.network.domains import get_api_domain
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from runtime.addresses.listeners import list_uncovered
+from runtime.addresses.listeners import list_unbound_addresses
 from runtime.backoff import Backoff
 from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.network.dial import Dialer
-from runtime.network.nft.balance import LocalOverlay
+from runtime.network.nft.load_balancing import LocalOverlayConfig
 from runtime.node.conditions import NodeConditions
-from runtime.proxy import holding
-from runtime.proxy.assembly import AssembledConfig, ProxyNodeFacts, assemble, assemble_servers
+from runtime.proxy import request_holding
 from runtime.proxy.config import Config
-from runtime.proxy.haproxy import ConfigRefused, Haproxy, ProxyError, find_program, worker_user, write_private
-from runtime.proxy.live_servers import LiveServers, has_relays
-from runtime.proxy.login import NO_LOGINS
-from runtime.proxy.login_streams import LoginStreams
+from runtime.proxy.config_assembly import AssembledConfig, ProxyNodeFacts, assemble_backend_servers, assemble_config
+from runtime.proxy.haproxy import (
+    ConfigRefused,
+    Haproxy,
+    ProxyError,
+    find_haproxy_binary,
+    worker_user,
+    write_private_file,
+)
+from runtime.proxy.live_servers import LiveServers, has_relayed_servers
+from runtime.proxy.login_rules import NO_LOGINS
 from runtime.proxy.memo import Memo
 from runtime.proxy.old_workers import OldWorkers
-from runtime.proxy.ports import check_free, check_shareable, expand_bind_address
+from runtime.proxy.ports import check_port_free, check_port_shareable, expand_bind_address
 from runtime.proxy.rejected_routes import bisect_rejected_targets, format_domain_problems, summarize_domain_problems
 from runtime.proxy.relays import Handler, Relays
 from runtime.proxy.request_metrics import RequestMetricsCollector
+from runtime.proxy.revoked_login_streams import RevokedLoginStreamCloser
 from runtime.proxy.route_targets import (
     UNEXPECTED,
     RouteTarget,
@@ -56,7 +63,7 @@ from runtime.proxy.route_targets import (
     build_api_target,
     list_targets_changing_app,
 )
-from runtime.proxy.workers import count_requests
+from runtime.proxy.worker_queries import count_requests
 from runtime.supervision.error_boundary import collect_failed_units, leave_out_failing
 
 log = structlog.get_logger()
@@ -148,7 +155,7 @@ class ProxyDriver:
         certificates: CertificateSource,
         secret: Callable[[str, str], bytes],
         token_key: Callable[[], bytes],
-        local_overlay: Callable[[State, str], LocalOverlay | None],
+        local_overlay: Callable[[State, str], LocalOverlayConfig | None],
         conditions: NodeConditions,
         caught_up: Callable[[], Awaitable[None]],
         to_api: Handler | None = None,
@@ -170,7 +177,7 @@ class ProxyDriver:
         self.figures = RequestMetricsCollector(self._haproxy)
         """Metrics of the requests to apps."""
         self._old_workers = OldWorkers(self._haproxy, folder.path)
-        self._login_streams = LoginStreams(self._haproxy)
+        self._login_streams = RevokedLoginStreamCloser(self._haproxy)
         self._has_logins = False
         self._secret_names: set[str] = set()
         """Names, without namespaces, of the secrets that hold the routes' basic authentication users."""
@@ -207,17 +214,17 @@ class ProxyDriver:
         """
         self._waiting = trio.CancelScope()
         self._seen = State()
-        self._overlay: LocalOverlay | None = None
+        self._overlay: LocalOverlayConfig | None = None
         self._has_news = trio.Event()
         self.news = 0
         """Counter that increases whenever `config` may have gained or lost a route, or a route's only replica."""
 
-    def _touch(self, apps: Set[str]) -> None:
+    def _record_changed_apps(self, apps: Set[str]) -> None:
         self._touched_apps |= apps
 
     async def run(self) -> None:
         """Run until cancelled, which leaves HAProxy running."""
-        self._fsm.add_app_change_listener(self._touch)
+        self._fsm.add_app_change_listener(self._record_changed_apps)
         self._touched_apps |= set(self._fsm.state.apps)
         try:
             await self._adopt_running_proxy()
@@ -227,10 +234,10 @@ class ProxyDriver:
                 await self._sync_loop(nursery)
                 nursery.cancel_scope.cancel()
         finally:
-            self._fsm.remove_app_change_listener(self._touch)
+            self._fsm.remove_app_change_listener(self._record_changed_apps)
             # An error may have interrupted an update, so the next run loads the whole configuration.
             self._table, self._seen, self._serving, self._again_at_s = TargetTable(), State(), None, -math.inf
-            self._relays.forget()
+            self._relays.close_all_sockets()
 
     async def remove(self) -> None:
         """Stop HAProxy permanently and remove its files. Called when this node has left the cluster."""
@@ -264,8 +271,8 @@ class ProxyDriver:
             self._waiting = trio.CancelScope()
             if self._wants_reload:
                 self._wants_reload, self._serving, self._again_at_s = False, None, -math.inf
-            changes = await self._find_changes(state)
-            if not changes.is_database_empty or trio.current_time() >= self._again_at_s:
+            changes = await self._find_target_changes(state)
+            if not changes.is_empty or trio.current_time() >= self._again_at_s:
                 async with self._updating:
                     if self._is_removed:
                         return
@@ -277,22 +284,24 @@ class ProxyDriver:
                 self._applied_index = index
             self._round_ended.set()
             self._round_ended = trio.Event()
-            self._haproxy.truncate_messages()
+            self._haproxy.truncate_error_log()
             self._waiting.deadline = min(self._again_at_s, trio.current_time() + WATCH_S)
             with self._waiting as wait:
                 await self._fsm.wait_for_change(**self._select_watched_tables(state))
             if wait.cancelled_caught and self._serving is not None:
-                await self._check_process()
+                await self._schedule_restart_or_reload()
 
     def _select_watched_tables(self, state: State) -> dict[str, object]:
-        """Return the tables that `_find_changes` compares, by name."""
-        return state.select(*_TARGET_INPUTS, *_CONFIG_INPUTS, *(_LOGIN_INPUTS if self._has_logins else ()), "secrets")
+        """Return the tables that `_find_target_changes` compares, by name."""
+        return state.select_fields(
+            *_TARGET_INPUTS, *_CONFIG_INPUTS, *(_LOGIN_INPUTS if self._has_logins else ()), "secrets"
+        )
 
-    async def _check_process(self) -> None:
+    async def _schedule_restart_or_reload(self) -> None:
         """Schedule a restart if HAProxy has exited, or a reload if a newer version is installed."""
         if not await self._is_running():
             log.warning("proxy_ended")
-            self._reset()
+            self._forget_loaded_config()
             self._again_at_s = -math.inf
         elif self._haproxy.is_outdated():
             log.info("proxy_updated")
@@ -307,7 +316,7 @@ class ProxyDriver:
             log.warning("proxy_silent", reason=str(error))
             return True
 
-    async def _find_changes(self, state: State) -> TargetChanges:
+    async def _find_target_changes(self, state: State) -> TargetChanges:
         """Return the possible changes to the configuration since the last call."""
         before, self._seen = self._seen, state
         touched, self._touched_apps = self._touched_apps, set()
@@ -328,7 +337,7 @@ class ProxyDriver:
         changed |= bool(state.network_policies) and (bool(changes.targets) or differ("tasks"))
         changed |= self._has_logins and differ(*_LOGIN_INPUTS)
         if self._secret_names:
-            changed |= not self._secret_names.isdisjoint(map(short, state.secrets.diff(before.secrets)))
+            changed |= not self._secret_names.isdisjoint(map(strip_namespace, state.secrets.diff(before.secrets)))
         return replace(changes, needs_full_update=True) if changed else changes
 
     async def _try_update_servers_only(self, targets: Sequence[RouteTarget]) -> bool:
@@ -342,17 +351,20 @@ class ProxyDriver:
             return False
         known = serving.config.servers
         try:
-            servers = assemble_servers(self._node, targets, self._overlay)
-            if any(name not in known or has_relays(known[name]) or has_relays(own) for name, own in servers.items()):
+            servers = assemble_backend_servers(self._node, targets, self._overlay)
+            if any(
+                name not in known or has_relayed_servers(known[name]) or has_relayed_servers(own)
+                for name, own in servers.items()
+            ):
                 return False
             if self._live.needs_reload(servers):
                 return False
             await self._send_to_all_workers(
-                self._live.changes(servers, servers), self._live.list_changed_targets(servers)
+                self._live.make_sync_commands(servers, servers), self._live.list_changed_targets(servers)
             )
-            await self._delete_unused()
+            await self._delete_unused_servers()
             config = replace(serving.config, servers={**known, **servers})
-            await self._haproxy.save(await trio.to_thread.run_sync(lambda: config.text))
+            await self._haproxy.save_config(await trio.to_thread.run_sync(lambda: config.text))
         except Exception as error:
             # The full update reloads the configuration, and reports a persistent error with the app that causes it.
             log.info("proxy_servers_not_changed", reason=str(error))
@@ -363,11 +375,11 @@ class ProxyDriver:
             self._notify_route_change()
         return True
 
-    def _reset(self) -> None:
+    def _forget_loaded_config(self) -> None:
         self._serving, self._live, self._held = None, LiveServers({}), frozenset()
         self._memo, self._written = Memo(), {}
         self._old_workers.record_access_rules(frozenset())
-        self._login_streams.note({}, NO_LOGINS)
+        self._login_streams.set_protected_routes({}, NO_LOGINS)
         self._notify_route_change()
 
     @property
@@ -397,7 +409,7 @@ class ProxyDriver:
     def is_alive(self) -> bool:
         return self._haproxy.is_alive()
 
-    def end_keep_alives(self) -> None:
+    def close_keep_alive_connections(self) -> None:
         """Request a reload, which makes the old workers close each client connection after its next response."""
         self._wants_reload = True
         self._waiting.cancel()
@@ -411,7 +423,7 @@ class ProxyDriver:
             return bool(self._held) or not self._is_taken_over
         return any(task_id in servers for servers in self._serving.config.servers.values())
 
-    async def find_busy(self, task_ids: Iterable[str]) -> list[str]:
+    async def find_replicas_with_requests(self, task_ids: Iterable[str]) -> list[str]:
         """Return the replicas among `task_ids` that are handling a request from this proxy. Raises ProxyError.
 
         A replica whose route has moved to another app counts as busy until the reload, because it gets the route's
@@ -452,40 +464,44 @@ class ProxyDriver:
         self._again_at_s = math.inf
         targets = self._table.targets
         self._has_logins = any(target.route.login_groups for target in targets)
-        self._secret_names = {short(each.route.basic_auth) for each in targets if each.route.basic_auth is not None}
+        self._secret_names = {
+            strip_namespace(each.route.basic_auth) for each in targets if each.route.basic_auth is not None
+        }
         if (domain := get_api_domain(state)) is not None:
             targets = (*targets, build_api_target(domain, is_served=self._to_api is not None))
         problems: dict[str, str] = {}
         try:
             if targets:
-                problems = await self._serve(state, targets, nursery)
+                problems = await self._apply_targets(state, targets, nursery)
             elif self._held:
                 await self._haproxy.stop()
                 await self._relays.update((), nursery)
-                self._reset()
+                self._forget_loaded_config()
         except (ProxyError, OSError) as error:
             problems = {"": str(error)[:_MAX_MESSAGE]}
         if problems:
             self._conditions.set(ConditionKind.DOMAINS_CLOSED, format_domain_problems(problems), domains=problems)
-            self._again_at_s = min(self._again_at_s, trio.current_time() + self._backoff.next_s())
+            self._again_at_s = min(self._again_at_s, trio.current_time() + self._backoff.next_delay_s())
         else:
             self._conditions.clear(ConditionKind.DOMAINS_CLOSED)
             self._backoff.reset()
 
-    async def _serve(self, state: State, targets: tuple[RouteTarget, ...], nursery: trio.Nursery) -> dict[str, str]:
+    async def _apply_targets(
+        self, state: State, targets: tuple[RouteTarget, ...], nursery: trio.Nursery
+    ) -> dict[str, str]:
         """Apply `targets` to HAProxy, and return the reasons for any domains that cannot be served.
 
         The result has the format of `NodeCondition.domains`. Raises ProxyError or OSError.
         """
-        find_program()
+        find_haproxy_binary()
         folder = await trio.to_thread.run_sync(self._folder.open)
         settings = read_settings_section(state.settings, DomainSettings)
-        opened, problems = await self._ports_to_open(settings)
+        opened, problems = await self._find_usable_ports(settings)
         floating = self._list_floating_addresses(state, opened, problems)
         bundles, overlay = await self._certificates.current(), self._overlay
 
         def assemble_some(some: Sequence[RouteTarget]) -> AssembledConfig:
-            return assemble(
+            return assemble_config(
                 self._node,
                 state,
                 some,
@@ -500,10 +516,10 @@ class ProxyDriver:
 
         assembled = await trio.to_thread.run_sync(_assemble_isolating_failures, targets, assemble_some)
         with_login = {target.name: target.route for target in targets if target.route.login_groups}
-        self._login_streams.note(with_login, assembled.logins)
+        self._login_streams.set_protected_routes(with_login, assembled.logins)
         await self._relays.update(assembled.relayed, nursery, api=self._to_api if settings.api else None)
         try:
-            await self._apply(assembled.config, assembled.certificates)
+            await self._apply_config(assembled.config, assembled.certificates)
         except ConfigRefused:
             refused = await self._find_rejected_targets(
                 [each for each in targets if each.name in assembled.config.servers], assemble_some
@@ -512,11 +528,11 @@ class ProxyDriver:
                 raise
             self._refused |= {assembled.digests[name]: f"haproxy refuses it: {why}" for name, why in refused.items()}
             assembled = await trio.to_thread.run_sync(_assemble_isolating_failures, targets, assemble_some)
-            await self._apply(assembled.config, assembled.certificates)
+            await self._apply_config(assembled.config, assembled.certificates)
         self._refused = {each: self._refused[each] for each in assembled.digests.values() if each in self._refused}
         if self._serving is not None and self._serving.config is assembled.config:
             self._held = opened
-            await trio.to_thread.run_sync(write_private, folder / "ports", json.dumps(sorted(opened)))
+            await trio.to_thread.run_sync(write_private_file, folder / "ports", json.dumps(sorted(opened)))
         return ({"": "; ".join(problems)} if problems else {}) | summarize_domain_problems(assembled.problems)
 
     async def _find_rejected_targets(
@@ -530,22 +546,24 @@ class ProxyDriver:
         async def check(some: Sequence[RouteTarget]) -> str:
             trial = await trio.to_thread.run_sync(assemble_some, some)
             # A running proxy reads its files only on reload, and all files are rewritten before a reload.
-            await trio.to_thread.run_sync(self._write, _render_auxiliary_files(trial.config, trial.certificates))
+            await trio.to_thread.run_sync(
+                self._write_auxiliary_files, _render_auxiliary_files(trial.config, trial.certificates)
+            )
             try:
-                await self._haproxy.check(trial.config.text)
+                await self._haproxy.validate_config(trial.config.text)
             except ConfigRefused as error:
                 return str(error)
             return ""
 
         return {} if await check(()) else await bisect_rejected_targets(targets, check)
 
-    async def _ports_to_open(self, settings: DomainSettings) -> tuple[frozenset[int], list[str]]:
+    async def _find_usable_ports(self, settings: DomainSettings) -> tuple[frozenset[int], list[str]]:
         """Return the ports that are free or already open in the proxy, and the reasons why the others are not."""
         opened, problems = set[int](), list[str]()
         for port in (settings.http_port, settings.https_port):
             try:
                 if port not in self._held:
-                    check_free(self._node.addresses, port)
+                    check_port_free(self._node.addresses, port)
             except OSError as error:
                 reason = os.strerror(error.errno or 0).lower()
                 holder = self._fsm.state.find_app_publishing_port(PublishedPort(port, "tcp"))
@@ -555,17 +573,17 @@ class ProxyDriver:
                 opened.add(port)
         if not opened:
             await self._haproxy.stop()
-            self._reset()
+            self._forget_loaded_config()
             raise ProxyError("; ".join(problems))
         return frozenset(opened), problems
 
     def _list_floating_addresses(self, state: State, ports: Set[int], problems: list[str]) -> tuple[str, ...]:
         """Return the floating addresses that need their own sockets. Report any that are in use in `problems`."""
         usable = []
-        for address in list_uncovered(state, self._node.addresses):
+        for address in list_unbound_addresses(state, self._node.addresses):
             try:
                 for port in sorted(ports):
-                    check_shareable(address, port)
+                    check_port_shareable(address, port)
             except OSError as error:
                 reason = os.strerror(error.errno or 0).lower()
                 problems.append(f"port {port} cannot be opened for domains at {address}: {reason}")
@@ -573,7 +591,7 @@ class ProxyDriver:
                 usable.append(address)
         return tuple(usable)
 
-    async def _apply(self, config: Config, certificates: Mapping[str, str]) -> None:
+    async def _apply_config(self, config: Config, certificates: Mapping[str, str]) -> None:
         """Apply `config` through runtime commands if possible, and otherwise reload HAProxy.
 
         If the last reload was too recent, the reload is deferred by setting `_again_at_s`.
@@ -583,16 +601,18 @@ class ProxyDriver:
             needs_reload = self._live.needs_reload(config.servers)
             # A route reaches its new app only after the reload. Until then, the old app serves it while draining.
             self._live.handed_over = list_targets_changing_app(self._live.present, config.servers)
-            deferred = self._live.handed_over | self._list_held_until_reload(serving.config, config)
+            deferred = self._live.handed_over | self._list_targets_awaiting_reload(serving.config, config)
             targets = [name for name in self._live.present if name not in deferred]
             changed = self._live.list_changed_targets(config.servers)
-            commands = chain(self._make_acl_update_commands(config), self._live.changes(config.servers, targets))
+            commands = chain(
+                self._make_acl_update_commands(config), self._live.make_sync_commands(config.servers, targets)
+            )
             await self._send_to_all_workers(commands, changed)
-            await self._delete_unused()
+            await self._delete_unused_servers()
             same = (serving.config.sections, serving.config.files) == (config.sections, config.files)
             if same and not needs_reload:
                 await self._load_renewed_certificates(serving.certificates, certificates)
-                await self._haproxy.save(config.text)
+                await self._haproxy.save_config(config.text)
                 self._serving = _LoadedConfig(config=config, certificates=certificates)
                 self._notify_route_change()
                 return
@@ -602,16 +622,16 @@ class ProxyDriver:
                 lists = {name: config.addresses.get(name, each) for name, each in serving.config.addresses.items()}
                 self._serving = replace(serving, config=replace(serving.config, addresses=lists))
                 return
-        await trio.to_thread.run_sync(self._write, _render_auxiliary_files(config, certificates))
+        await trio.to_thread.run_sync(self._write_auxiliary_files, _render_auxiliary_files(config, certificates))
         await self.figures.read()
         await self._haproxy.use(config.text)
         self._reload_after_s = trio.current_time() + RELOAD_PAUSE_S
         self._serving, self._live = _LoadedConfig(config=config, certificates=certificates), LiveServers(config.servers)
         self._old_workers.record_access_rules(config.guards)
         self._notify_route_change()
-        await self._old_workers.limit()
+        await self._old_workers.terminate_excess_workers()
 
-    def _list_held_until_reload(self, before: Config, after: Config) -> set[str]:
+    def _list_targets_awaiting_reload(self, before: Config, after: Config) -> set[str]:
         """Return the targets whose queued requests must wait for new rules, such as new replicas' network policies."""
         old, new = dict(before.sections), dict(after.sections)
         return {
@@ -629,13 +649,13 @@ class ProxyDriver:
             yield from (f"add acl {self._folder.path}/{name} {each}" for each in sorted(now - before))
             yield from (f"del acl {self._folder.path}/{name} {each}" for each in sorted(before - now))
 
-    def _write(self, files: Mapping[str, str]) -> None:
+    def _write_auxiliary_files(self, files: Mapping[str, str]) -> None:
         folder = self._folder.path
         # Skip unchanged files, or each reload could rewrite thousands of certificates.
         written, self._written = self._written, {}
         for name, content in files.items():
             if written.get(name) != content or not os.path.exists(f"{folder}/{name}"):
-                write_private(folder / name, content)
+                write_private_file(folder / name, content)
         self._written = dict(files)
         for path in (*folder.glob("certificate-*.pem"), *folder.glob("page-*.html")):
             if path.name not in files:
@@ -654,7 +674,7 @@ class ProxyDriver:
             return
         processes = await self._haproxy.processes()
         if processes is None:
-            self._reset()
+            self._forget_loaded_config()
             raise ProxyError("haproxy has exited")
         if not processes.workers:
             # The next update loads the configuration.
@@ -662,10 +682,12 @@ class ProxyDriver:
             raise ProxyError("haproxy is starting")
         newest, *others = processes.workers
         for target in filter(self._live.is_held, not_held):
-            await self._haproxy.ask(f"@!{newest} {holding.make_deadline_reset_command(target, self._folder.path)}")
+            await self._haproxy.ask(
+                f"@!{newest} {request_holding.make_deadline_reset_command(target, self._folder.path)}"
+            )
         for worker in others:
             for target in changed:
-                await self._haproxy.ask(f"@!{worker} add acl {self._folder.path}/{holding.OUTDATED} {target}")
+                await self._haproxy.ask(f"@!{worker} add acl {self._folder.path}/{request_holding.OUTDATED} {target}")
         for command in commands:
             answer = await self._haproxy.ask(f"@!{newest} {command}")
             if answer and not answer.startswith(_SUCCESS_PREFIXES):
@@ -676,7 +698,7 @@ class ProxyDriver:
                 # Ignore the response: an old worker may not know the target.
                 await self._haproxy.ask(f"@!{worker} {command}")
 
-    async def _delete_unused(self) -> None:
+    async def _delete_unused_servers(self) -> None:
         for target, replica, command in list(self._live.deletions()):
             if (await self._haproxy.ask(f"@1 {command}")).startswith("Server deleted"):
                 del self._live.left[target][replica]
@@ -688,7 +710,7 @@ class ProxyDriver:
                 continue
             path = self._folder.path / name
             self._written.pop(name, None)
-            await trio.to_thread.run_sync(write_private, path, content)
+            await trio.to_thread.run_sync(write_private_file, path, content)
             for command in (f"set ssl cert {path} <<\n{content}", f"commit ssl cert {path}"):
                 answer = await self._haproxy.ask(f"@1 {command}")
                 if not any(word in answer for word in ("Transaction created", "Success!")):

@@ -37,14 +37,14 @@ def validate_unquoted_name(text: str) -> str:
     return text
 
 
-def server_address(text: str) -> str:
+def validate_server_address(text: str) -> str:
     """Validate and return a server address of the form ``ADDRESS:PORT`` or ``unix@/PATH``."""
     if not _ADDRESS.fullmatch(text):
         raise Unencodable(f"expected the address and port of a replica, got {text[:100]!r}")
     return text
 
 
-def encode_network(text: str) -> str:
+def normalize_cidr(text: str) -> str:
     """Normalize a CIDR range. IPv6 zones are rejected: Python accepts any text there, and HAProxy none."""
     try:
         if "%" not in text:

@@ -242,7 +242,7 @@ end)
 """
 
 
-def name_verifier_backend(target: RouteTarget) -> str:
+def make_auth_server_backend_name(target: RouteTarget) -> str:
     """Return the backend name for the target's verifier.
 
     The name has no colon, so request metrics do not attribute the backend to an app.
@@ -258,7 +258,7 @@ def render_forward_auth_rules(target: RouteTarget, auth: ForwardAuth) -> Iterato
         raise Unencodable("login.forward: its server was not looked up")
     # Reject path traversal: the server might allow `/public/../admin` under a rule for `/public`.
     yield f"http-request deny deny_status 400 if {{ path -m reg {quote_word(PATH_TRAVERSAL)} }} || !{{ path -m beg / }}"
-    yield f"http-request lua.forward_auth {name_verifier_backend(target)}"
+    yield f"http-request lua.forward_auth {make_auth_server_backend_name(target)}"
     text = "The login server of this address does not respond.\\n"
     is_verified = "{ var(txn.verified) -m bool }"
     yield f'http-request return status 503 content-type text/plain string "{text}" unless {is_verified}'
@@ -266,7 +266,7 @@ def render_forward_auth_rules(target: RouteTarget, auth: ForwardAuth) -> Iterato
         yield "http-response lua.forward_auth_cookies if { var(txn.verifier_cookies) -m found }"
 
 
-def render_verifier_backend() -> Iterator[str]:
+def render_auth_server_backend() -> Iterator[str]:
     """Yield the lines of a verifier's backend, without its servers."""
     yield "balance roundrobin"
     yield f"timeout server {TIMEOUT_S}s"
@@ -276,7 +276,7 @@ def render_verifier_backend() -> Iterator[str]:
     yield "retry-on conn-failure empty-response"
 
 
-def render_verifier_frontend(folder: Path, user: str | None) -> Iterator[str]:
+def render_auth_server_frontend(folder: Path, user: str | None) -> Iterator[str]:
     """Yield the lines of the frontend that the script connects to. `user` is the workers' user, if any."""
     yield f"bind unix@{folder}/{_SOCKET} mode 600" + (f" user {quote_word(user)}" if user else "")
     yield f"http-request set-var(txn.verifier) req.hdr({_VERIFIER_HEADER})"
@@ -289,7 +289,7 @@ def render_verifier_frontend(folder: Path, user: str | None) -> Iterator[str]:
 def render_lua_script(targets: Iterable[RouteTarget], folder: Path) -> str:
     """Return the Lua script for the targets that have a verifier, or "" if there are none."""
     routes = [
-        f"  [{_quote_lua_string(name_verifier_backend(target))}] ="
+        f"  [{_quote_lua_string(make_auth_server_backend_name(target))}] ="
         f" {_encode_route_as_lua(target, auth, target.verifier)},\n"
         for target in targets
         if (auth := target.route.forward_auth) is not None and target.verifier is not None
@@ -308,7 +308,7 @@ def render_lua_script(targets: Iterable[RouteTarget], folder: Path) -> str:
 def _encode_route_as_lua(target: RouteTarget, auth: ForwardAuth, verifier: ResolvedAuthServer) -> str:
     server = auth.server
     fields = {
-        "backend": _quote_lua_string(name_verifier_backend(target)),
+        "backend": _quote_lua_string(make_auth_server_backend_name(target)),
         "scheme": _quote_lua_string(server.scheme),
         "host": _quote_lua_string(
             "" if server.host == OWN_HOST else server.host + (f":{server.port}" if server.port else "")
@@ -318,14 +318,14 @@ def _encode_route_as_lua(target: RouteTarget, auth: ForwardAuth, verifier: Resol
         "method": _quote_lua_string(auth.method),
         "signin": _quote_lua_string(auth.signin or ""),
         "keep_location": str(auth.keep_location).lower(),
-        "request_headers": _encode_headers(auth.request_headers),
-        "response_headers": _encode_headers(auth.response_headers),
+        "request_headers": _encode_header_names_as_lua(auth.request_headers),
+        "response_headers": _encode_header_names_as_lua(auth.response_headers),
         "cookies": _encode_lua_set(auth.cookies),
     }
     return "{" + ", ".join(f"{name} = {value}" for name, value in fields.items()) + "}"
 
 
-def _encode_headers(names: Iterable[str]) -> str:
+def _encode_header_names_as_lua(names: Iterable[str]) -> str:
     return "{" + ", ".join(_quote_lua_string(name.lower().replace("_", "-")) for name in names) + "}"
 
 

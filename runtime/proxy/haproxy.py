@@ -59,7 +59,7 @@ class ProxyMissing(ProxyError):
     """HAProxy is not installed."""
 
 
-class Processes(Struct, frozen=True):
+class HaproxyProcesses(Struct, frozen=True):
     """HAProxy's master PID, reload count, whether the last reload failed, and worker PIDs (newest first)."""
 
     master: int
@@ -68,7 +68,7 @@ class Processes(Struct, frozen=True):
     workers: tuple[int, ...]
 
 
-def find_program() -> str:
+def find_haproxy_binary() -> str:
     """Return the path of the HAProxy binary. Raises ProxyMissing if it is not installed."""
     path = shutil.which("haproxy", path=f"{os.environ.get('PATH', '')}:/usr/local/sbin:/usr/sbin")
     if path is None:
@@ -116,7 +116,7 @@ class Haproxy:
     def is_alive(self) -> bool:
         return self._read_master_pid() is not None
 
-    async def processes(self) -> Processes | None:
+    async def processes(self) -> HaproxyProcesses | None:
         """Return HAProxy's processes, or None if it is not running.
 
         Waits while HAProxy re-executes itself for a reload. Raises ProxyError if it does not respond.
@@ -143,7 +143,7 @@ class Haproxy:
             return None
         return pid if name in ("haproxy", "sh") and state != "Z" else None
 
-    def find_log(self) -> Path | None:
+    def find_access_log_path(self) -> Path | None:
         """Return the current path of the running HAProxy's access log, read from /proc, or None if not running."""
         with suppress(OSError):
             return None if (pid := self._read_master_pid()) is None else Path(f"/proc/{pid}/fd/1").readlink()
@@ -177,8 +177,8 @@ class Haproxy:
 
         Raises ProxyError on failure, in which case a running HAProxy keeps its old configuration.
         """
-        program = find_program()
-        (await self.check(config)).replace(self.config_path)
+        program = find_haproxy_binary()
+        (await self.validate_config(config)).replace(self.config_path)
         before = await self.processes()
         if before is None:
             await self._start(program)
@@ -187,15 +187,15 @@ class Haproxy:
             oom_scores.protect(before.master)
             await self._reload(before)
 
-    async def check(self, config: str) -> Path:
+    async def validate_config(self, config: str) -> Path:
         """Validate `config` with `haproxy -c`, and return the file it was written to.
 
         Raises ConfigRefused if the configuration is invalid, or another ProxyError.
         """
         new = self.config_path.with_suffix(".new")
-        await trio.to_thread.run_sync(write_private, new, config)
+        await trio.to_thread.run_sync(write_private_file, new, config)
         checked = await trio.run_process(
-            [find_program(), "-c", "-f", str(new)], capture_stdout=True, capture_stderr=True, check=False
+            [find_haproxy_binary(), "-c", "-f", str(new)], capture_stdout=True, capture_stderr=True, check=False
         )
         if checked.returncode == 1 and (problem := _extract_alerts(checked.stderr)):
             raise ConfigRefused(problem.replace(f"{self._folder}/", ""))
@@ -203,11 +203,11 @@ class Haproxy:
             raise ProxyError(f"haproxy -c exited with status {checked.returncode}")
         return new
 
-    async def save(self, config: str) -> None:
+    async def save_config(self, config: str) -> None:
         """Write `config` to disk for the next reload. The running workers must already reflect it."""
-        await trio.to_thread.run_sync(write_private, self.config_path, config)
+        await trio.to_thread.run_sync(write_private_file, self.config_path, config)
 
-    def truncate_messages(self) -> None:
+    def truncate_error_log(self) -> None:
         """Truncate HAProxy's message file if it has grown too large.
 
         The file gains a line for each added or removed server, and for each request that `body_limit` aborts.
@@ -251,7 +251,7 @@ class Haproxy:
         except ProxyError:
             return False
 
-    async def _reload(self, before: Processes) -> None:
+    async def _reload(self, before: HaproxyProcesses) -> None:
         await self.ask("reload")
         with trio.move_on_after(_START_TIMEOUT_S):
             while True:
@@ -277,9 +277,9 @@ class Haproxy:
                     await trio.sleep(_POLL_S)
 
 
-def _parse_processes(master: re.Match[str], answer: str) -> Processes:
+def _parse_processes(master: re.Match[str], answer: str) -> HaproxyProcesses:
     workers = sorted((int(reloads), -int(pid)) for pid, reloads in _WORKER.findall(answer))
-    return Processes(
+    return HaproxyProcesses(
         master=int(master[1]),
         reloads=int(master[2]),
         failed=bool(int(master[3] or 0)),
@@ -287,7 +287,7 @@ def _parse_processes(master: re.Match[str], answer: str) -> Processes:
     )
 
 
-def write_private(path: Path, text: str) -> None:
+def write_private_file(path: Path, text: str) -> None:
     """Atomically write `text` to a file that only the current user can read."""
     new = path.with_name(f".{path.name}")
     new.unlink(missing_ok=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from runtime.proxy import holding
+from runtime.proxy import request_holding
 from runtime.proxy.config import Server
 
 _SOCKET = "unix@"
@@ -16,7 +16,7 @@ Servers = Mapping[str, Mapping[str, Server]]
 """HAProxy servers, by route target (a route with its replicas) and then by replica."""
 
 
-def _update_commands(name: str, now: Server, server: Server) -> Iterator[str]:
+def _make_server_update_commands(name: str, now: Server, server: Server) -> Iterator[str]:
     """Yield the commands that update a server's address and weight. A restart may change a container's address."""
     if now.address != server.address:
         address, _, port = server.address.rpartition(":")
@@ -40,7 +40,9 @@ class LiveServers:
         self.handed_over: set[str] = set()
 
     def needs_reload(self, wanted: Servers) -> bool:
-        """Return whether any server needs a change that no runtime command supports. Call before `changes`."""
+        """Return whether any server needs a change that no runtime command supports. Call before
+        `make_sync_commands`.
+        """
         return any(
             (now := known.get(replica)) is not None and not _can_change_without_reload(now, server)
             for target, servers in wanted.items()
@@ -54,14 +56,14 @@ class LiveServers:
         return self.is_held(target) and len(self.present[target]) == 1
 
     def is_held(self, target: str) -> bool:
-        server = self.present.get(target, {}).get(holding.SERVER)
+        server = self.present.get(target, {}).get(request_holding.SERVER)
         return server is not None and server.weight > 0
 
     def list_changed_targets(self, wanted: Servers) -> list[str]:
-        """Return the known targets whose servers differ from those in `wanted`. Call before `changes`."""
+        """Return the known targets whose servers differ from those in `wanted`. Call before `make_sync_commands`."""
         return [target for target, servers in wanted.items() if servers != self.present.get(target, servers)]
 
-    def changes(self, wanted: Servers, targets: Iterable[str] | None = None) -> Iterator[str]:
+    def make_sync_commands(self, wanted: Servers, targets: Iterable[str] | None = None) -> Iterator[str]:
         """Yield the commands that bring the servers of known targets to the desired state `wanted`.
 
         Changes that need a reload are skipped. If `targets` is given, only those targets are changed, and they must all
@@ -77,17 +79,17 @@ class LiveServers:
                 if known is not None and not _can_change_without_reload(known, server):
                     continue
                 if replica in present:
-                    yield from _update_commands(name, present[replica], server)
+                    yield from _make_server_update_commands(name, present[replica], server)
                 elif replica in left:
-                    yield from _update_commands(name, left.pop(replica), server)
+                    yield from _make_server_update_commands(name, left.pop(replica), server)
                     yield f"set server {name} state ready"
-                elif replica == holding.SERVER:
+                elif replica == request_holding.SERVER:
                     continue  # The backup server is added and removed with its rules, by a reload.
                 else:
-                    yield f"add server {name} {server.arguments}"
+                    yield f"add server {name} {server.server_line_arguments}"
                     yield f"enable server {name}"
                 present[replica] = server
-            for replica in sorted(present.keys() - servers.keys() - {holding.SERVER}):
+            for replica in sorted(present.keys() - servers.keys() - {request_holding.SERVER}):
                 left[replica] = present.pop(replica)
                 yield f"set server {target}/{replica} state maint"
 
@@ -98,9 +100,9 @@ class LiveServers:
                 yield target, replica, f"del server {target}/{replica}"
 
 
-def has_relays(servers: Mapping[str, Server]) -> bool:
+def has_relayed_servers(servers: Mapping[str, Server]) -> bool:
     """Return whether any of the servers is reached through a relay socket of the daemon."""
-    return any(server.address.startswith(_SOCKET) for name, server in servers.items() if name != holding.SERVER)
+    return any(server.address.startswith(_SOCKET) for name, server in servers.items() if name != request_holding.SERVER)
 
 
 def _can_change_without_reload(now: Server, server: Server) -> bool:

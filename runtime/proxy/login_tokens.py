@@ -31,7 +31,7 @@ _URL = re.compile(r"https://[a-z0-9_.-]+(:[0-9]+)?/[^?\\]*(\?.*)?")
 """Rejects backslashes in the path: browsers treat them as slashes, which could select another route."""
 
 
-class Ticket(Struct, frozen=True, kw_only=True):
+class LoginTicket(Struct, frozen=True, kw_only=True):
     """A browser's request to open `url` after login. `route_id` is `compute_route_id` of the matching route."""
 
     state: str
@@ -43,7 +43,7 @@ class Ticket(Struct, frozen=True, kw_only=True):
         return urlsplit(self.url).hostname or ""
 
 
-def derive_key(token_key: bytes) -> bytes:
+def derive_login_signing_key(token_key: bytes) -> bytes:
     """Derive the key that signs tickets, codes and sessions.
 
     HAProxy holds this key, so it must not reveal the key that signs API tokens.
@@ -70,7 +70,7 @@ def sign(key: bytes, kind: str, host: str, fields: str) -> str:
     return f"{fields}.{hmac.digest(key, f'{kind}|{host}|{fields}'.encode(), hashlib.sha256).hex().upper()}"
 
 
-def verify_ticket(text: str, *, key: bytes, now_s: float) -> Ticket:
+def verify_ticket(text: str, *, key: bytes, now_s: float) -> LoginTicket:
     """Verify and parse a ticket. Raises ValueError with the reason if it is invalid."""
     found = _TICKET.fullmatch(text)
     if found is None or not hmac.compare_digest(text, sign(key, "ticket", "", text.rpartition(".")[0])):
@@ -81,11 +81,11 @@ def verify_ticket(text: str, *, key: bytes, now_s: float) -> Ticket:
     url = base64.urlsafe_b64decode(encoded + "==").decode("latin-1")
     if not _URL.fullmatch(url) or re.search(r"[^!-~]|#", url):
         raise ValueError("expected an address as browsers send it")
-    return Ticket(state=state, route_id=route_id, url=url)
+    return LoginTicket(state=state, route_id=route_id, url=url)
 
 
 def make_return_url(
-    ticket: Ticket, user: User, *, token_id: str, expires_at_s: float, key: bytes, now_s: float, random: str
+    ticket: LoginTicket, user: User, *, token_id: str, expires_at_s: float, key: bytes, now_s: float, random: str
 ) -> str:
     """Return the ticket's URL with a login code appended.
 

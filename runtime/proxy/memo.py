@@ -28,7 +28,7 @@ class Memo:
         result: _T = known[1]
         return result
 
-    def keep(self, names: Set[str]) -> None:
+    def evict_all_except(self, names: Set[str]) -> None:
         """Evict the cached results for all names except `names`."""
         for results in self._results.values():
             for name in results.keys() - names:

@@ -19,7 +19,7 @@ import trio
 
 from runtime.proxy.config import OLD_GUARDS_S
 from runtime.proxy.haproxy import Haproxy, ProxyError
-from runtime.proxy.workers import count_streams, list_streams, read_loaded_access_rules
+from runtime.proxy.worker_queries import count_streams, list_streams, read_loaded_access_rules
 from runtime.supervision.problems import end_problem, record_problem
 
 log = structlog.get_logger()
@@ -30,7 +30,7 @@ POLL_S = 60.0
 """How often the workers' access rules are compared with the current rules."""
 
 
-def find_outdated(loaded: Set[str], current: Set[str]) -> set[str]:
+def find_outdated_targets(loaded: Set[str], current: Set[str]) -> set[str]:
     """Return the targets in `loaded` that were removed or lack an access rule of `current`.
 
     Both arguments are values of `Config.guards`.
@@ -59,7 +59,7 @@ class OldWorkers:
         """
         self._guards = guards
 
-    async def limit(self) -> None:
+    async def terminate_excess_workers(self) -> None:
         """Terminate old workers above the limit, starting with those that have the fewest open streams.
 
         Raises ProxyError, OSError.
@@ -93,7 +93,9 @@ class OldWorkers:
         now_s, found = trio.current_time(), dict[tuple[int, str], float]()
         # Once HAProxy was told to stop, its newest worker is an old one, too.
         for worker in processes.workers[bool(self._guards) :]:
-            outdated = find_outdated(await read_loaded_access_rules(self._haproxy, worker, self._folder), self._guards)
+            outdated = find_outdated_targets(
+                await read_loaded_access_rules(self._haproxy, worker, self._folder), self._guards
+            )
             streams = await list_streams(self._haproxy, worker) if outdated else {}
             for target in outdated.intersection(streams.values()):
                 since_s = found[worker, target] = self._outdated_at_s.get((worker, target), now_s)

@@ -6,7 +6,7 @@ import socket
 from collections.abc import Iterable
 from pathlib import Path
 
-from runtime.network.tcp_port import IP_FREEBIND
+from runtime.network.tcp_proxy import IP_FREEBIND
 
 _ALL = ("0.0.0.0", "::")
 _IPV6_ADDRESSES = Path("/proc/net/if_inet6")
@@ -20,7 +20,7 @@ def expand_bind_address(bind: str) -> tuple[str, ...]:
     return _ALL if has_ipv6 else _ALL[:1]
 
 
-def check_free(addresses: Iterable[str], port: int) -> None:
+def check_port_free(addresses: Iterable[str], port: int) -> None:
     """Raise OSError if the port cannot be opened exclusively, even if its current owner allows sharing."""
     for address in addresses:
         with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM) as probe:
@@ -31,7 +31,7 @@ def check_free(addresses: Iterable[str], port: int) -> None:
             probe.listen(1)
 
 
-def check_shareable(address: str, port: int) -> None:
+def check_port_shareable(address: str, port: int) -> None:
     """Raise OSError unless HAProxy can bind the port on a floating address, which it may have bound already."""
     with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM) as probe:
         for option in (socket.SO_REUSEADDR, socket.SO_REUSEPORT):

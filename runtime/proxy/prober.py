@@ -16,7 +16,7 @@ import trio
 from msgspec import Struct
 
 from runtime.proxy.config import QUIET_HEADER
-from runtime.proxy.holding import PROBE_AGENT
+from runtime.proxy.request_holding import PROBE_AGENT
 from runtime.proxy.route_health import ProbeResult
 
 TIMEOUT_S = 10.0

@@ -18,7 +18,7 @@ _TICKS_PER_REQUEST = 100
 _MASK = 2**32 - 1
 
 
-def name_stick_table(target: RouteTarget) -> str:
+def make_stick_table_name(target: RouteTarget) -> str:
     """Return the name of the backend that holds the target's stick table.
 
     The name has no colon, so request metrics do not attribute the backend to an app.
@@ -27,24 +27,24 @@ def name_stick_table(target: RouteTarget) -> str:
 
 
 def render_stick_table(limit: RateLimit) -> str:
-    return f"stick-table type ipv6 size 100k expire {math.ceil((limit.capacity + 1) * limit.interval_s)}s store gpt0"
+    return f"stick-table type ipv6 size 100k expire {math.ceil((limit.bucket_capacity + 1) * limit.token_refill_interval_s)}s store gpt0"
 
 
 def render_rate_limit_rules(target: RouteTarget, limit: RateLimit) -> Iterator[str]:
     """Yield the rate limit rules for the target's backend."""
     # HAProxy 2.6 has three counters. Basic authentication uses 0, tunnels use 1, and the cluster's login uses 2.
     counter = 0 if target.route.login_groups else 2
-    tick_us = max(1, int(limit.interval_s * 1e6 / _TICKS_PER_REQUEST))
-    cost = max(1, round(limit.interval_s * 1e6 / tick_us))
+    tick_us = max(1, int(limit.token_refill_interval_s * 1e6 / _TICKS_PER_REQUEST))
+    cost = max(1, round(limit.token_refill_interval_s * 1e6 / tick_us))
     # Traefik admits a request that is up to half an interval early.
-    most_debt = (limit.capacity - 1) * cost + cost // 2
+    most_debt = (limit.bucket_capacity - 1) * cost + cost // 2
     # Larger debts are wrapped-around times in the past. The extra second allows for clock skew between threads.
     horizon = most_debt + cost + 1_000_000 // tick_us
-    yield f"http-request track-sc{counter} src table {name_stick_table(target)}"
+    yield f"http-request track-sc{counter} src table {make_stick_table_name(target)}"
     yield f"http-request set-var(txn.tick) date(0,us),div({tick_us})"
     yield f"http-request set-var(txn.debt) sc_get_gpt0({counter}),sub(txn.tick),and({_MASK})"
     is_full = f"{{ sc_get_gpt0({counter}) eq 0 }} || {{ var(txn.debt) -m int gt {horizon} }}"
     yield f"http-request set-var(txn.debt) int(0) if {is_full}"
-    refusal = f'content-type text/plain string "Too many requests.\\n" hdr Retry-After {math.ceil(limit.interval_s)}'
+    refusal = f'content-type text/plain string "Too many requests.\\n" hdr Retry-After {math.ceil(limit.token_refill_interval_s)}'
     yield f"http-request return status 429 {refusal} if {{ var(txn.debt) -m int gt {most_debt} }}"
     yield f"http-request sc-set-gpt0({counter}) var(txn.debt),add(txn.tick),add({cost}),and({_MASK})"

@@ -13,11 +13,11 @@ import structlog
 import trio
 
 from runtime.network.dial import CONNECTION_ERRORS, Dialer, DialFailed
-from runtime.network.pump import SocketByteStream, pump
 from runtime.network.routes import Backend
+from runtime.network.stream_relay import SocketByteStream, relay_streams
 from runtime.supervision.error_boundary import catch_and_report
 from runtime.supervision.problems import record_problem
-from runtime.supervision.workers import Workers
+from runtime.supervision.workers import KeyedTaskSet
 
 log = structlog.get_logger()
 
@@ -46,7 +46,7 @@ class Relays:
         self._user = user
         self._gate = gate
         self._idle_s = idle_s
-        self._workers: Workers | None = None
+        self._workers: KeyedTaskSet | None = None
         self._listeners: dict[Path, trio.SocketListener] = {}
 
     def path(self, backend: Backend) -> Path:
@@ -66,14 +66,14 @@ class Relays:
             wanted[self.api_path] = api
         if self._gate is not None:
             wanted[self._folder / "durable"] = self._gate
-        self._workers = self._workers or Workers(nursery)
+        self._workers = self._workers or KeyedTaskSet(nursery)
         try:
             for path in wanted.keys() - self._listeners.keys():
                 self._listeners[path] = await self._listen(path)
         finally:
             self._workers.update(
                 {
-                    path: (f"relay {path.name}", partial(self._serve, listener, wanted[path], nursery))
+                    path: (f"relay {path.name}", partial(self._accept_loop, listener, wanted[path], nursery))
                     for path, listener in self._listeners.items()
                     if path in wanted
                 }
@@ -82,7 +82,7 @@ class Relays:
                 self._listeners.pop(path).socket.close()
                 path.unlink(missing_ok=True)
 
-    def forget(self) -> None:
+    def close_all_sockets(self) -> None:
         """Close all sockets after the nursery has ended, so that the next update reopens them."""
         self._workers = None
         while self._listeners:
@@ -109,7 +109,7 @@ class Relays:
         if self._user is not None:
             os.chown(path, pwd.getpwnam(self._user).pw_uid, -1)
 
-    async def _serve(self, listener: trio.SocketListener, handler: Handler, nursery: trio.Nursery) -> None:
+    async def _accept_loop(self, listener: trio.SocketListener, handler: Handler, nursery: trio.Nursery) -> None:
         while True:
             try:
                 stream = await listener.accept()
@@ -127,8 +127,8 @@ class Relays:
 
     async def _relay(self, stream: trio.SocketStream, backend: Backend) -> None:
         try:
-            async with self._dialer.dial(backend) as remote:
-                await pump(SocketByteStream(stream), remote, broken=CONNECTION_ERRORS, idle_s=self._idle_s)
+            async with self._dialer.dial_tcp(backend) as remote:
+                await relay_streams(SocketByteStream(stream), remote, broken=CONNECTION_ERRORS, idle_s=self._idle_s)
         except DialFailed as error:
             log.info("relay_failed", reason=str(error))
         except CONNECTION_ERRORS:

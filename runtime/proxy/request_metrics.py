@@ -15,10 +15,10 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from runtime.proxy import holding
-from runtime.proxy.durable import parse_target_name
+from runtime.proxy import request_holding
+from runtime.proxy.durable_responses import parse_target_name
 from runtime.proxy.haproxy import Haproxy, ProxyError
-from runtime.proxy.route_targets import parse_target_app
+from runtime.proxy.route_targets import parse_app_from_target_name
 
 STATUS_CLASSES = ("1xx", "2xx", "3xx", "4xx", "5xx")
 _BACKENDS_AND_SERVERS = 2 | 4
@@ -55,7 +55,7 @@ class RequestCounts(Struct, frozen=True, kw_only=True):
         )
 
 
-class Totals(Struct, frozen=True):
+class RequestTotals(Struct, frozen=True):
     """Request metrics accumulated since the daemon started.
 
     Attributes:
@@ -121,14 +121,14 @@ class RequestMetricsCollector:
         self._read_s = -math.inf
         self._probes: dict[str, list[int]] = {}
         """Probes not yet subtracted from the counts, by target, in the format of `RequestCounts.answers`."""
-        self.totals = Totals()
+        self.totals = RequestTotals()
 
     def record_probe(self, target: str, status: int) -> None:
         """Record that the node's own probe received `status`, so that it is not counted as a client request."""
         if 1 <= status // 100 <= len(STATUS_CLASSES):
             self._probes.setdefault(target, [0] * len(STATUS_CLASSES))[status // 100 - 1] += 1
 
-    async def read(self, *, max_age_s: float = 0.0) -> Totals:
+    async def read(self, *, max_age_s: float = 0.0) -> RequestTotals:
         """Refresh `totals`, unless they are newer than `max_age_s`, and return them.
 
         If HAProxy does not respond, the totals are unchanged. Also call this before each reload, since old workers may
@@ -149,7 +149,9 @@ class RequestMetricsCollector:
             now = {worker: rows for worker, found in answers.items() if (rows := found or known.get(worker))}
             # Requests that a proxy counted before this daemon started must not appear as recent requests.
             before, self._before = self._before, now
-            self.totals = _accumulate(self.totals, now if before is None else before, now, self._probes)
+            self.totals = _add_worker_counts_to_totals(
+                self.totals, now if before is None else before, now, self._probes
+            )
             self._read_s = trio.current_time()
             # A probe that ended before this read is either included in it or lost. A later probe may appear in the next
             # read.
@@ -161,12 +163,12 @@ class RequestMetricsCollector:
         return await trio.to_thread.run_sync(parse_stats, answer)
 
 
-def _accumulate(
-    totals: Totals,
+def _add_worker_counts_to_totals(
+    totals: RequestTotals,
     before: Mapping[int, _WorkerCounters],
     now: Mapping[int, _WorkerCounters],
     probes: Mapping[str, list[int]],
-) -> Totals:
+) -> RequestTotals:
     """Return `totals` plus the workers' counts since `before`, minus `probes`, which are consumed."""
     apps, replicas, routes = (
         dict[tuple[str, str], RequestCounts](),
@@ -177,18 +179,18 @@ def _accumulate(
         known = before.get(worker, {})
         for key, row in rows.items():
             target, replica = key
-            if (app := parse_target_app(target)) is None:
+            if (app := parse_app_from_target_name(target)) is None:
                 continue
             old = known.get(key, _ZERO_COUNTERS)
             new = _NO_REQUESTS if row == old else row.since(old)
             if replica != _BACKEND:
-                _add(replicas, totals.replicas, replica, new)
+                _add_request_counts(replicas, totals.replicas, replica, new)
             else:
                 if new is not _NO_REQUESTS and target in probes:
                     new = _subtract_probes(new, probes[target])
-                _add(apps, totals.apps, app, new)
-                _add(routes, totals.routes, parse_target_name(target), new)
-    return Totals(apps, replicas, routes)
+                _add_request_counts(apps, totals.apps, app, new)
+                _add_request_counts(routes, totals.routes, parse_target_name(target), new)
+    return RequestTotals(apps, replicas, routes)
 
 
 def _subtract_probes(requests: RequestCounts, probes: list[int]) -> RequestCounts:
@@ -201,7 +203,9 @@ def _subtract_probes(requests: RequestCounts, probes: list[int]) -> RequestCount
     return replace(requests, answers=answers, response_s=requests.response_s * sum(answers) / requests.count)
 
 
-def _add(found: dict[_Key, RequestCounts], totals: Mapping[_Key, RequestCounts], key: _Key, new: RequestCounts) -> None:
+def _add_request_counts(
+    found: dict[_Key, RequestCounts], totals: Mapping[_Key, RequestCounts], key: _Key, new: RequestCounts
+) -> None:
     """Add `new` to `found[key]`, which starts from the value in `totals`."""
     total = found.get(key) or totals.get(key, _NO_REQUESTS)
     found[key] = total if new is _NO_REQUESTS else total.plus(new)
@@ -226,8 +230,8 @@ def parse_stats(answer: str) -> _WorkerCounters | None:
             rows[key] = row
     except (ValueError, IndexError):
         return None
-    for target, _ in [key for key in rows if key[1] == holding.SERVER]:
+    for target, _ in [key for key in rows if key[1] == request_holding.SERVER]:
         # A resent request is counted again by the worker that receives it.
-        if (resent := rows.pop((target, holding.SERVER))) != _ZERO_COUNTERS and (target, _BACKEND) in rows:
+        if (resent := rows.pop((target, request_holding.SERVER))) != _ZERO_COUNTERS and (target, _BACKEND) in rows:
             rows[target, _BACKEND] = rows[target, _BACKEND].minus(resent)
     return rows

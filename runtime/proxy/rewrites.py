@@ -42,7 +42,7 @@ def render_normalisation_rules(route_path: str) -> Iterator[str]:
         yield f"http-request deny deny_status 400 unless {{ path -m reg {quote_word(_make_prefix_pattern(prefix))} }}"
 
 
-def normalise(path: str) -> str:
+def normalise_path(path: str) -> str:
     """Return `path` normalised in the same way as by the rules of `render_normalisation_rules`."""
 
     def decode(escape: re.Match[str]) -> str:
@@ -54,10 +54,10 @@ def normalise(path: str) -> str:
 
 def _make_prefix_pattern(prefix: str) -> str:
     """Return a pattern for the normalised paths that begin with the segments of `prefix`."""
-    return "^" + _ESCAPE.sub(r"(?i:\g<0>)", re.escape(normalise(prefix))) + "(/|$)"
+    return "^" + _ESCAPE.sub(r"(?i:\g<0>)", re.escape(normalise_path(prefix))) + "(/|$)"
 
 
-def write_redirects(redirects: Sequence[PatternRedirect]) -> Iterator[str]:
+def render_redirect_rules(redirects: Sequence[PatternRedirect]) -> Iterator[str]:
     """Yield the rules for `redirects`, of which the first that changes the URL applies."""
     url = "://%[var(txn.host)]%[pathq]"
     yield f"http-request set-var-fmt(txn.subject) http{url}"
@@ -68,7 +68,7 @@ def write_redirects(redirects: Sequence[PatternRedirect]) -> Iterator[str]:
         yield f"http-request redirect code {redirect.status} location %[var(txn.replaced)] unless {is_same}"
 
 
-def write_rewrites(rewrites: Sequence[PathRewrite]) -> Iterator[str]:
+def render_rewrite_rules(rewrites: Sequence[PathRewrite]) -> Iterator[str]:
     """Yield the rules that apply all `rewrites` in order."""
     yield _set_var_rule("original_path", "path")
     for rewrite in rewrites:
@@ -86,14 +86,14 @@ def _render_replace_rules(pattern: str, to: str) -> Iterator[str]:
     """Yield the rules that set `txn.replaced` to `txn.subject` with all matches replaced."""
     is_bounded = (
         f"{{ var(txn.subject) -m len le {_MAX_SUBJECT_BYTES} }} {{ var(txn.subject) -m reg"
-        f" {quote_word(_step_limit_pattern(pattern))} }}"
+        f" {quote_word(_make_backtrack_limit_regex(pattern))} }}"
     )
     yield f"http-request return status 414 unless {is_bounded}"
     replacement = GROUP_REFERENCE.sub(lambda group: f"\\{group[1] or group[2]}", to)
     yield _set_var_rule("replaced", f"var(txn.subject),regsub('(?:{pattern}){_NOT_AFTER_MATCH}','{replacement}',g)")
 
 
-def _step_limit_pattern(pattern: str) -> str:
+def _make_backtrack_limit_regex(pattern: str) -> str:
     """Return a regex that matches a text only if `pattern` can be fully evaluated on it within `_MAX_STEPS`.
 
     HAProxy treats an aborted search as no match, and one route's pattern must not stall the proxy for all other routes.

@@ -87,7 +87,7 @@ class RouteHealthTracker:
             if self._failing_since_s is None:
                 self._failing_since_s = probe.began_s
             is_lasting = probe.ended_s - self._failing_since_s >= PERSISTENT_AFTER_S
-            self._of_probes = RouteFailure(_describe_probe(probe), probe.is_slow, is_lasting)
+            self._of_probes = RouteFailure(_describe_failed_probe(probe), probe.is_slow, is_lasting)
         self._update_verdict()
 
     def record_responses(self, responses: int, errors: int, *, ends_bucket: bool) -> None:
@@ -127,7 +127,7 @@ class RouteHealthTracker:
             self.verdict = worst
 
 
-def _describe_probe(probe: ProbeResult) -> str:
+def _describe_failed_probe(probe: ProbeResult) -> str:
     if probe.is_error:
         return f"the node's own requests get the status {probe.status}"
     took_s = probe.ended_s - probe.began_s

@@ -14,15 +14,15 @@ from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.domain_page import DomainPage
 from consensus.model.http_route import MAX_TIMEOUT_S, OFF, HttpRoute
-from consensus.model.namespace import DEFAULT, short
+from consensus.model.namespace import DEFAULT, strip_namespace
 from consensus.model.service import Service, Strategy
-from consensus.queries.backups.restores import is_closed
-from consensus.queries.network.interruptions import (
+from consensus.queries.backups.restores import is_paused_by_restore
+from consensus.queries.network.app_availability import (
     Availability,
     assess_availability,
     is_stopped_or_suspended,
-    list_dependencies,
-    list_dependents,
+    list_runtime_dependencies,
+    list_runtime_dependents,
 )
 from consensus.queries.volumes.volume_groups import list_group_tasks
 from consensus.store.state import State
@@ -30,7 +30,7 @@ from runtime.network.route_table import have_serving_nodes_changed, list_apps_wi
 from runtime.network.routes import Backend, make_backend
 from runtime.network.weights import compute_weights
 from runtime.proxy.auth_servers import ResolvedAuthServer, resolve_auth_server
-from runtime.supervision.error_boundary import UnitErrorBoundary
+from runtime.supervision.error_boundary import PersistentErrorBoundary
 
 API = ""
 """The `app` value of the target that routes to this node's API."""
@@ -84,7 +84,7 @@ class RouteTarget(Struct, frozen=True, kw_only=True, dict=True):
     is_single: bool = False
 
     @cached_property
-    def may_hold(self) -> bool:
+    def may_queue_requests(self) -> bool:
         return self.app != API and not self.page.maintenance and self.route.hold_timeout_s > 0
 
     def omit_servers(self) -> RouteTarget:
@@ -95,12 +95,12 @@ class RouteTarget(Struct, frozen=True, kw_only=True, dict=True):
     def name(self) -> str:
         """The target's name in the proxy's configuration, metrics and log.
 
-        `parse_target_app` extracts the app from it.
+        `parse_app_from_target_name` extracts the app from it.
         """
         if self.app == API:
             return "api"
         key = hashlib.blake2s(repr(self.route.key).encode(), digest_size=4).hexdigest()
-        name = f"{self.namespace}:{short(self.app)}:{key}"
+        name = f"{self.namespace}:{strip_namespace(self.app)}:{key}"
         return f"{name}:{PLAIN_HTTP_SUFFIX}" if self.route.tls == OFF else name
 
 
@@ -115,7 +115,7 @@ def list_targets_changing_app(before: Collection[str], after: Collection[str]) -
     return {name for name in before if name not in after and drop_app(name) in routes}
 
 
-def parse_target_app(target: str) -> tuple[str, str] | None:
+def parse_app_from_target_name(target: str) -> tuple[str, str] | None:
     """Extract the namespace and unqualified app name from a target name; None for the proxy's own backends."""
     parts = target.split(":")
     return (parts[0], parts[1]) if len(parts) > 2 else None
@@ -143,11 +143,11 @@ def build_app_targets(state: State, app: App, before: Sequence[RouteTarget] = ()
     service = state.services.get(app.service_name)
     tasks = [task for task in state.list_app_tasks(app.name) if state.takes_traffic(task)]
     weights = (1,) * len(tasks) if service is None else compute_weights(state, service, tasks, 0)
-    targets, hold = [], _choose_hold(state, app, before)
+    targets, hold = [], _choose_hold_reason(state, app, before)
     for route in app.spec.routes:
         replicas = []
         for task, weight in zip(tasks, weights, strict=True):
-            port = _find_container_port(state.resolve_spec(task), app.spec, route)
+            port = _find_container_port(state.resolve_task_spec(task), app.spec, route)
             backend = None if port is None else make_backend(task, port)
             if backend is not None:
                 replicas.append(Replica(backend, weight))
@@ -160,7 +160,7 @@ def build_app_targets(state: State, app: App, before: Sequence[RouteTarget] = ()
                 strategy=_get_balancing_strategy(service),
                 replicas=tuple(replicas),
                 verifier=None if auth is None else resolve_auth_server(state, route, auth.server, tasks),
-                page=DomainPage(html=page.html, maintenance=True) if is_closed(state, app.spec) else page,
+                page=DomainPage(html=page.html, maintenance=True) if is_paused_by_restore(state, app.spec) else page,
                 hold=hold,
                 is_single=app.spec.max_replicas <= 1 and not app.spec.is_global,
             )
@@ -168,9 +168,9 @@ def build_app_targets(state: State, app: App, before: Sequence[RouteTarget] = ()
     return tuple(targets)
 
 
-def _choose_hold(state: State, app: App, before: Sequence[RouteTarget]) -> HoldReason:
+def _choose_hold_reason(state: State, app: App, before: Sequence[RouteTarget]) -> HoldReason:
     own = assess_availability(state, app)
-    needed = [assess_availability(state, each) for each in list_dependencies(state, app)]
+    needed = [assess_availability(state, each) for each in list_runtime_dependencies(state, app)]
     if own is Availability.SERVING:
         return HoldReason.FOR_DEPENDENCY if Availability.INTERRUPTED in needed else HoldReason.NONE
     # A replica that is still starting may fail without its dependency, too, as when a drain moves both.
@@ -220,7 +220,7 @@ def _get_balancing_strategy(service: Service | None) -> str:
     return Strategy.ROUND_ROBIN if service is None else service.load_balancing_strategy
 
 
-def _affects_verifiers(targets: Iterable[RouteTarget], apps: Set[str]) -> bool:
+def _affects_auth_servers(targets: Iterable[RouteTarget], apps: Set[str]) -> bool:
     """Return whether a change to the replicas of `apps` may affect a forward authentication server of `targets`."""
     verifiers = (target.verifier for target in targets if target.verifier is not None)
     return bool(apps) and any(each.problem or not each.apps.isdisjoint(apps) for each in verifiers)
@@ -244,7 +244,7 @@ class TargetChanges(Struct, frozen=True):
     needs_full_update: bool
 
     @property
-    def is_database_empty(self) -> bool:
+    def is_empty(self) -> bool:
         return not (self.targets or self.needs_full_update)
 
 
@@ -257,7 +257,7 @@ class TargetTable:
         self._verified: set[str] = set()
         """The apps with a route that uses forward authentication."""
         self._holding: set[str] = set()
-        self._apps = UnitErrorBoundary("app")
+        self._apps = PersistentErrorBoundary("app")
 
     @property
     def targets(self) -> tuple[RouteTarget, ...]:
@@ -279,13 +279,13 @@ class TargetTable:
         for group in filter(None, map(state.volume_groups.get, state.volume_groups.diff(before.volume_groups))):
             apps.update(task.app for task in list_group_tasks(state, group))
         for app in [app for name in apps if (app := state.apps.get(name) or before.apps.get(name))]:
-            apps.update(each.name for each in list_dependents(state, app) if each.spec.routes)
+            apps.update(each.name for each in list_runtime_dependents(state, app) if each.spec.routes)
         # A hold may also end because of a migration, a tenant or a node.
         apps |= self._holding
         tables = ("apps", "services", "network_policies", "tenants")
         if any(getattr(before, table) is not getattr(state, table) for table in tables):
             return apps | self._verified
-        return apps | {name for name in self._verified if _affects_verifiers(self._by_app[name], apps)}
+        return apps | {name for name in self._verified if _affects_auth_servers(self._by_app[name], apps)}
 
     def update(self, state: State, apps: Iterable[str]) -> TargetChanges:
         """Recompute the targets of `apps`, and return the changes."""

@@ -7,7 +7,7 @@ import trio
 
 from consensus.store.state import State
 from runtime.container_access import GatewayError
-from runtime.peers.nodes import NOTHING, Nodes, Service
+from runtime.peers.rpc import NOTHING, NodeRpc, Service
 
 log = structlog.get_logger()
 
@@ -15,7 +15,7 @@ SYNC_PROXY = Service("proxy.sync", NOTHING, bool)
 """Peer service that waits briefly for a node's proxy to apply the caller's state, and returns whether it did."""
 
 
-async def sync_proxies(nodes: Nodes, state: State) -> None:
+async def wait_for_proxies_to_sync(nodes: NodeRpc, state: State) -> None:
     """Wait until each node's proxy is up to date or has timed out. A faulty proxy never blocks the caller."""
 
     async def sync(node_id: str) -> None:
@@ -28,5 +28,5 @@ async def sync_proxies(nodes: Nodes, state: State) -> None:
 
     async with trio.open_nursery() as nursery:
         for node in state.nodes.values():
-            if node.has_live_tasks:
+            if node.tasks_count_as_alive:
                 nursery.start_soon(sync, node.id)

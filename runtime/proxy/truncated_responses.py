@@ -80,6 +80,6 @@ end)
 """
 
 
-def for_old_haproxy(*lines: str) -> tuple[str, ...]:
+def wrap_in_old_version_check(*lines: str) -> tuple[str, ...]:
     """Wrap `lines` in a condition, so that only HAProxy versions that need and can run the script read them."""
     return ".if version_before(2.7) && feature(LUA)", *lines, ".endif"

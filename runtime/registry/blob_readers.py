@@ -9,10 +9,10 @@ import msgspec
 import trio
 from msgspec import Struct
 
-from runtime.network.bulk import BulkChunks, Bytes, Steps, transfer, with_idle_timeout
+from runtime.network.bulk_transfer import BulkChunks, Bytes, Steps, run_transfer_in_threads, with_idle_timeout
 from runtime.peers.channel import PeerStreams
 from runtime.peers.errors import PeerError
-from runtime.peers.nodes import Service
+from runtime.peers.rpc import Service
 
 READ_SERVICE = "registry.read"
 SIZE_BYTES = 8
@@ -58,7 +58,7 @@ class OpenBlob(Struct, frozen=True):
     pieces: AsyncIterator[bytes]
 
 
-class LocalFile(AsyncIterator[bytes]):
+class LocalFileChunks(AsyncIterator[bytes]):
     """Iterates over an open file from `offset`. A server may instead send `file` directly from its position."""
 
     def __init__(self, file: BinaryIO, offset: int) -> None:
@@ -145,11 +145,11 @@ class RemoteBlob(BulkChunks[bytes]):
             await self.begin(self._offset)
         raise StopAsyncIteration
 
-    async def pour(self, take: Callable[[Bytes], Steps[None]]) -> None:
+    async def drain_into(self, take: Callable[[Bytes], Steps[None]]) -> None:
         """Pass each remaining chunk to `take`; see `BulkChunks`. Raises BlobUnavailable."""
         while self._offset < self._size:
             try:
-                await transfer(self._stream_steps(take))
+                await run_transfer_in_threads(self._stream_steps(take))
             except (_Silent, PeerError) as error:
                 self._problems.append(str(error))
             if self._offset < self._size:

@@ -16,12 +16,12 @@ import structlog
 import trio
 
 from runtime.container_access import GatewayError
-from runtime.network.bulk import BulkChunks, Steps, transfer, with_idle_timeout
+from runtime.network.bulk_transfer import BulkChunks, Steps, run_transfer_in_threads, with_idle_timeout
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.responses import GATEWAY_ERRORS, Response
 from runtime.registry.blob_readers import CHUNK_BYTES, PEER_IDLE_S
-from runtime.registry.blobs import Blobs, Upload
+from runtime.registry.blob_store import BlobStore, Upload
 from runtime.registry.digests import BlobError
 from runtime.registry.messages import Bytes
 
@@ -66,12 +66,12 @@ class IncomingBlob:
             first += piece
         if first:
             await self._append(first)
-            await pieces.pour(self._append_steps)
+            await pieces.drain_into(self._append_steps)
 
     async def _append(self, data: Bytes) -> None:
         if self._upload.size == 0 and len(data) >= CHUNK_BYTES:
             await self._connect_to_second_node()
-        await transfer(self._append_steps(data))
+        await run_transfer_in_threads(self._append_steps(data))
 
     def _append_steps(self, data: Bytes) -> Steps[None]:
         self._upload.write(data)
@@ -79,11 +79,11 @@ class IncomingBlob:
             try:
                 yield from with_idle_timeout(self._stream.sending(data), PEER_IDLE_S)
             except trio.TooSlowError:
-                self._abandon_copy(f"the node accepted no data for {PEER_IDLE_S:g} s")
+                self._abandon_second_node_copy(f"the node accepted no data for {PEER_IDLE_S:g} s")
             except PeerError as error:
-                self._abandon_copy(str(error))
+                self._abandon_second_node_copy(str(error))
 
-    def _abandon_copy(self, reason: str) -> None:
+    def _abandon_second_node_copy(self, reason: str) -> None:
         log.info("blob_not_copied", reason=reason)
         self._stream = None
 
@@ -93,7 +93,7 @@ class IncomingBlob:
         Waits up to PEER_IDLE_S longer for the second node. Raises BlobError or OSError.
         """
         waiting = trio.CancelScope()
-        async with _run_alongside(partial(self._commit_on_second_node, digest, waiting)):
+        async with _run_concurrently_with_block(partial(self._commit_on_second_node, digest, waiting)):
             await trio.to_thread.run_sync(self._upload.commit, digest)
             waiting.deadline = trio.current_time() + PEER_IDLE_S
 
@@ -126,7 +126,7 @@ class IncomingBlob:
                 while piece := await self._stream.receive():
                     received += piece
                 answer = msgspec.msgpack.decode(received, type=Response)
-                GATEWAY_ERRORS.check(answer.error, answer.message)
+                GATEWAY_ERRORS.raise_if_error(answer.error, answer.message)
             if waiting.cancelled_caught:
                 log.info("blob_not_copied", digest=digest, reason="the node did not respond in time")
         except failures as error:
@@ -144,7 +144,7 @@ class IncomingBlob:
 
 
 @asynccontextmanager
-async def _run_alongside(task: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
+async def _run_concurrently_with_block(task: Callable[[], Awaitable[None]]) -> AsyncIterator[None]:
     """Run `task` concurrently with the block.
 
     A BlobError or OSError in the block cancels the task, and is re-raised without an exception group.
@@ -184,17 +184,17 @@ async def write_chunks_to_upload(upload: Upload, pieces: AsyncIterator[Bytes]) -
         upload.write(data)
 
     if isinstance(pieces, BulkChunks):
-        await pieces.pour(writing)
+        await pieces.drain_into(writing)
     else:
-        await write_in_blocks(lambda data: transfer(writing(data)), pieces)
+        await write_in_blocks(lambda data: run_transfer_in_threads(writing(data)), pieces)
 
 
-async def receive_copy(blobs: Blobs, stream: PeerStream) -> None:
+async def receive_forwarded_blob(blobs: BlobStore, stream: PeerStream) -> None:
     """Store a blob that another node forwards during an upload, and respond with the result."""
     try:
         upload = await trio.to_thread.run_sync(blobs.begin)
         try:
-            digest = await transfer(_write_and_split_off_digest(upload, stream))
+            digest = await run_transfer_in_threads(_write_and_split_off_digest(upload, stream))
             await trio.to_thread.run_sync(upload.commit, digest)
         finally:
             await upload.discard()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import mmap
 
-from runtime.engine.docker_api.raw_body import SIZE_LINE_BYTES, ChunkError, parse_chunk_size
+from runtime.engine.docker_api.chunked_body import SIZE_LINE_BYTES, ChunkError, parse_chunk_size
 
 _LINE_END = 2
 
@@ -15,11 +15,11 @@ _LINE_END = 2
 class ChunkedBuffer:
     """Decodes HTTP chunked transfer coding (RFC 9112, 7.1) in place. Does no I/O.
 
-    Receive data into `room`, and then call `add` to decode it. The buffer holds the decoded data first, followed by
-    input that cannot be decoded yet.
+    Receive data into `free_space`, and then call `add` to decode it. The buffer holds the decoded data first, followed
+    by input that cannot be decoded yet.
 
     Args:
-        piece_bytes: the size of the decoded blocks that `take` returns.
+        piece_bytes: the size of the decoded blocks that `take_decoded_block` returns.
         read_bytes: additional buffer space for incoming data.
     """
 
@@ -35,8 +35,10 @@ class ChunkedBuffer:
         self.ended = False
 
     @property
-    def room(self) -> memoryview:
-        """The free space to receive data into. Accessing it invalidates the block that `take` last returned."""
+    def free_space(self) -> memoryview:
+        """The free space to receive data into. Accessing it invalidates the block that `take_decoded_block` last
+        returned.
+        """
         if self._taken:
             rest = self._end - self._taken
             self._view[:rest] = self._view[self._taken : self._end]
@@ -44,12 +46,12 @@ class ChunkedBuffer:
         return self._view[self._end :]
 
     @property
-    def rest(self) -> bytes:
+    def trailing_bytes(self) -> bytes:
         """The terminating empty chunk and any data after it. Valid only once the body has ended."""
         return bytes(self._view[self._decoded : self._end])
 
     def add(self, count: int) -> None:
-        """Decode the `count` bytes that were just received into `room`. Raises ChunkError."""
+        """Decode the `count` bytes that were just received into `free_space`. Raises ChunkError."""
         view, start, end = self._view, self._decoded, self._end + count
         while start < end and not self.ended:
             if self._left > _LINE_END:
@@ -75,10 +77,10 @@ class ChunkedBuffer:
         self._end = self._decoded + end - start
         view[self._decoded : self._end] = view[start:end]
 
-    def take(self) -> memoryview:
+    def take_decoded_block(self) -> memoryview:
         """Return the next full block of decoded data, or the remainder once the body has ended.
 
-        The result is empty if no block is complete. It is valid until `room` is accessed again.
+        The result is empty if no block is complete. It is valid until `free_space` is accessed again.
         """
         length = min(self._decoded - self._taken, self._piece_bytes)
         if length < self._piece_bytes and not self.ended:

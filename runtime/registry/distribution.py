@@ -17,9 +17,9 @@ from msgspec.structs import replace
 
 from consensus.log.errors import ConsensusError
 from runtime.registry.blob_readers import BlobUnavailable, OpenBlob
+from runtime.registry.blob_store import DiskTooFull
 from runtime.registry.blob_upload import IncomingBlob
-from runtime.registry.blobs import DiskTooFull
-from runtime.registry.content import Content, ImageRefused, NotStoredTwice
+from runtime.registry.cluster_store import Content, ImageRefused, NotStoredTwice
 from runtime.registry.digests import DIGEST, BlobError
 from runtime.registry.manifests import MAX_BYTES, parse_manifest
 from runtime.registry.messages import (
@@ -30,7 +30,7 @@ from runtime.registry.messages import (
     error_response,
     json_response,
 )
-from runtime.registry.paths import parse_repository_path
+from runtime.registry.repository_paths import parse_repository_path
 
 log = structlog.get_logger()
 
@@ -70,7 +70,7 @@ class _UploadSession:
                 self.used_at_s = trio.current_time()
 
 
-class Distribution:
+class DistributionApi:
     """Serves OCI distribution requests from `content`.
 
     Attributes:
@@ -90,11 +90,11 @@ class Distribution:
             for session_id, session in list(self._sessions.items()):
                 if session.used_at_s < idle_since_s and not session.lock.locked():
                     try:
-                        await self._end_upload(session_id)
+                        await self._discard_upload_session(session_id)
                     except OSError as error:
                         log.warning("upload_not_discarded", reason=str(error))
 
-    async def answer(self, request: RegistryRequest, caller: RegistryCaller) -> RegistryResponse:
+    async def handle_request(self, request: RegistryRequest, caller: RegistryCaller) -> RegistryResponse:
         """Handle an authenticated request. Errors are returned as error responses instead of being raised."""
         try:
             return await self._dispatch(request, caller)
@@ -131,7 +131,7 @@ class Distribution:
             case "manifests", "GET" | "HEAD":
                 return await self._handle_get_manifest(namespace, image, match["rest"], request.method)
             case "manifests", "PUT":
-                return await self._publish(namespace, image, match, request, caller)
+                return await self._handle_put_manifest(namespace, image, match, request, caller)
             case "blobs", "GET" | "HEAD":
                 return await self._handle_get_blob(namespace, match["rest"], request)
             case "blobs/uploads", "POST":
@@ -154,7 +154,7 @@ class Distribution:
         }
         return RegistryResponse(status=200, headers=headers, body=b"" if method == "HEAD" else data)
 
-    async def _publish(
+    async def _handle_put_manifest(
         self, namespace: str, image: str, match: re.Match[str], request: RegistryRequest, caller: RegistryCaller
     ) -> RegistryResponse:
         reference, data = match["rest"], bytearray()
@@ -227,7 +227,7 @@ class Distribution:
             if request.method == "GET":
                 return _in_progress_response(204, path, session_id, session.upload.size)
             if request.method == "DELETE":
-                await self._end_upload(session_id)
+                await self._discard_upload_session(session_id)
                 return _empty_response(204, {})
             given = re.match(r"\d+", request.headers.get("content-range", "").removeprefix("bytes "))
             if given is not None and int(given[0]) != session.upload.size:
@@ -239,12 +239,12 @@ class Distribution:
                 await self._content.commit(namespace, session.upload, request.query.get("digest", ""))
             except BaseException:
                 # This also runs when the client disconnects, because the API then cancels the request.
-                await self._end_upload(session_id)
+                await self._discard_upload_session(session_id)
                 raise
-            await self._end_upload(session_id)
+            await self._discard_upload_session(session_id)
             return _blob_created_response(path, request.query["digest"])
 
-    async def _end_upload(self, session_id: str) -> None:
+    async def _discard_upload_session(self, session_id: str) -> None:
         session = self._sessions.pop(session_id, None)
         if session is not None:
             await session.upload.discard()

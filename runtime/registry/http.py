@@ -15,9 +15,15 @@ import h11
 import structlog
 import trio
 
-from runtime.engine.docker_api.raw_body import ChunkError
-from runtime.network.bulk import BulkChunks, SocketWait, Steps, transfer, transfer_in_event_loop
-from runtime.registry.blob_readers import CHUNK_BYTES, LocalFile
+from runtime.engine.docker_api.chunked_body import ChunkError
+from runtime.network.bulk_transfer import (
+    BulkChunks,
+    SocketWait,
+    Steps,
+    run_transfer_in_event_loop,
+    run_transfer_in_threads,
+)
+from runtime.registry.blob_readers import CHUNK_BYTES, LocalFileChunks
 from runtime.registry.chunked_body import ChunkedBuffer
 from runtime.registry.messages import Bytes, RegistryRequest, RegistryResponse, error_response
 
@@ -63,7 +69,7 @@ class _Connection:
         with trio.fail_after(IDLE_S):
             return bytes(await self._stream.receive_some(GATHER_BYTES))
 
-    def reading(self, room: memoryview, *, in_large_body: bool) -> Steps[int]:
+    def read_into_steps(self, room: memoryview, *, in_large_body: bool) -> Steps[int]:
         """Read data that has not been passed to h11 into `room`. Return its length, or 0 at EOF."""
         while not self._held:
             yield SocketWait(
@@ -105,7 +111,7 @@ class _Connection:
         self._in_end = True
         self._feed_parser(rest)
 
-    async def refuse(self) -> None:
+    async def send_bad_request(self) -> None:
         """Respond with status 400 to input that is not HTTP."""
         await self._stream.send_all(_BAD_REQUEST)
 
@@ -131,7 +137,7 @@ class _Connection:
         """Send the rest of a file as body data, using `sendfile`."""
         position, end = file.tell(), os.fstat(file.fileno()).st_size
         self.http.send_with_data_passthrough(h11.Data(data=range(position, end)))  # type: ignore[arg-type]
-        await transfer(self._sending_file(file, position, end))
+        await run_transfer_in_threads(self._sending_file(file, position, end))
 
     def _sending_file(self, file: BinaryIO, position: int, end: int) -> Steps[None]:
         connection = self._stream.socket
@@ -166,9 +172,9 @@ class _RequestBody(BulkChunks[Bytes]):
         try:
             if self._chunks is not None:
                 await self._connection.send_continue()
-                if piece := await transfer_in_event_loop(self._decode_steps(self._chunks)):
+                if piece := await run_transfer_in_event_loop(self._decode_steps(self._chunks)):
                     return piece
-                self._connection.resume_after_chunked_body(self._chunks.rest)
+                self._connection.resume_after_chunked_body(self._chunks.trailing_bytes)
                 self._chunks = None
             event = await self._connection.receive()
         except (*_BROKEN, ChunkError) as error:
@@ -177,14 +183,14 @@ class _RequestBody(BulkChunks[Bytes]):
             return bytes(event.data)
         raise StopAsyncIteration
 
-    async def pour(self, take: Callable[[Bytes], Steps[None]]) -> None:
+    async def drain_into(self, take: Callable[[Bytes], Steps[None]]) -> None:
         """Pass each remaining block to `take`; see `BulkChunks`."""
         try:
             if self._chunks is not None and not self._chunks.ended:
                 await self._connection.send_continue()
-                await transfer(self._stream_steps(self._chunks, take))
+                await run_transfer_in_threads(self._stream_steps(self._chunks, take))
             async for piece in self:
-                await transfer(take(piece))
+                await run_transfer_in_threads(take(piece))
         except (*_BROKEN, ChunkError) as error:
             raise BodyBroken(f"the request's body was interrupted: {error}") from error
 
@@ -194,8 +200,10 @@ class _RequestBody(BulkChunks[Bytes]):
 
     def _decode_steps(self, chunks: ChunkedBuffer) -> Steps[memoryview]:
         """Return the next decoded block of a chunked body, or an empty block at its end."""
-        while not (piece := chunks.take()) and not chunks.ended:
-            count = yield from self._connection.reading(chunks.room, in_large_body=self._received >= CHUNK_BYTES)
+        while not (piece := chunks.take_decoded_block()) and not chunks.ended:
+            count = yield from self._connection.read_into_steps(
+                chunks.free_space, in_large_body=self._received >= CHUNK_BYTES
+            )
             if not count:
                 raise BodyBroken("the request's body was interrupted")
             self._received += count
@@ -211,7 +219,7 @@ async def serve_connection(stream: trio.SocketStream, handler: Handler) -> None:
     """Serve a connection's requests sequentially, until it is closed."""
     async with stream:
         try:
-            await _serve(_Connection(stream), handler)
+            await _serve_requests(_Connection(stream), handler)
         except _BROKEN:
             return
         except Exception as error:
@@ -219,12 +227,12 @@ async def serve_connection(stream: trio.SocketStream, handler: Handler) -> None:
             log.warning("registry_answer_broke_off", reason=str(error) or repr(error))
 
 
-async def _serve(connection: _Connection, handler: Handler) -> None:
+async def _serve_requests(connection: _Connection, handler: Handler) -> None:
     while True:
         try:
             request = await connection.receive()
         except h11.RemoteProtocolError:
-            await connection.refuse()
+            await connection.send_bad_request()
             return
         if not isinstance(request, h11.Request):
             return
@@ -274,10 +282,10 @@ async def _send_response(connection: _Connection, answer: RegistryResponse, is_h
                 await _send_response(connection, error_response(503, "UNAVAILABLE", str(error)), is_head)
                 return
             await connection.send(_build_response_head(answer))
-            if isinstance(pieces, LocalFile):
+            if isinstance(pieces, LocalFileChunks):
                 await connection.send_file(pieces.file)
             elif isinstance(pieces, BulkChunks):
-                await pieces.pour(connection.sending)
+                await pieces.drain_into(connection.sending)
             else:
                 async for piece in pieces:
                     await connection.send(h11.Data(data=piece))

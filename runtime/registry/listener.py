@@ -15,7 +15,7 @@ import structlog
 import trio
 
 from runtime.engine.registry_login import RegistryLogin
-from runtime.registry.distribution import Distribution
+from runtime.registry.distribution import DistributionApi
 from runtime.registry.http import serve_connection
 from runtime.registry.messages import (
     LOOPBACK_HEADER,
@@ -42,7 +42,7 @@ class RegistryListener:
         answer_user: the handler for requests with user credentials; set once the API is ready.
     """
 
-    def __init__(self, distribution: Distribution, *, bind: str, port: int) -> None:
+    def __init__(self, distribution: DistributionApi, *, bind: str, port: int) -> None:
         self._distribution = distribution
         self._host, self._port = choose_loopback_address(bind), port
         self._password = secrets.token_urlsafe(24)
@@ -84,7 +84,9 @@ class RegistryListener:
         expected = base64.b64encode(f"{_USERNAME}:{self._password}".encode()).decode()
         given = request.headers.get("authorization", "").removeprefix("Basic ")
         if secrets.compare_digest(given.encode(), expected.encode()):
-            return await self._distribution.answer(request, RegistryCaller(_allow_all, _allow_all))
+            return await self._distribution.handle_request(
+                request, RegistryCaller(_allow_any_namespace, _allow_any_namespace)
+            )
         # Engines first send a request without credentials to learn how to log in, which must work as soon as they pull.
         # An engine with credentials from the daemon's previous run must not be treated as a user guessing passwords.
         if given and _parse_username(given) != _USERNAME and self.answer_user is not None:
@@ -102,7 +104,7 @@ def _parse_username(credentials: str) -> str:
         return ""
 
 
-def _allow_all(namespace: str) -> bool:
+def _allow_any_namespace(namespace: str) -> bool:
     return True
 
 

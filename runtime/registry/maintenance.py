@@ -15,10 +15,10 @@ from consensus.log.errors import ConsensusError
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.container_access import GatewayError
-from runtime.registry import garbage_collection
-from runtime.registry.blobs import GRACE_PERIOD_S, DiskTooFull
-from runtime.registry.content import Content
-from runtime.registry.garbage_collection import COPIES, REPLACED_RETENTION_S, PendingCopy
+from runtime.registry import maintenance_plan
+from runtime.registry.blob_store import GRACE_PERIOD_S, DiskTooFull
+from runtime.registry.cluster_store import Content
+from runtime.registry.maintenance_plan import COPIES, REPLACED_RETENTION_S, UnderReplicatedImage
 from runtime.supervision.problems import record_problem
 
 log = structlog.get_logger()
@@ -68,7 +68,7 @@ class RegistryMaintenance:
             except (ConsensusError, GatewayError, OSError) as error:
                 log.info("registry_upkeep_failed", part=part.__name__.strip("_"), reason=str(error))
 
-    async def hand_over(self) -> None:
+    async def hand_over_images(self) -> None:
         """Copy this node's images to other nodes before it leaves the cluster.
 
         Retries for up to HAND_OVER_TIMEOUT_S, until every image that is complete here is also on another node. Images
@@ -77,7 +77,7 @@ class RegistryMaintenance:
         end_s = trio.current_time() + HAND_OVER_TIMEOUT_S
         while True:
             try:
-                await self._copy(garbage_collection.plan_handover(self._fsm.state, self._node_id))
+                await self._copy_images(maintenance_plan.plan_copies_before_node_leaves(self._fsm.state, self._node_id))
                 if not await self._has_images_to_hand_over():
                     return
             except (ConsensusError, OSError) as error:
@@ -93,21 +93,21 @@ class RegistryMaintenance:
             return False
         return any(
             stored.issuperset(version.blobs)
-            for _, version in garbage_collection.list_images_only_on_node(state, self._node_id)
+            for _, version in maintenance_plan.list_images_only_on_node(state, self._node_id)
         )
 
     async def _forget(self) -> None:
         """Delete unused images from the cluster state, if this node is responsible for that."""
         state, now_s, steps = self._fsm.state, clock.expiry_s(self._now_s()), clock.get_steps()
         if not (
-            garbage_collection.is_garbage_collector(state, self._node_id)
-            and garbage_collection.may_have_unused_images(state, now_s, steps)
+            maintenance_plan.is_garbage_collector(state, self._node_id)
+            and maintenance_plan.may_have_unused_images(state, now_s, steps)
         ):
             return
         images = list(state.cluster_images.values())
 
         def find() -> dict[str, list[str]]:
-            return garbage_collection.find_unused_images(
+            return maintenance_plan.find_unused_images(
                 images, list_used_digests(state, {row.namespace for row in images}), now_s, steps
             )
 
@@ -120,17 +120,17 @@ class RegistryMaintenance:
         state, now_s = self._fsm.state, self._now_s()
         waiting = {key: at_s for key, at_s in self._refused_at_s.items() if now_s - at_s < RETRY_COPY_S}
         copies = await trio.to_thread.run_sync(
-            lambda: list(garbage_collection.plan_copies(state, self._node_id, now_s))
+            lambda: list(maintenance_plan.plan_image_replication(state, self._node_id, now_s))
         )
-        refused = await self._copy(copy for copy in copies if _backoff_key(copy) not in waiting)
+        refused = await self._copy_images(copy for copy in copies if _backoff_key(copy) not in waiting)
         self._refused_at_s = {**waiting, **{_backoff_key(copy): now_s for copy in refused}}
 
-    async def _copy(self, copies: Iterable[PendingCopy]) -> list[PendingCopy]:
+    async def _copy_images(self, copies: Iterable[UnderReplicatedImage]) -> list[UnderReplicatedImage]:
         """Copy each image to as many targets as it needs, and return the images that remain under-replicated.
 
         A full node or a lost blob does not affect the other copies. Raises ConsensusError.
         """
-        refused, reasons = list[PendingCopy](), dict[str, str]()
+        refused, reasons = list[UnderReplicatedImage](), dict[str, str]()
         for copy in copies:
             holders = copy.holders
             # Nodes that refused an image are probably full.
@@ -142,7 +142,7 @@ class RegistryMaintenance:
                     continue
                 log.info("image_copied", image=copy.image, digest=copy.digest, target=target)
                 holders = sorted((*holders, target))
-                await self._report_holders([Holders(copy.image, copy.digest, holders)])
+                await self._report_image_holders([Holders(copy.image, copy.digest, holders)])
                 if len(holders) >= COPIES:
                     break
             if len(holders) < min(COPIES, len(copy.holders) + len(copy.targets)):
@@ -154,13 +154,13 @@ class RegistryMaintenance:
                 record_problem("images_not_copied", causes, again_s=RETRY_COPY_S)
         return refused
 
-    async def _report_holders(self, holders: list[Holders]) -> None:
+    async def _report_image_holders(self, holders: list[Holders]) -> None:
         await self._proposer.propose(ReportImageHolders(holders=holders))
 
     async def _list_stored_digests(self) -> set[str]:
         """Return the digests of the blobs on this node."""
         blobs = self._content.blobs
-        return {digest for digest, _ in await trio.to_thread.run_sync(lambda: list(blobs.all()))}
+        return {digest for digest, _ in await trio.to_thread.run_sync(lambda: list(blobs.list_blobs()))}
 
     async def _look_at_disk(self) -> None:
         """Re-fetch blobs that this node has lost, and correct the cluster's record of which images it holds."""
@@ -168,14 +168,12 @@ class RegistryMaintenance:
             return
         stored, state = await self._list_stored_digests(), self._fsm.state
         found = await trio.to_thread.run_sync(
-            lambda: list(garbage_collection.plan_orphan_adoption(state, self._node_id, stored))
+            lambda: list(maintenance_plan.plan_orphan_adoption(state, self._node_id, stored))
         )
         if found:
             log.info("images_found_again", count=len(found))
-            await self._report_holders(found)
-        missing = (
-            await trio.to_thread.run_sync(garbage_collection.list_blobs_held_by_node, state, self._node_id) - stored
-        )
+            await self._report_image_holders(found)
+        missing = await trio.to_thread.run_sync(maintenance_plan.list_blobs_held_by_node, state, self._node_id) - stored
         if missing:
             log.warning("blobs_missing", count=len(missing))
             try:
@@ -183,17 +181,17 @@ class RegistryMaintenance:
             except GatewayError:
                 stored, state = await self._list_stored_digests(), self._fsm.state
                 # Images pushed since the first disk scan may have arrived after the second one.
-                gone = garbage_collection.plan_stale_holder_removal(state, self._node_id, stored)
+                gone = maintenance_plan.plan_stale_holder_removal(state, self._node_id, stored)
                 if corrected := [each for each in gone if each.digest in missing]:
-                    await self._report_holders(corrected)
+                    await self._report_image_holders(corrected)
                 raise
 
     async def _collect_in_time(self) -> None:
         if self._now_s() - self._collected_at_s >= COLLECT_INTERVAL_S:
             self._collected_at_s = self._now_s()
-            await self.collect()
+            await self.remove_unneeded_blobs()
 
-    async def collect(self) -> None:
+    async def remove_unneeded_blobs(self) -> None:
         """Remove the blobs that no image on this node needs. Raises OSError."""
         blobs, now_s = self._content.blobs, self._now_s()
         before_s = now_s - GRACE_PERIOD_S
@@ -204,11 +202,11 @@ class RegistryMaintenance:
             before_s = now_s - min(GRACE_PERIOD_S, REPLACED_RETENTION_S)
         old = [
             digest
-            for digest, kept_at_s in await trio.to_thread.run_sync(lambda: list(blobs.all()))
+            for digest, kept_at_s in await trio.to_thread.run_sync(lambda: list(blobs.list_blobs()))
             if kept_at_s + clock.get_steps().delay_s(kept_at_s) < before_s
         ]
         # Read the state only now, so that images pushed in the meantime are included.
-        needed = await trio.to_thread.run_sync(garbage_collection.blobs_to_keep, self._fsm.state, self._node_id)
+        needed = await trio.to_thread.run_sync(maintenance_plan.blobs_to_keep, self._fsm.state, self._node_id)
         unneeded = set(old) - needed
         if unneeded:
             log.info("blobs_removed", count=len(unneeded))
@@ -216,6 +214,6 @@ class RegistryMaintenance:
         await trio.to_thread.run_sync(blobs.remove_uploads, before_s)
 
 
-def _backoff_key(copy: PendingCopy) -> tuple[str, ...]:
+def _backoff_key(copy: UnderReplicatedImage) -> tuple[str, ...]:
     """Return the backoff key for a copy. It includes the targets, so a newly joined node is tried immediately."""
     return (copy.image, copy.digest, *copy.targets)

@@ -59,7 +59,7 @@ class Manifest(Struct, frozen=True, rename="camel"):
         return [*([] if self.config is None else [self.config]), *layers, *others]
 
     @property
-    def inner(self) -> list[Descriptor]:
+    def child_manifests(self) -> list[Descriptor]:
         """The child manifests that must be uploaded before this manifest."""
         return [part for part in self.manifests if part.media_type in _MANIFESTS]
 

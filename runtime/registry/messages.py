@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct, field
 
-from consensus.model.origin import Origin
+from consensus.model.request_origin import Origin
 
 TOKEN_USER = "_token"
 """The user name under which a token is sent as the password, since Docker supports no other way. No real user can have

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from consensus.model.image_scan import ImageScan, Vulnerability
+from consensus.model.image_scan import ImageScan, PackageVulnerability
 from runtime.container_access import GatewayError
 
 
@@ -15,7 +15,7 @@ class ScanReport(Struct, frozen=True, kw_only=True):
     """
 
     scan: ImageScan
-    vulnerabilities: list[Vulnerability]
+    vulnerabilities: list[PackageVulnerability]
     warnings: list[str]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 from msgspec import Struct, field
 
-from consensus.model.image_scan import Severity, Vulnerability
+from consensus.model.image_scan import PackageVulnerability, Severity
 
 
 class Report(Struct, frozen=True):
@@ -14,7 +14,7 @@ class Report(Struct, frozen=True):
     `system` is the distribution, such as ``debian 12.1``, or "". `packages` is the number of recognised packages.
     """
 
-    vulnerabilities: list[Vulnerability]
+    vulnerabilities: list[PackageVulnerability]
     system: str
     packages: int
 
@@ -61,8 +61,8 @@ def parse_trivy_report(text: bytes) -> Report:
     return Report(found, f"{system.family} {system.name}".strip(), sum(len(one.packages) for one in report.results))
 
 
-def _convert_vulnerability(one: _Vulnerability) -> Vulnerability:
-    return Vulnerability(
+def _convert_vulnerability(one: _Vulnerability) -> PackageVulnerability:
+    return PackageVulnerability(
         id=one.id,
         title=one.title or one.id,
         description=one.description,

@@ -11,9 +11,9 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus.log.features import get_introducing_level
+from consensus.log.feature_levels import get_introducing_level
 from consensus.model.app import App
-from consensus.model.image import digest_in
+from consensus.model.image import get_digest_from_reference
 from consensus.model.image_scan import ImageScan, scan_key
 from consensus.model.job import Job
 from consensus.model.node import NodeStatus
@@ -21,9 +21,9 @@ from consensus.queries.apps.image_policy import list_images
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.container_access import GatewayError
-from runtime.scanning.database import VulnerabilityDatabase
 from runtime.scanning.messages import ScannerMissing, ScanRequest
-from runtime.scanning.node import NodeScans
+from runtime.scanning.node_scanner import NodeImageScanner
+from runtime.scanning.trivy_databases import VulnerabilityDatabase
 
 log = structlog.get_logger()
 
@@ -42,7 +42,7 @@ class RunningImage(Struct, frozen=True):
     here: bool
 
 
-def running_images(state: State, node_id: str) -> dict[str, RunningImage]:
+def map_app_and_job_images(state: State, node_id: str) -> dict[str, RunningImage]:
     """Return the images of all apps and jobs, keyed by `scan_key`.
 
     This is slow with thousands of apps, so run it in a thread.
@@ -71,7 +71,7 @@ def find_images_due_for_scan(
     for key, running in sorted(images.items()):
         scan = state.image_scans.get(key)
         if scan is None:
-            if running.here or (digest_in(running.image) and waited_s(key) >= TAKEOVER_AFTER_S):
+            if running.here or (get_digest_from_reference(running.image) and waited_s(key) >= TAKEOVER_AFTER_S):
                 yield running
         elif scan.data_updated_at_s < data_updated_at_s and (
             scan.node_id == node_id or _is_scanner_unreachable(state, scan)
@@ -87,7 +87,7 @@ def _is_scanner_unreachable(state: State, scan: ImageScan) -> bool:
 class RunningImageScanner:
     def __init__(
         self,
-        scans: NodeScans,
+        scans: NodeImageScanner,
         database: VulnerabilityDatabase,
         fsm: StateMachine,
         *,
@@ -107,22 +107,22 @@ class RunningImageScanner:
         while True:
             await trio.sleep(INTERVAL_S)
             try:
-                await self.check_once()
+                await self.scan_due_images()
             except ScannerMissing as error:
                 log.debug("running_images_not_scanned", reason=str(error))
 
-    async def check_once(self) -> None:
+    async def scan_due_images(self) -> None:
         """Scan the images that are due, one at a time. Raises ScannerMissing."""
-        if self._fsm.state.feature_level < get_introducing_level(ImageScan) or self._scans.obstacle:
+        if self._fsm.state.feature_level < get_introducing_level(ImageScan) or self._scans.cannot_scan_reason:
             return
         state, now_s = self._fsm.state, trio.current_time()
-        images = await trio.to_thread.run_sync(running_images, state, self._node_id)
+        images = await trio.to_thread.run_sync(map_app_and_job_images, state, self._node_id)
         if not images:
             return
         self._unscanned_since_s = {
             key: self._unscanned_since_s.get(key, now_s) for key in images if key not in state.image_scans
         }
-        data_updated_at_s = await self._database.ensure()
+        data_updated_at_s = await self._database.ensure_up_to_date()
         for running in find_images_due_for_scan(
             state,
             images,

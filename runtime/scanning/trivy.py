@@ -17,10 +17,10 @@ from typing import IO, Any
 import trio
 
 from runtime import oom_scores
-from runtime.scanning.cache import TRIVY_CWD, DatabaseKind, open_cache, remove_caches
-from runtime.scanning.confinement import Confinement, get_nobody_ids, make_offline_sandbox, make_unprivileged_sandbox
-from runtime.scanning.log import extract_fatal_error, find_unidentified_archives
 from runtime.scanning.messages import ImageNotScanned, ScannerMissing
+from runtime.scanning.sandbox import SandboxSettings, get_nobody_ids, make_offline_sandbox, make_unprivileged_sandbox
+from runtime.scanning.trivy_cache_dir import TRIVY_CWD, DatabaseKind, create_temp_cache_dir, remove_leftover_caches
+from runtime.scanning.trivy_log import extract_fatal_error, find_unidentified_java_archives
 
 MEMORY_LIMIT_KB = 8 * 1024 * 1024
 """Address space limit. Trivy memory-maps its 1 GiB database, and holds the package files of one layer."""
@@ -47,7 +47,7 @@ class Trivy:
     def __init__(self, program: str | None, folder: Path) -> None:
         self.folder = folder
         self._program = program
-        self._offline: Confinement | None = None
+        self._offline: SandboxSettings | None = None
 
     @property
     def warning(self) -> str:
@@ -66,18 +66,18 @@ class Trivy:
             raise ScannerMissing(_INSTALL_HINT)
         return os.path.abspath(path)
 
-    async def clean(self) -> None:
+    async def remove_leftover_files(self) -> None:
         """Delete temporary files left by scans that a daemon crash interrupted."""
 
         def remove() -> None:
-            remove_caches(self.folder)
+            remove_leftover_caches(self.folder)
             for place in self.folder.glob(f"{_WORK_DIR_PREFIX}*"):
                 shutil.rmtree(place, ignore_errors=True)
 
         await trio.to_thread.run_sync(remove)
 
     @asynccontextmanager
-    async def work_directory(self) -> AsyncIterator[Path]:
+    async def open_work_directory(self) -> AsyncIterator[Path]:
         """Yield a temporary directory on the node's disk that only Trivy and the daemon can read."""
 
         def make() -> Path:
@@ -112,13 +112,15 @@ class Trivy:
         packages, unidentified = await read(java=False)
         return await read(java=True) if unidentified and with_java else (packages, unidentified)
 
-    async def match(self, place: Path, packages: bytes, *, timeout_s: float) -> bytes:
+    async def find_vulnerabilities(self, place: Path, packages: bytes, *, timeout_s: float) -> bytes:
         """Return Trivy's JSON vulnerability report for `packages`. Raises ScannerMissing or ImageNotScanned."""
         await trio.Path(place / "packages.json").write_bytes(packages)
         arguments = ("sbom", "packages.json", "--scanners", "vuln", "--format", "json", "--list-all-pkgs")
         return await self._run_offline_report(place, (*arguments, "--quiet", "--offline-scan"), timeout_s=timeout_s)
 
-    async def download(self, place: Path, kind: DatabaseKind, repository: str | None, *, timeout_s: float) -> None:
+    async def download_database(
+        self, place: Path, kind: DatabaseKind, repository: str | None, *, timeout_s: float
+    ) -> None:
         """Download a database to its folder in `place`. Raises ScannerMissing, ImageNotScanned."""
         where = () if repository is None else (f"--{kind.name}-repository", repository)
         environment = {name: os.environ[name] for name in (*_PROXIES, *map(str.lower, _PROXIES)) if name in os.environ}
@@ -136,7 +138,7 @@ class Trivy:
     ) -> bytes:
         if self._offline is None or self._offline.problem:
             self._offline = await make_offline_sandbox()
-        async with open_cache(self.folder, with_java=java) as cache:
+        async with create_temp_cache_dir(self.folder, with_java=java) as cache:
             whole = ("--cache-dir", str(cache), *arguments, *_NO_UPDATES, "--output", "report")
             await self._run(place, whole, self._offline, {}, log, timeout_s=timeout_s)
         return await trio.Path(place / "report").read_bytes()
@@ -145,7 +147,7 @@ class Trivy:
         self,
         place: Path,
         arguments: Sequence[str],
-        confinement: Confinement,
+        confinement: SandboxSettings,
         more: dict[str, str],
         log: IO[bytes] | None,
         *,
@@ -188,4 +190,4 @@ def _read_log_tail(log: IO[bytes]) -> str:
 
 def _read_unidentified_archives(log: IO[bytes]) -> list[str]:
     log.seek(0)
-    return find_unidentified_archives(line.decode(errors="replace") for line in log)
+    return find_unidentified_java_archives(line.decode(errors="replace") for line in log)

@@ -54,7 +54,7 @@ def catch_and_report(unit: str) -> Iterator[None]:
         report_error(unit, error)
 
 
-def collect(kind: str, names: Iterable[str], make: Callable[[str], Iterable[T]]) -> list[T]:
+def collect_skipping_failures(kind: str, names: Iterable[str], make: Callable[[str], Iterable[T]]) -> list[T]:
     """Return all items that `make` yields for `names`. If it raises for a name, report that and skip its items.
 
     `kind` says what the names are, such as ``app``.
@@ -122,7 +122,7 @@ def collect_failed_units() -> Iterator[set[str]]:
         current_component.reset(token)
 
 
-class UnitErrorBoundary:
+class PersistentErrorBoundary:
     """An error boundary for work that runs only when its object changes. Errors stay visible until it succeeds.
 
     Attributes:

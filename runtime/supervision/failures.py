@@ -36,7 +36,7 @@ class _FailureRecord(Struct):
     until_s: float
 
 
-class Failures:
+class FailureTracker:
     """Logs and tracks the unexpected errors of all components.
 
     Attributes:
@@ -49,10 +49,10 @@ class Failures:
         self._token = trio.lowlevel.current_trio_token()
         self.counts: Counter[str] = Counter()
 
-    def make_component_sink(self, part: str) -> ComponentFailures:
+    def make_component_sink(self, part: str) -> ComponentFailureSink:
         """Return the sink through which a component reports its errors."""
         self.counts[part] += 0
-        return ComponentFailures(self, part, self._token)
+        return ComponentFailureSink(self, part, self._token)
 
     def list_current(self) -> dict[str, list[Failure]]:
         """Return the current failures by component, sorted by component and unit name."""
@@ -84,7 +84,7 @@ class Failures:
         if self._entries.pop((part, unit), None) is not None:
             self._changed.set()
 
-    def release(self, part: str) -> None:
+    def let_persistent_errors_expire(self, part: str) -> None:
         """Let a component's persistent errors expire.
 
         After a restart, the component does not know which errors it should clear.
@@ -101,10 +101,10 @@ class Failures:
             self.clear(part, unit)
 
 
-class ComponentFailures:
+class ComponentFailureSink:
     """The `FailureSink` of one component. It is thread-safe, because it does the recording in the event loop."""
 
-    def __init__(self, failures: Failures, part: str, token: trio.lowlevel.TrioToken) -> None:
+    def __init__(self, failures: FailureTracker, part: str, token: trio.lowlevel.TrioToken) -> None:
         self._failures = failures
         self._part = part
         self._token = token

@@ -70,14 +70,14 @@ class _ProblemRecord(Struct):
     until_s: float = math.inf
 
 
-class Problems:
+class ProblemTracker:
     """The current problems of one daemon. Times are on trio's clock."""
 
     def __init__(self) -> None:
         self._entries: dict[tuple[str, str], _ProblemRecord] = {}
         self._has_entries = trio.Event()
 
-    def note(self, event: str, subject: str, reason: str, again_s: float) -> None:
+    def record_failed_attempt(self, event: str, subject: str, reason: str, again_s: float) -> None:
         now_s, entry = trio.current_time(), self._entries.get((event, subject))
         if entry is None or entry.until_s <= now_s:
             entry = self._entries[event, subject] = _ProblemRecord(now_s)
@@ -86,10 +86,10 @@ class Problems:
             entry.lasting_at_s = entry.since_s + PERSISTENT_AFTER_S
         self._has_entries.set()
 
-    def end(self, event: str, subject: str) -> None:
+    def clear_problem(self, event: str, subject: str) -> None:
         self._entries.pop((event, subject), None)
 
-    def list_lasting(self) -> dict[str, list[str]]:
+    def list_persistent(self) -> dict[str, list[str]]:
         """Return the reasons of the persistent problems by event name, each prefixed with its subject."""
         now_s, lasting = trio.current_time(), dict[str, list[str]]()
         self._entries = {key: entry for key, entry in self._entries.items() if entry.until_s > now_s}
@@ -105,7 +105,7 @@ class Problems:
             await self._has_entries.wait()
 
 
-current_problems: ContextVar[Problems | None] = ContextVar("current_problems", default=None)
+current_problems: ContextVar[ProblemTracker | None] = ContextVar("current_problems", default=None)
 
 
 def record_problem(event: str, reason: str, *, subject: str = "", again_s: float = 0.0) -> None:
@@ -116,10 +116,10 @@ def record_problem(event: str, reason: str, *, subject: str = "", again_s: float
             called.
     """
     if (problems := current_problems.get()) is not None:
-        problems.note(event, subject, reason, again_s)
+        problems.record_failed_attempt(event, subject, reason, again_s)
 
 
 def end_problem(event: str, *, subject: str = "") -> None:
     """Record a success, so that the next failure counts as the first."""
     if (problems := current_problems.get()) is not None:
-        problems.end(event, subject)
+        problems.clear_problem(event, subject)

@@ -36,14 +36,14 @@ async def run_with_restarts(unit: str, run: Callable[[], Awaitable[object]]) -> 
             has_failed = True
             if trio.current_time() - started_s > LAST_PAUSE_S:
                 pauses.reset()
-            await trio.sleep(pauses.next_s())
+            await trio.sleep(pauses.next_delay_s())
     except trio.Cancelled:
         if has_failed and (part := current_component.get()) is not None:
             part.clear(unit)
         raise
 
 
-class StartSignal(trio.TaskStatus[Any]):
+class ReusableTaskStatus(trio.TaskStatus[Any]):
     """A `task_status` that calls a function. Unlike the one from `Nursery.start`, every attempt can reuse it."""
 
     def __init__(self, on_start: Callable[[], None]) -> None:

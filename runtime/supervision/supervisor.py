@@ -9,8 +9,8 @@ import trio
 from msgspec import Struct
 
 from runtime.supervision.error_boundary import current_component
-from runtime.supervision.failures import Failures
-from runtime.supervision.restarts import StartSignal, run_with_restarts
+from runtime.supervision.failures import FailureTracker
+from runtime.supervision.restarts import ReusableTaskStatus, run_with_restarts
 
 
 class Component(Struct, frozen=True):
@@ -33,7 +33,7 @@ class Component(Struct, frozen=True):
 class Supervisor:
     """Runs components in `nursery`, and records their errors in `failures`. `safe_mode` skips the optional ones."""
 
-    def __init__(self, nursery: trio.Nursery, failures: Failures, *, safe_mode: bool = False) -> None:
+    def __init__(self, nursery: trio.Nursery, failures: FailureTracker, *, safe_mode: bool = False) -> None:
         self._nursery = nursery
         self._failures = failures
         self._safe_mode = safe_mode
@@ -55,7 +55,7 @@ class Supervisor:
             except Exception:
                 # The component's next run does not know which persistent errors this run recorded, so let them expire.
                 # `run_with_restarts` records this error and restarts the component.
-                self._failures.release(part.name)
+                self._failures.let_persistent_errors_expire(part.name)
                 raise
             finally:
                 started.set()
@@ -64,7 +64,7 @@ class Supervisor:
 
     async def _run(self, part: Component, started: trio.Event) -> None:
         if "task_status" in signature(part.run).parameters:
-            await part.run(task_status=StartSignal(started.set))
+            await part.run(task_status=ReusableTaskStatus(started.set))
         else:
             started.set()
             await part.run()

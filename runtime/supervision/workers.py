@@ -13,7 +13,7 @@ Key = TypeVar("Key", bound=Hashable)
 Work = Callable[[], Awaitable[None]]
 
 
-class Workers:
+class KeyedTaskSet:
     """A set of tasks in `nursery`, one for each key.
 
     After an unexpected error, the failure is reported and the task is restarted. A task that returns is finished: it

@@ -11,17 +11,22 @@ from msgspec import Struct
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings, ReplicaFact, Ulimit
-from consensus.model.container_values import device, normalize_capability, parse_security_option, sysctl_scope
-from consensus.model.devices import Holding, is_cdi_name
+from consensus.model.container_value_parsers import (
+    get_sysctl_namespace,
+    normalize_capability,
+    parse_device,
+    parse_security_option,
+)
+from consensus.model.devices import DeviceAllocation, is_cdi_name
 from consensus.model.image import pinned
-from consensus.model.namespace import short
-from consensus.model.quantity import memory_bytes
+from consensus.model.namespace import strip_namespace
 from consensus.model.side_container import SideContainer
+from consensus.model.sizes_and_durations import memory_bytes
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from runtime import labels
-from runtime.databases.settings import MARKER_DIRECTORY
+from runtime.databases.config_files import MARKER_DIRECTORY
 from runtime.engine.base import (
     CONTAINER_MODE_PREFIX,
     ContainerPort,
@@ -33,9 +38,9 @@ from runtime.engine.base import (
     PortProtocol,
 )
 from runtime.engine.errors import InvalidSpec
-from runtime.health.inferred_ports import list_image_ports
+from runtime.health.inferred_ports import list_awaited_image_ports
 from runtime.network.overlay.attachment import NetworkAttachment
-from runtime.volumes.mounting.mounts import container_mounts
+from runtime.volumes.mounting.engine_mounts import build_engine_mounts
 
 _REFERENCE = re.compile(r"\$\(([A-Za-z_][A-Za-z0-9_]*)\)")
 _NO_SEARCH, _EDNS0 = ".", "edns0"
@@ -67,7 +72,7 @@ class ReplicaSettings(Struct, frozen=True, kw_only=True):
     find_volume: Callable[[str], Volume | None] = lambda name: None
     engine_names: Mapping[str, str] = {}
     service_links: Mapping[str, str] = {}
-    holding: Holding | None = None
+    holding: DeviceAllocation | None = None
     hostname: str | None = None
 
 
@@ -91,23 +96,23 @@ def container_spec(
     facts = {**replica.service_links, **_resolve_env_fields(replica, container)}
     command, args = resolve_command_and_args(container)
     is_replica = container is spec and not task.run
-    image_ports = list_image_ports(image, command, args) if image is not None and is_replica else ()
+    image_ports = list_awaited_image_ports(image, command, args) if image is not None and is_replica else ()
     resources = container.resources
     name = labels.container_name(task.id)
     own = ContainerSpec(
         name=name if container is spec else f"{name}.{container.name}",
         image=pinned(container.image, container.image_digest),
-        command=_expand_words(command, facts),
-        args=_expand_words(args, facts),
+        command=_expand_references_in_args(command, facts),
+        args=_expand_references_in_args(args, facts),
         env={
             **_make_job_env(task),
             **facts,
-            **{name: _expand_references(text, facts) for name, text in container.env.items()},
+            **{name: _expand_variable_references(text, facts) for name, text in container.env.items()},
         },
         labels={
             # Users must not set this label, because the node reads the file that it names.
             **{name: text for name, text in spec.labels.items() if name != labels.SECRET_VARIABLES},
-            **labels.own_labels(replica.cluster_id, replica.node_id),
+            **labels.make_node_ownership_labels(replica.cluster_id, replica.node_id),
             labels.APP: task.app,
             labels.TASK: task.id,
             **({} if check is None else {labels.IMAGE_CHECK: msgspec.json.encode(check).decode()}),
@@ -118,7 +123,7 @@ def container_spec(
         memory_bytes=resources.memory_bytes or None,
         memory_limit_bytes=resources.memory_limit_bytes,
         pids_limit=container.pids_limit,
-        mounts=container_mounts(
+        mounts=build_engine_mounts(
             container,
             labels.get_parent_task_id(task.id),
             find_volume=replica.find_volume,
@@ -126,7 +131,9 @@ def container_spec(
             name="" if container is spec else container.name,
         ),
         sysctls={
-            name: value for name, value in spec.sysctls.items() if not (joins and sysctl_scope(name) == "network")
+            name: value
+            for name, value in spec.sysctls.items()
+            if not (joins and get_sysctl_namespace(name) == "network")
         },
         pid=spec.pid,
         ipc=spec.ipc,
@@ -138,7 +145,7 @@ def container_spec(
         cap_drop=tuple(map(normalize_capability, container.cap_drop)),
         privileged=container.privileged,
         security_opt=tuple("=".join(parse_security_option(text)) for text in container.security_opt),
-        devices=tuple(device(text) for text in container.devices if not is_cdi_name(text)),
+        devices=tuple(parse_device(text) for text in container.devices if not is_cdi_name(text)),
         cdi_devices=_find_cdi_devices(replica, container),
         ulimits={
             name: value if isinstance(value, Ulimit) else Ulimit(value, value)
@@ -218,7 +225,7 @@ def _add_network_settings(container: ContainerSpec, replica: ReplicaSettings) ->
         dns_search=search,
         dns_opt=options,
         extra_hosts=spec.extra_hosts,
-        hostname=spec.hostname or spec.stable_name(replica.task.slot) or replica.hostname,
+        hostname=spec.hostname or spec.get_stable_hostname(replica.task.slot) or replica.hostname,
     )
 
 
@@ -241,11 +248,11 @@ def _make_job_env(task: Task) -> dict[str, str]:
     return {"HIVEMIND_RUN": task.run, "HIVEMIND_RUN_INDEX": str(task.slot - 1)} if task.run else {}
 
 
-def _expand_words(words: tuple[str, ...] | None, facts: Mapping[str, str]) -> tuple[str, ...] | None:
-    return None if words is None else tuple(_expand_references(word, facts) for word in words)
+def _expand_references_in_args(words: tuple[str, ...] | None, facts: Mapping[str, str]) -> tuple[str, ...] | None:
+    return None if words is None else tuple(_expand_variable_references(word, facts) for word in words)
 
 
-def _expand_references(text: str, facts: Mapping[str, str]) -> str:
+def _expand_variable_references(text: str, facts: Mapping[str, str]) -> str:
     """Expand ``$(NAME)`` references in `text` from `facts`. Unknown names stay, because a shell may execute them."""
     return _REFERENCE.sub(lambda match: facts.get(match[1], match[0]), text) if facts else text
 
@@ -261,8 +268,8 @@ def _resolve_env_fields(replica: ReplicaSettings, container: ContainerSettings) 
     address = replica.node_address if spec.network_mode == "host" else replica.address
     facts: dict[ReplicaFact, str | None] = {
         "id": task.id,
-        "name": spec.stable_name(task.slot) or task.name,
-        "app": short(spec.name),
+        "name": spec.get_stable_hostname(task.slot) or task.name,
+        "app": strip_namespace(spec.name),
         "namespace": spec.namespace,
         "slot": str(task.slot),
         "address": address,

@@ -16,20 +16,20 @@ class Fences:
     `task_id` may identify any container of a replica, and `spec` is the replica's spec.
     """
 
-    def needs_holder(self, spec: AppSpec) -> bool:
+    def needs_pause_container(self, spec: AppSpec) -> bool:
         """Return whether the replica's network namespace must exist before its containers start."""
         return False
 
-    def starting(self, task_id: str, engine_id: str, spec: AppSpec) -> AbstractAsyncContextManager[object]:
+    def guard_container_start(self, task_id: str, engine_id: str, spec: AppSpec) -> AbstractAsyncContextManager[object]:
         """Return a context manager to hold while starting a container.
 
         Entering it may raise `NetworkNotReady` or `EngineError`.
         """
         return nullcontext()
 
-    async def before_stop(self, task_id: str) -> None:
+    async def wait_until_stop_allowed(self, task_id: str) -> None:
         """Wait until the container may be stopped or removed."""
 
-    def was_closed(self, task_id: str, since_s: float) -> bool:
+    def may_have_dropped_packets(self, task_id: str, since_s: float) -> bool:
         """Return whether the replica's fence may have dropped packets since `since_s`, on trio's clock."""
         return False

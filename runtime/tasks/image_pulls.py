@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster_image import tagged
-from consensus.model.image import digest_in, pinned, repository, tag_for_digest
+from consensus.model.image import get_digest_from_reference, make_local_tag_for_digest, pinned, repository
 from runtime.engine.base import Engine, ImageRef, PullPolicy, PullProgress
 from runtime.engine.errors import (
     EngineError,
@@ -29,7 +29,7 @@ from runtime.engine.errors import (
     LoginUnavailable,
     RegistryRefused,
 )
-from runtime.engine.registry_login import NoLogins, RegistryLogin, RegistryLogins, refusal
+from runtime.engine.registry_login import NoLogins, RegistryLogin, RegistryLogins, format_access_denied
 from runtime.tasks.temporary_image_tags import TemporaryImageTags
 
 Listener = Callable[[PullProgress], None]
@@ -72,11 +72,11 @@ def list_image_requests(spec: AppSpec) -> list[ImageRequest]:
 
 
 class ImageRetention(Protocol):
-    """Decides which images stay on the node and who may use them; see `runtime.images.cleaner`."""
+    """Decides which images stay on the node and who may use them; see `runtime.images.garbage_collector`."""
 
     async def record_pull(self, image: ImageRef, namespace: str, name: str, *, login: bool) -> None: ...
     def must_ask(self, image: ImageRef, namespace: str, name: str) -> bool: ...
-    async def ensure_free_space(self) -> bool: ...
+    async def free_space_after_failed_pull(self) -> bool: ...
 
 
 class PullSource(Struct, frozen=True):
@@ -86,8 +86,8 @@ class PullSource(Struct, frozen=True):
     login: RegistryLogin
 
 
-class ImageSource(Protocol):
-    """Looks up images in the cluster's own registry; see `runtime.registry.source`."""
+class ClusterRegistryLookup(Protocol):
+    """Looks up images in the cluster's own registry; see `runtime.registry.pull_source`."""
 
     def name(self, image: str, namespace: str) -> str | None: ...
     def find(self, image: str, namespace: str) -> PullSource | None: ...
@@ -104,7 +104,7 @@ class ImageBackups(Protocol):
 
     def is_restoring(self, namespace: str) -> bool: ...
 
-    def advise(self, namespace: str) -> str:
+    def advise_on_missing_image(self, namespace: str) -> str:
         """Return advice on how a restore can proceed without an image, or "" if no restore is blocking a deploy."""
 
 
@@ -137,7 +137,7 @@ class _SharedPull:
         self.result: ImageRef | EngineError | None = None
 
 
-class ImagePulls:
+class ImagePuller:
     """Deduplicates image pulls, and runs at most `parallel_pulls` at once.
 
     If the caller that performs a shared pull is cancelled, the next waiting caller takes over.
@@ -154,7 +154,7 @@ class ImagePulls:
         engine: Engine,
         logins: RegistryLogins | None = None,
         keeper: ImageRetention | None = None,
-        source: ImageSource | None = None,
+        source: ClusterRegistryLookup | None = None,
         *,
         parallel_pulls: int,
         lent_names: TemporaryImageTags | None = None,
@@ -167,7 +167,7 @@ class ImagePulls:
         self._refusals: dict[_PullKey, _RejectedLogin] = {}
         self._resolved: dict[str, ImageRef] = {}
         self._fetched: set[str] = set()
-        """The tags from `tag_for_digest` that stand in for digest references on this engine."""
+        """The tags from `make_local_tag_for_digest` that stand in for digest references on this engine."""
         self.fetch: Callable[[str, str, str], Awaitable[bool]] | None = None
         self.backups: ImageBackups | None = None
         self._loads: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()
@@ -182,7 +182,11 @@ class ImagePulls:
         """Return the name under which this node's engine knows `image` for `namespace`."""
         if self._source is not None and (held := self._source.name(image, namespace)):
             image = held
-        return tag_for_digest(image) if self._fetched and tag_for_digest(image) in self._fetched else image
+        return (
+            make_local_tag_for_digest(image)
+            if self._fetched and make_local_tag_for_digest(image) in self._fetched
+            else image
+        )
 
     @property
     def under_way(self) -> dict[str, PullProgress]:
@@ -219,10 +223,10 @@ class ImagePulls:
         self, backups: ImageBackups, request: ImageRequest, notify: Listener, failure: EngineError
     ) -> ImageRef:
         """Load the image from a backup, after all other sources have failed with `failure`."""
-        is_pinned = bool(digest_in(request.image))
+        is_pinned = bool(get_digest_from_reference(request.image))
         if not is_pinned and request.policy == "always" and not backups.is_restoring(request.namespace):
             raise failure
-        name, problem = tag_for_digest(request.image) if is_pinned else tagged(request.image), ""
+        name, problem = make_local_tag_for_digest(request.image) if is_pinned else tagged(request.image), ""
         async with self._loads.setdefault(name, trio.Lock()):
             present = None
             with suppress(ImageNotFound):
@@ -240,7 +244,7 @@ class ImagePulls:
                     await self._keeper.record_pull(image, request.namespace, name, login=is_private)
                 self._fetched.update([name] if is_pinned else ())
                 return image
-        if not (advice := backups.advise(request.namespace)) and not problem:
+        if not (advice := backups.advise_on_missing_image(request.namespace)) and not problem:
             raise failure
         cause, has_advice, _ = str(failure).partition(_RESOLVE_TAG_HINT)
         raise type(failure)(f"{cause}{problem}{f'; {advice}' if advice else has_advice}") from failure
@@ -276,7 +280,7 @@ class ImagePulls:
 
         `failure`, if set, is the reason why the registry cannot be used.
         """
-        key = _PullKey(_canonical_name(request.image), request.policy, platform=request.platform)
+        key = _PullKey(_canonical_image_name(request.image), request.policy, platform=request.platform)
         key = replace(key, namespace=request.namespace) if login is None else replace(key, login=login.source)
         refused = None if request.by_user else self._refusals.get(key)
         if refused is not None and refused.login == login and trio.current_time() < refused.until_s:
@@ -286,7 +290,7 @@ class ImagePulls:
         while True:
             pull = self._pulls.get(key)
             if pull is None:
-                return await self._lead(key, request, login, on_progress, failure)
+                return await self._run_shared_pull(key, request, login, on_progress, failure)
             pull.listeners.append(on_progress)
             try:
                 await pull.done.wait()
@@ -298,7 +302,7 @@ class ImagePulls:
             if pull.result is not None:
                 raise copy.copy(pull.result) from pull.result
 
-    async def _lead(
+    async def _run_shared_pull(
         self,
         key: _PullKey,
         request: ImageRequest,
@@ -318,7 +322,7 @@ class ImagePulls:
             # Peers ask with the policy `never`. Two nodes that fetch from each other must not wait for a free slot.
             async with nullcontext() if request.policy == "never" else self._limiter:
                 if failure is None:
-                    pull.result = await self._pull_or_fetch(key, request, login, notify)
+                    pull.result = await self._pull_or_fetch_from_peer(key, request, login, notify)
                 else:
                     pull.result = await self._get_local_or_from_peer(request, login, notify, failure)
             self._resolved[request.image] = pull.result
@@ -335,10 +339,10 @@ class ImagePulls:
         current = {key: known for key, known in self._refusals.items() if known.until_s > now_s}
         self._refusals = {**current, key: refusal}
 
-    async def _pull_or_fetch(
+    async def _pull_or_fetch_from_peer(
         self, key: _PullKey, request: ImageRequest, login: RegistryLogin | None, notify: Listener
     ) -> ImageRef:
-        name = tag_for_digest(request.image)
+        name = make_local_tag_for_digest(request.image)
         if name in self._fetched and request.policy == "missing" and not (request.by_user or request.platform):
             # Otherwise each container would wait for the timeout of a registry that is still down.
             with suppress(ImageNotFound):
@@ -359,13 +363,17 @@ class ImagePulls:
 
     def _may_fetch_from_peer(self, request: ImageRequest, failure: EngineError) -> bool:
         """Return whether another node could supply the image. That requires a digest, since tags can differ by node."""
-        return self.fetch is not None and bool(digest_in(request.image)) and _may_use_fallback_source(request, failure)
+        return (
+            self.fetch is not None
+            and bool(get_digest_from_reference(request.image))
+            and _may_use_fallback_source(request, failure)
+        )
 
     async def _get_local_or_from_peer(
         self, request: ImageRequest, login: RegistryLogin | None, notify: Listener, failure: EngineError
     ) -> ImageRef:
         """Get the image from this node or a peer after the registry failed. Re-raise `failure` if no node has it."""
-        name = tag_for_digest(request.image)
+        name = make_local_tag_for_digest(request.image)
         with suppress(ImageNotFound):
             image = await self._pull(replace(request, policy="never"), None, notify)
             self._fetched.discard(name)
@@ -400,7 +408,7 @@ class ImagePulls:
                     request = replace(request, policy="always")
                     image = await self._pull_freeing_space(request, login, notify)
         except RegistryRefused as error:
-            raise RegistryRefused(refusal(request.image, request.namespace, login, str(error))) from error
+            raise RegistryRefused(format_access_denied(request.image, request.namespace, login, str(error))) from error
         if keeper is not None and (image.pulled or request.policy == "always"):
             await keeper.record_pull(image, request.namespace, request.image, login=login is not None)
         return image
@@ -422,7 +430,11 @@ class ImagePulls:
             try:
                 return await ensure()
             except ImagePullFailed as error:
-                if _DISK_FULL not in str(error) or self._keeper is None or not await self._keeper.ensure_free_space():
+                if (
+                    _DISK_FULL not in str(error)
+                    or self._keeper is None
+                    or not await self._keeper.free_space_after_failed_pull()
+                ):
                     raise
             return await ensure()
 
@@ -436,7 +448,7 @@ def _may_use_fallback_source(request: ImageRequest, failure: EngineError) -> boo
     return not (is_local or request.by_user or request.platform)
 
 
-def _canonical_name(image: str) -> str:
+def _canonical_image_name(image: str) -> str:
     """Return a canonical name for the image: its repository and digest, if the digest is known."""
-    digest = digest_in(image)
+    digest = get_digest_from_reference(image)
     return pinned(repository(image), digest) if digest else image

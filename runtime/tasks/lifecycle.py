@@ -14,60 +14,60 @@ from typing import Any, assert_never
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.findings import Findings
-from consensus.model.restart import RestartPolicy
+from consensus.model.container_findings import Findings
+from consensus.model.restart_policy import RestartPolicy
 from consensus.model.service import ServiceCheck
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from runtime.engine.base import ContainerState
-from runtime.health.aggregation import Verdict, make_initial_verdict
-from runtime.health.plan import Checks
-from runtime.logs.former_container import FormerContainer
-from runtime.tasks import status as task_status
+from runtime.health.aggregation import HealthVerdict, make_initial_verdict
+from runtime.health.probe_plan import ContainerChecks
+from runtime.logs.removed_container import FormerContainer
+from runtime.tasks import status_transitions as task_status
 from runtime.tasks.container_exit import describe_exit, ran_s
-from runtime.tasks.effects import (
-    Cancel,
-    Create,
+from runtime.tasks.health_check_planning import ProbeTracker, plan_container_checks, plan_pre_stop_hook
+from runtime.tasks.health_observations import HealthObservations
+from runtime.tasks.lifecycle_effects import (
+    CancelOperation,
+    CreateContainer,
     Effect,
     EnsureImage,
     Forget,
-    Inspect,
+    InspectContainer,
     Operation,
-    RecordFailure,
+    RecordHealthFailure,
     Remove,
     ReportRemoved,
     ReportStatus,
     RetryAt,
-    Start,
-    Stop,
+    StartContainer,
+    StopContainer,
 )
-from runtime.tasks.former_container import identify_former_container
-from runtime.tasks.inputs import (
+from runtime.tasks.lifecycle_inputs import (
     AllowedActions,
-    Cancelled,
     ContainerEvent,
     ContainerListed,
     EngineReachable,
     EngineUnreachable,
-    Failed,
-    Fenced,
+    FenceStateChanged,
+    FileTransferChanged,
     HealthProbed,
     Input,
-    ListenersChecked,
-    LoginsChanged,
+    ListeningPortsChecked,
+    OperationCancelled,
+    OperationFailed,
     OperationProgressed,
+    OperationSucceeded,
     PortsProbed,
     ProcessExited,
-    Succeeded,
+    RegistryCredentialsChanged,
     TaskAssigned,
+    TaskUnassigned,
     TimerFired,
-    TransferChanged,
-    Unassigned,
 )
-from runtime.tasks.observations import HealthObservations
-from runtime.tasks.pauses import TaskDelays
-from runtime.tasks.probing import ProbeTracker, plan_container_checks, plan_pre_stop_hook
+from runtime.tasks.orphaned_container import identify_former_container
 from runtime.tasks.restart_grace import RestartGrace, has_docker_style_check
-from runtime.tasks.restarts import STEADY_AFTER_S, RestartTracker
+from runtime.tasks.restart_policy import STEADY_AFTER_S, RestartTracker
+from runtime.tasks.task_delays import TaskDelays
 
 _ALIVE = ("running", "paused", "restarting")
 
@@ -110,9 +110,9 @@ class TaskLifecycle:
         self._cancelling = False
         self._probes = ProbeTracker()
         # The cached checks, with the container state and spec that they were derived from.
-        self._checks: tuple[ContainerState, AppSpec, Checks | None] | None = None
+        self._checks: tuple[ContainerState, AppSpec, ContainerChecks | None] | None = None
         # The results of the container's checks, and the messages of its services' checks.
-        self._verdict = Verdict(Health.UNKNOWN)
+        self._verdict = HealthVerdict(Health.UNKNOWN)
         self._service_messages: dict[str, str] = {}
         self._observations = HealthObservations()
         self._grace = RestartGrace()
@@ -138,18 +138,18 @@ class TaskLifecycle:
         While the cluster has no leader, starts are normally permitted. But a task that must never run twice at once
         waits for a leader, because the cluster may have moved it to another node.
         """
-        once = self._runs_once or self._has_mirrors or (self._spec is not None and self._spec.keep_lost)
+        once = self._is_job_task or self._has_mirrors or (self._spec is not None and self._spec.keep_lost)
         return self._permitted.start and (self._permitted.remove or not once)
 
     @property
-    def _runs_once(self) -> bool:
+    def _is_job_task(self) -> bool:
         """Whether the task belongs to a job run, and so is never restarted."""
         return self._task is not None and bool(self._task.run)
 
     def handle(self, item: Input, now_s: float) -> list[Effect]:
         """Apply one input, and return the effects to perform, in order. `now_s` may come from any monotonic clock."""
         self._effects = []
-        self._apply(item, now_s)
+        self._apply_input(item, now_s)
         self._plan_next_step(now_s)
         if self.status != self._reported and self._task is not None and self._permitted.start:
             self._reported = self.status
@@ -159,7 +159,7 @@ class TaskLifecycle:
             )
         return self._effects
 
-    def salvage(self, message: str) -> list[Effect]:
+    def recover_effects(self, message: str) -> list[Effect]:
         """After `handle` has raised, return the effects that it had produced, plus a status report with `message`.
 
         The caller must perform these effects, because the lifecycle waits for the result of any operation that it has
@@ -174,11 +174,11 @@ class TaskLifecycle:
 
     # -- knowledge
 
-    def _apply(self, item: Input, now_s: float) -> None:
+    def _apply_input(self, item: Input, now_s: float) -> None:
         match item:
             case TaskAssigned():
                 self._on_task_assigned(item)
-            case Unassigned():
+            case TaskUnassigned():
                 if self.wanted:
                     self._pauses.until_s = now_s
                 self._task = None
@@ -191,16 +191,16 @@ class TaskLifecycle:
             case EngineReachable():
                 if self._engine_away:
                     self._engine_away = False
-                    self._pauses.retry_now()
-            case LoginsChanged():
+                    self._pauses.cancel_retry_backoff()
+            case RegistryCredentialsChanged():
                 if self.status.state is TaskState.FAILED and self.container is None and not self._image_ready:
-                    self._pauses.retry_now()
-            case TransferChanged():
-                self._pauses.retry_now()
-            case Fenced(is_closed):
+                    self._pauses.cancel_retry_backoff()
+            case FileTransferChanged():
+                self._pauses.cancel_retry_backoff()
+            case FenceStateChanged(is_closed):
                 self._observations.is_fenced = is_closed
                 if not is_closed:
-                    self._pauses.retry_now()
+                    self._pauses.cancel_retry_backoff()
             case ProcessExited():
                 if self.wanted and self._resumes_after_interruption and self.status.state is TaskState.RUNNING:
                     self._mark_interrupted()
@@ -208,29 +208,31 @@ class TaskLifecycle:
                 if self._operation is None:
                     self.container, self._listed, self._stale = container, True, False
             case ContainerEvent():
-                self._on_event(item)
-            case Succeeded() if self._is_outstanding(item.number):
+                self._on_engine_event(item)
+            case OperationSucceeded() if self._is_current_operation(item.number):
                 self._on_operation_succeeded(item)
-            case Failed() if self._is_outstanding(item.number):
+            case OperationFailed() if self._is_current_operation(item.number):
                 self._on_operation_failed(item, now_s)
-            case Cancelled() if self._is_outstanding(item.number):
+            case OperationCancelled() if self._is_current_operation(item.number):
                 self._operation = None
-            case OperationProgressed() if self._is_outstanding(item.number) and self.status.state < TaskState.RUNNING:
+            case OperationProgressed() if (
+                self._is_current_operation(item.number) and self.status.state < TaskState.RUNNING
+            ):
                 self._awaited = item if item.waits_for is not None else None
                 self._set_message(item.message, item.findings)
             case HealthProbed() if item.restart_count == self.status.restart_count:
                 if self.status.state is TaskState.RUNNING:
                     self._on_health_probed(item, now_s)
             case PortsProbed() if item.restart_count == self.status.restart_count:
-                self._observations.on_ports_probed(Verdict(item.health, item.message, item.findings))
+                self._observations.on_ports_probed(HealthVerdict(item.health, item.message, item.findings))
                 if self.status.state is TaskState.RUNNING and not task_status.is_interrupted(self.status):
                     self._update_status(health=self._compute_health(now_s).health)
-            case ListenersChecked(result):
+            case ListeningPortsChecked(result):
                 self.status = self._observations.on_listeners_checked(self.status, result)
             case (
-                Succeeded()
-                | Failed()
-                | Cancelled()
+                OperationSucceeded()
+                | OperationFailed()
+                | OperationCancelled()
                 | OperationProgressed()
                 | HealthProbed()
                 | PortsProbed()
@@ -240,7 +242,7 @@ class TaskLifecycle:
             case _:
                 assert_never(item)
 
-    def _is_outstanding(self, number: int) -> bool:
+    def _is_current_operation(self, number: int) -> bool:
         return self._operation is not None and self._operation.number == number
 
     def _on_task_assigned(self, desired: TaskAssigned) -> None:
@@ -250,7 +252,7 @@ class TaskLifecycle:
         # when the daemon stopped is applied after its restart.
         if self._task is None or not self._permitted.start or not self.status.follows(task.status):
             self.status = self._reported = task.status
-            self._verdict = self._observations.adopt(task.status)
+            self._verdict = self._observations.resume_from_reported_status(task.status)
         if self._task is not None and self._task.desired_state is not task.desired_state:
             self._pauses.until_s = 0.0
             if task.wanted:
@@ -264,7 +266,7 @@ class TaskLifecycle:
         self._observations.reports_listening, self._must_complete = desired.reports_listening, desired.must_complete
         self._observations.expected = desired.expected_ports
         if self._restarts is None:
-            self._restarts = RestartTracker(RestartPolicy(policy="no") if self._runs_once else desired.spec.restart)
+            self._restarts = RestartTracker(RestartPolicy(policy="no") if self._is_job_task else desired.spec.restart)
 
     def _on_health_probed(self, verdict: HealthProbed, now_s: float) -> None:
         served = self.status.serves
@@ -275,25 +277,30 @@ class TaskLifecycle:
             results = {**self.status.health_by_service, verdict.service: verdict.health}
             self._update_status(service_health=task_status.pack_service_health(results))
             return
-        self._verdict = Verdict(verdict.health, verdict.message, verdict.findings)
+        self._verdict = HealthVerdict(verdict.health, verdict.message, verdict.findings)
         spec = self._spec
-        if spec is not None and self.container is not None and self._restarts_enabled and not self._is_migration:
-            self._verdict = self._grace.annotate(self._verdict, spec, self.container)
+        if spec is not None and self.container is not None and self._restarts_enabled and not self._is_one_shot_task:
+            self._verdict = self._grace.append_grace_explanation(self._verdict, spec, self.container)
         self._update_status(health=self._compute_health(now_s).health)
-        if served and self._must_stop and spec is not None and (spec.pre_stop or spec.readiness_check) is not None:
+        if (
+            served
+            and self._must_stop_as_unhealthy
+            and spec is not None
+            and (spec.pre_stop or spec.readiness_check) is not None
+        ):
             # The container can still serve requests, so first let the replica leave its service's endpoints.
             self._effects.append(RetryAt(self._pauses.delay_restart(now_s + spec.drain_timeout_s)))
 
-    def _compute_health(self, now_s: float) -> Verdict:
+    def _compute_health(self, now_s: float) -> HealthVerdict:
         """Return the running container's health, combining its checks with the other observations."""
         if self._checks is None:
             return self._verdict
         container, _, checks = self._checks
-        return self._observations.combine(self._verdict, checks, container, now_s)
+        return self._observations.compute_reported_health(self._verdict, checks, container, now_s)
 
-    def _on_event(self, event: ContainerEvent) -> None:
+    def _on_engine_event(self, event: ContainerEvent) -> None:
         known = self.container
-        if known is None or known.engine_id != event.engine_id or isinstance(self._operation, Stop | Remove):
+        if known is None or known.engine_id != event.engine_id or isinstance(self._operation, StopContainer | Remove):
             return
         if event.action == "destroy" and self._operation is None:
             self.container = None
@@ -303,32 +310,32 @@ class TaskLifecycle:
         elif event.action in ("die", "destroy", "pause", "unpause"):
             self._stale = True
 
-    def _on_operation_succeeded(self, item: Succeeded) -> None:
+    def _on_operation_succeeded(self, item: OperationSucceeded) -> None:
         operation, self._operation = self._operation, None
         if isinstance(operation, EnsureImage):
             self._image_ready = True
             self._update_status(image_id=item.image_id, image_architecture="")
-        elif isinstance(operation, Stop) and self.container is not None:
+        elif isinstance(operation, StopContainer) and self.container is not None:
             self.container = replace(self.container, status="exited")
             # If the container will be restarted, its exit code is needed.
             self._stale = self.wanted
         else:
             self.container = item.container
 
-    def _on_operation_failed(self, item: Failed, now_s: float) -> None:
+    def _on_operation_failed(self, item: OperationFailed, now_s: float) -> None:
         operation, self._operation = self._operation, None
         if item.container_gone:
             self.container = None
-            if isinstance(operation, Inspect | Stop | Remove):
+            if isinstance(operation, InspectContainer | StopContainer | Remove):
                 return
-        if isinstance(operation, Inspect):
+        if isinstance(operation, InspectContainer):
             self._stale = True
-        self._image_ready = self._image_ready and not isinstance(operation, Create)
-        if item.not_now or not self.wanted or not isinstance(operation, EnsureImage | Create | Start):
+        self._image_ready = self._image_ready and not isinstance(operation, CreateContainer)
+        if item.not_now or not self.wanted or not isinstance(operation, EnsureImage | CreateContainer | StartContainer):
             self._set_message(item.message, item.findings)
             self._effects.append(RetryAt(self._pauses.delay_retry(now_s)))
             return
-        self._end_run(TaskState.FAILED, item.message, item.findings)
+        self._mark_container_run_ended(TaskState.FAILED, item.message, item.findings)
         self._update_status(image_architecture=item.image_architecture)
         if item.unready or isinstance(operation, EnsureImage):
             # As after a failed pull, nothing has run yet, so the restart policy does not matter.
@@ -355,12 +362,12 @@ class TaskLifecycle:
         if self._operation is not None:
             if isinstance(self._operation, EnsureImage) and not self.wanted and not self._cancelling:
                 self._cancelling = True
-                self._effects.append(Cancel(self._operation.number))
+                self._effects.append(CancelOperation(self._operation.number))
         elif self._listed and not self._engine_away:
             if self._stale and self.container is not None:
-                if self._pauses.over(now_s):
+                if self._pauses.has_delay_elapsed(now_s):
                     self._stale = False
-                    self._begin(Inspect(self._next_operation_number(), self.container.engine_id))
+                    self._begin_operation(InspectContainer(self._next_operation_number(), self.container.engine_id))
             elif self.wanted:
                 self._step_toward_running(now_s)
             else:
@@ -369,12 +376,12 @@ class TaskLifecycle:
     def _step_toward_running(self, now_s: float) -> None:
         container, state = self.container, self.status.state
         # A local state that has not caught up can contain old tasks, whose containers were removed with their apps.
-        if (self._runs_once and state.terminal) or (container is None and not self._permitted.start):
+        if (self._is_job_task and state.terminal) or (container is None and not self._permitted.start):
             return
         if container is not None and container.status in _ALIVE:
-            self._on_running(container, now_s)
-            if self._may_start and self._must_stop and self._pauses.over(now_s):
-                self._stop(container)
+            self._on_container_running(container, now_s)
+            if self._may_start and self._must_stop_as_unhealthy and self._pauses.has_delay_elapsed(now_s):
+                self._begin_container_stop(container)
         elif (
             container is not None
             and container.interrupted
@@ -382,17 +389,19 @@ class TaskLifecycle:
             and self._resumes_after_interruption
         ):
             self._mark_interrupted()
-            if self._may_start and self._pauses.over(now_s):
-                self._start(container)
-        elif state is TaskState.RUNNING or task_status.is_unseen_exit(self.status, container, once=self._runs_once):
+            if self._may_start and self._pauses.has_delay_elapsed(now_s):
+                self._begin_container_start(container)
+        elif state is TaskState.RUNNING or task_status.exited_before_seen_running(
+            self.status, container, once=self._is_job_task
+        ):
             self._on_container_exited(container, now_s)
-        elif self._may_start and self._pauses.over(now_s) and not self.status.final:
+        elif self._may_start and self._pauses.has_delay_elapsed(now_s) and not self.status.final:
             self._pull_create_or_start(container)
 
     @property
     def _restarts_enabled(self) -> bool:
         """Whether the restart policy allows restarts."""
-        return self._restarts is not None and self._restarts.enabled()
+        return self._restarts is not None and self._restarts.policy_allows_restarts()
 
     @property
     def _resumes_after_interruption(self) -> bool:
@@ -401,23 +410,23 @@ class TaskLifecycle:
         The restart policy covers only programs that exit on their own. If the node stayed down, the cluster would
         replace the replica whatever the policy. So the replica is also restarted when the node comes back.
         """
-        return self._task is not None and not self._runs_once
+        return self._task is not None and not self._is_job_task
 
     def _mark_interrupted(self) -> None:
         self._stop_probes()
-        self.status = task_status.interrupted(self.status)
+        self.status = task_status.mark_interrupted(self.status)
 
     @property
-    def _must_stop(self) -> bool:
+    def _must_stop_as_unhealthy(self) -> bool:
         """Whether the container is unhealthy and must be stopped, so that it can be restarted.
 
         After a failed `post_start` it is stopped even if it will not be restarted.
         """
         is_due = self.status.health is Health.UNHEALTHY and not self._grace.is_active
-        return is_due and ((self._restarts_enabled and not self._is_migration) or self._failed_post_start)
+        return is_due and ((self._restarts_enabled and not self._is_one_shot_task) or self._failed_post_start)
 
     @property
-    def _is_migration(self) -> bool:
+    def _is_one_shot_task(self) -> bool:
         """Whether the task is a one-off, such as a migration, for which only the exit code counts.
 
         Its health check is ignored, because a migration often inherits the check that its image defines for the server.
@@ -428,9 +437,11 @@ class TaskLifecycle:
     def _failed_post_start(self) -> bool:
         return self._verdict.awaits_post_start
 
-    def _start(self, container: ContainerState) -> None:
+    def _begin_container_start(self, container: ContainerState) -> None:
         assert self._spec is not None
-        self._begin(Start(self._next_operation_number(), container.engine_id, self.task_id, self._spec))
+        self._begin_operation(
+            StartContainer(self._next_operation_number(), container.engine_id, self.task_id, self._spec)
+        )
 
     def _pull_create_or_start(self, container: ContainerState | None) -> None:
         assert self._task is not None
@@ -438,36 +449,38 @@ class TaskLifecycle:
         if container is None and not self._image_ready:
             # After a failed pull, the status stays FAILED, with the reason, until a pull succeeds.
             if self.status.state < TaskState.PREPARING:
-                self.status = task_status.entered(self.status, TaskState.PREPARING)
+                self.status = task_status.enter_state(self.status, TaskState.PREPARING)
             spec = self._spec
-            self._begin(EnsureImage(self._next_operation_number(), spec.pinned_image, spec.pull_policy, spec.namespace))
+            self._begin_operation(
+                EnsureImage(self._next_operation_number(), spec.pinned_image, spec.pull_policy, spec.namespace)
+            )
             return
-        self.status = task_status.entered(self.status, TaskState.STARTING)
+        self.status = task_status.enter_state(self.status, TaskState.STARTING)
         if container is None:
-            self._begin(Create(self._next_operation_number(), self._task, self._spec))
+            self._begin_operation(CreateContainer(self._next_operation_number(), self._task, self._spec))
         elif container.status == "dead":
-            self._begin(Remove(self._next_operation_number(), container.engine_id))
+            self._begin_operation(Remove(self._next_operation_number(), container.engine_id))
         else:
             self._update_status(engine_id=container.engine_id)
-            self._start(container)
+            self._begin_container_start(container)
 
-    def _on_running(self, container: ContainerState, now_s: float) -> None:
+    def _on_container_running(self, container: ContainerState, now_s: float) -> None:
         assert self._spec is not None
         if self._checks is None or self._checks[0] is not container or self._checks[1] is not self._spec:
             self._checks = container, self._spec, plan_container_checks(self._spec, container)
         checks = self._checks[2]
-        if task_status.is_new_start(self.status, container):
+        if task_status.has_container_started_since(self.status, container):
             self._verdict, self._service_messages, self._grace = make_initial_verdict(checks), {}, RestartGrace()
             service_health = dict.fromkeys(self._service_checks, Health.STARTING)
-            self.status = task_status.started(self.status, container, self._verdict.health, service_health)
+            self.status = task_status.mark_started(self.status, container, self._verdict.health, service_health)
             self._effects += self._observations.on_start(self.status.unexpected_restarts, now_s)
         elif self._service_checks.keys() != (known := self.status.health_by_service).keys():
             # A service check was added or removed. The task serves until a new check finds it unhealthy.
             results = {name: known.get(name, Health.HEALTHY) for name in self._service_checks}
             self._update_status(service_health=task_status.pack_service_health(results))
         run = self.status.restart_count
-        self._effects += self._observations.follow(self._verdict, checks, container, run)
-        self._effects += self._observations.plan_listener_check(self.status, self._spec, checks, container)
+        self._effects += self._observations.plan_required_port_probes(self._verdict, checks, container, run)
+        self._effects += self._observations.plan_listening_ports_monitor(self.status, self._spec, checks, container)
         verdict = self._compute_health(now_s)
         if self._restarts_enabled:
             self._effects += self._grace.update(self._verdict, self._spec, container, now_s)
@@ -482,15 +495,15 @@ class TaskLifecycle:
             ip6_address=container.address6,
             port_map=dict(container.port_map),
         )
-        self._effects += self._probes.follow(checks, run, verdict if checks is None else self._verdict)
+        self._effects += self._probes.sync_container_probes(checks, run, verdict if checks is None else self._verdict)
         self._effects += self._probes.sync_service_probes(self._service_checks, container, self._spec, self.status)
 
     def _on_container_exited(self, container: ContainerState | None, now_s: float) -> None:
         if container is None:
-            self._end_run(TaskState.FAILED, "the container was removed outside of hivemind")
+            self._mark_container_run_ended(TaskState.FAILED, "the container was removed outside of hivemind")
             self._schedule_restart(now_s, failed=True)
             return
-        unhealthy = self._must_stop
+        unhealthy = self._must_stop_as_unhealthy
         failed = unhealthy or container.exit_code != 0 or bool(container.error) or container.interrupted
         is_limited = self._spec is not None and self._spec.resources.memory_limit is not None
         message = self.status.message if unhealthy else describe_exit(container, has_memory_limit=is_limited)
@@ -498,7 +511,7 @@ class TaskLifecycle:
             message = f"unhealthy: {message}"
         is_crash = failed and not unhealthy and not container.interrupted
         self._observations.on_exit(message, ran_s=ran_s(container), is_crash=is_crash)
-        self._end_run(TaskState.FAILED if failed else TaskState.COMPLETED, message)
+        self._mark_container_run_ended(TaskState.FAILED if failed else TaskState.COMPLETED, message)
         # The container may have exited before the agent saw it run, so its status can lack a start time.
         started_at_s = container.started_at_s or self.status.started_at_s
         self._update_status(
@@ -524,14 +537,16 @@ class TaskLifecycle:
             elif not self._removed_reported:
                 self._removed_reported = True
                 self._effects.append(ReportRemoved())
-        elif self._pauses.over(now_s) and (container.status not in _ALIVE or self._has_drained(now_s)):
+        elif self._pauses.has_delay_elapsed(now_s) and (
+            container.status not in _ALIVE or self._has_drain_timeout_passed(now_s)
+        ):
             if container.status in _ALIVE:
                 self._enter_stop_state(TaskState.STOPPING)
-                self._stop(container)
+                self._begin_container_stop(container)
             else:
                 self._enter_stop_state(TaskState.STOPPED)
                 failed = self.task_id if self._has_failed else ""
-                self._begin(
+                self._begin_operation(
                     Remove(self._next_operation_number(), container.engine_id, failed, self._log_retention_metadata)
                 )
 
@@ -546,7 +561,7 @@ class TaskLifecycle:
             return FormerContainer(task=task, namespace=self._spec.namespace)
         return None if self.container is None else identify_former_container(self.task_id, self.container)
 
-    def _has_drained(self, now_s: float) -> bool:
+    def _has_drain_timeout_passed(self, now_s: float) -> bool:
         """Return whether the drain timeout has passed since the task left its service's endpoints.
 
         Until then the container keeps running, so that requests in flight can complete. This also applies to a task
@@ -556,7 +571,7 @@ class TaskLifecycle:
         # The replica may still get requests through some services, even if another service's check fails.
         serves = self.status.serves or (self.status.health.serves and isinstance(self.status.service_health, dict))
         drain_s = self._spec.drain_timeout_s if serves and self._spec is not None else 0
-        until_s = self._pauses.drains_until_s(now_s, drain_s)
+        until_s = self._pauses.get_or_start_drain_end_s(now_s, drain_s)
         if now_s < until_s:
             self._effects.append(RetryAt(until_s))
         return now_s >= until_s
@@ -567,35 +582,35 @@ class TaskLifecycle:
         self.operations += 1
         return self.operations
 
-    def _begin(self, operation: Operation) -> None:
+    def _begin_operation(self, operation: Operation) -> None:
         self._operation, self._cancelling = operation, False
         self._effects.append(operation)
 
-    def _stop(self, container: ContainerState) -> None:
+    def _begin_container_stop(self, container: ContainerState) -> None:
         # Stop the probes first, so that a passing check cannot bring traffic back.
         self._stop_probes()
         grace_s = pre_stop = None
         if self._spec is not None:
             grace_s = self._spec.stop_grace_period_s
             pre_stop = plan_pre_stop_hook(self._spec, container)
-        self._begin(Stop(self._next_operation_number(), container.engine_id, grace_s, pre_stop))
+        self._begin_operation(StopContainer(self._next_operation_number(), container.engine_id, grace_s, pre_stop))
 
     def _update_status(self, **changes: Any) -> None:
         self.status = replace(self.status, **changes)
 
     def _set_message(self, message: str, findings: Findings = ()) -> None:
-        self.status = task_status.explain(self.status, message, findings)
+        self.status = task_status.with_message(self.status, message, findings)
 
     def _enter_stop_state(self, state: TaskState) -> None:
         self._stop_probes()
         self.status = task_status.enter_stop_state(self.status, state)
 
-    def _end_run(self, state: TaskState, message: str, findings: Findings = ()) -> None:
+    def _mark_container_run_ended(self, state: TaskState, message: str, findings: Findings = ()) -> None:
         self._stop_probes()
-        self.status = task_status.ended(self.status, state, message, findings)
+        self.status = task_status.mark_ended(self.status, state, message, findings)
         if self.status.state is TaskState.FAILED:
-            self._effects.append(RecordFailure(message))
+            self._effects.append(RecordHealthFailure(message))
 
     def _stop_probes(self) -> None:
         self._observations.on_probes_stopped()
-        self._effects += self._probes.stop()
+        self._effects += self._probes.stop_all_probes()

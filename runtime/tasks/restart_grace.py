@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.model.anonymous_volume import keeps_image_volumes
+from consensus.model.anonymous_volume import persists_image_volume_paths
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.task import Health
 from runtime.engine.base import ContainerState
-from runtime.health.aggregation import Verdict
-from runtime.tasks.effects import Effect, RetryAt
-from runtime.tasks.probing import has_data
+from runtime.health.aggregation import HealthVerdict
+from runtime.tasks.health_check_planning import has_data
+from runtime.tasks.lifecycle_effects import Effect, RetryAt
 
 GRACE_S = 1800.0
 """How long the container must be continuously unhealthy before it is restarted."""
@@ -31,7 +31,7 @@ def has_docker_style_check(spec: AppSpec) -> bool:
     check = spec.health_check
     if check is None:
         return True
-    is_from_kubernetes = STACK_LABEL not in spec.labels and not keeps_image_volumes(spec)
+    is_from_kubernetes = STACK_LABEL not in spec.labels and not persists_image_volume_paths(spec)
     has_separate_checks = spec.readiness_check is not None or _has_own_startup_check(spec)
     return check.command is not None and not is_from_kubernetes and not has_separate_checks
 
@@ -54,7 +54,7 @@ class RestartGrace:
         self._has_passed = False
         self._until_s: float | None = None
 
-    def update(self, verdict: Verdict, spec: AppSpec, container: ContainerState, now_s: float) -> list[Effect]:
+    def update(self, verdict: HealthVerdict, spec: AppSpec, container: ContainerState, now_s: float) -> list[Effect]:
         """Apply the latest health check result. If that starts the grace period, return the timer for its end."""
         self._has_passed = self._has_passed or verdict.health.serves
         if not self._grace_applies(verdict, spec, container):
@@ -66,7 +66,9 @@ class RestartGrace:
         self.is_active = now_s < self._until_s
         return []
 
-    def annotate(self, verdict: Verdict, spec: AppSpec, container: ContainerState) -> Verdict:
+    def append_grace_explanation(
+        self, verdict: HealthVerdict, spec: AppSpec, container: ContainerState
+    ) -> HealthVerdict:
         """Return the health check result `verdict`, with an explanation of the grace period added to its message if one
         applies.
         """
@@ -74,7 +76,7 @@ class RestartGrace:
             return verdict
         return replace(verdict, message=f"{verdict.message}{_NOTE}{'' if self._has_passed else _SLOW_START}")
 
-    def _grace_applies(self, verdict: Verdict, spec: AppSpec, container: ContainerState) -> bool:
+    def _grace_applies(self, verdict: HealthVerdict, spec: AppSpec, container: ContainerState) -> bool:
         is_explicit = verdict.awaits_post_start or (verdict.awaits_startup and _has_own_startup_check(spec))
         if verdict.health is not Health.UNHEALTHY or is_explicit:
             return False

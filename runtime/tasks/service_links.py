@@ -10,28 +10,28 @@ import re
 from collections.abc import Iterator
 
 from consensus.model.app_spec import VirtualService
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.store import lookups
-from consensus.store.names import find_or_make_key
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.store import secondary_indexes
+from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 
 _NOT_IN_NAMES = re.compile("[^A-Z0-9]")
 
 
-def make_service_links(state: State, namespace: str) -> dict[str, str]:
+def make_service_env_vars(state: State, namespace: str) -> dict[str, str]:
     """Return the variables for the `virtual_services` of the apps in `namespace`, including rollouts in progress.
 
     A service that a rollout adds gets its IP address when the rollout completes. Until then, its name is used instead.
     """
     services: dict[str, VirtualService] = {}
-    for app in map(state.apps.__getitem__, state.find(lookups.IN_NAMESPACE["apps"], namespace)):
-        deployment = state.find_deployment(app)
+    for app in map(state.apps.__getitem__, state.find(secondary_indexes.IN_NAMESPACE["apps"], namespace)):
+        deployment = state.find_active_deployment(app)
         coming = () if deployment is None else deployment.new_revisions
         for spec in (app.spec, *(state.specs[app.name, revision] for revision in coming)):
             services |= {service.name: service for service in spec.virtual_services if not service.headless}
     variables: dict[str, str] = {}
     for name in sorted(services):
-        row = state.services.get(find_or_make_key(make_namespace_lookup(state, "services"), namespace, name))
+        row = state.services.get(find_or_make_row_key(make_namespace_lookup(state, "services"), namespace, name))
         variables.update(_list_variables(services[name], row.virtual_ip if row and row.virtual_ip else name))
     return variables
 

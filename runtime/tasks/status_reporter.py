@@ -9,9 +9,9 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import ReportTasks, TaskReport
-from consensus.log.features import FIELDS_SINCE, FINDINGS
+from consensus.log.feature_levels import FIELDS_SINCE, FINDINGS
 from consensus.model.task import NETWORK_HOLDER, TaskState, TaskStatus
-from consensus.model.wait import AwaitsWriter
+from consensus.model.task_wait_reasons import AwaitsWriter
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -23,7 +23,7 @@ _STARTING = (TaskState.PREPARING, TaskState.STARTING)
 
 
 class StatusReporter:
-    """Queues task statuses and sends them to the cluster. `put` and `put_removed` never block; `run` sends.
+    """Queues task statuses and sends them to the cluster. `put` and `queue_removal` never block; `run` sends.
 
     A status waits `batch_s` for others, because each log entry costs every node time. Two kinds of status are less
     urgent, and wait for `progress_batch_s` or the next urgent status. The first is that of a task that is preparing or
@@ -60,7 +60,7 @@ class StatusReporter:
         self._sooner = trio.Event()
 
     @property
-    def waiting(self) -> int:
+    def unreported_count(self) -> int:
         """The number of tasks with reports that the cluster has not accepted yet."""
         return len(self._reports) + len(self._removed)
 
@@ -103,12 +103,12 @@ class StatusReporter:
         self._starting.discard(task_id)
         return not (has_started and self._starting)
 
-    def put_removed(self, task_id: str) -> None:
-        self.drop(task_id)
+    def queue_removal(self, task_id: str) -> None:
+        self.discard_task_reports(task_id)
         self._removed[task_id] = None
         self._schedule_send(self._batch_s)
 
-    def drop(self, task_id: str) -> None:
+    def discard_task_reports(self, task_id: str) -> None:
         """Discard the reports of a task that the cluster's state no longer assigns to this node."""
         self._reports.pop(task_id, None)
         self._removed.pop(task_id, None)
@@ -118,7 +118,7 @@ class StatusReporter:
         while True:
             await self._wait_until_due()
             self._due_s = math.inf
-            if self.waiting and not await self._send_batch():
+            if self.unreported_count and not await self._send_batch():
                 self._schedule_send(0)
 
     def _schedule_send(self, wait_s: float) -> None:
@@ -144,17 +144,17 @@ class StatusReporter:
             reports = [replace(report, waits_for=None) for report in reports]
         if state.feature_level < FINDINGS:
             # All nodes then read the findings from the messages.
-            reports = [_reset_fields(report, findings=None) for report in reports]
+            reports = [_reset_fields_unknown_to_old_nodes(report, findings=None) for report in reports]
         if state.feature_level < FIELDS_SINCE[TaskStatus, "excused_restarts"]:
-            reports = [_reset_fields(report, excused_restarts=0) for report in reports]
+            reports = [_reset_fields_unknown_to_old_nodes(report, excused_restarts=0) for report in reports]
         attempt = await try_propose(self._proposer, ReportTasks(self._node_id, reports, removed))
         if not attempt.is_answered:
             with trio.move_on_after(_RETRY_S):
-                await self._fsm.watch.wait_past(index)
+                await self._fsm.watch.wait_past_index(index)
             return False
         if attempt.is_refused:
             while self._fsm.state.nodes.get(self._node_id) is node:
-                index = await self._fsm.watch.wait_past(index)
+                index = await self._fsm.watch.wait_past_index(index)
             return False
         for task_id, report in waiting.items():
             # Keep a newer report that arrived while this one was being sent.
@@ -165,7 +165,7 @@ class StatusReporter:
         return len(waiting) < MAX_BATCH and len(removed) < MAX_BATCH
 
 
-def _reset_fields(report: TaskReport, **defaults: object) -> TaskReport:
+def _reset_fields_unknown_to_old_nodes(report: TaskReport, **defaults: object) -> TaskReport:
     """Reset status fields that older nodes in the cluster do not know to the given defaults."""
     containers = {name: replace(status, **defaults) for name, status in report.containers.items()}
     return replace(report, status=replace(report.status, **defaults), containers=containers)

@@ -22,9 +22,9 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus import durable
+from consensus import atomic_files
 from consensus.model.cluster_image import tagged
-from consensus.model.image import digest_in
+from consensus.model.image import get_digest_from_reference
 from runtime.engine.errors import EngineBusy, EngineError, ImageNotFound
 
 log = structlog.get_logger()
@@ -62,7 +62,7 @@ class TemporaryImageTags:
     def __init__(self, engine: ImageTagger | None = None, folder: Path | None = None) -> None:
         self._engine = engine
         self._path = None if engine is None or folder is None else folder / FILE
-        self._loans = self._load()
+        self._loans = self._load_overrides()
         # The tags that the running build uses. Any other reassigned tag is overdue for restoration.
         self._borrowed: frozenset[str] = frozenset()
         self._changing = trio.Lock()
@@ -78,7 +78,7 @@ class TemporaryImageTags:
         Raises:
             EngineBusy: the tag is reassigned, and either it had no image before or the caller `pulls` a new one.
         """
-        name = _name(image)
+        name = _get_engine_tag(image)
         if name in self._loans or name in self._borrowed:
             usual_id = self._loans[name].usual_id if name in self._loans else None
             if usual_id is None or pulls:
@@ -94,7 +94,7 @@ class TemporaryImageTags:
             self._released = trio.Event()
 
     @asynccontextmanager
-    async def lend(self, images: Mapping[str, str]) -> AsyncIterator[None]:
+    async def override_tags(self, images: Mapping[str, str]) -> AsyncIterator[None]:
         """Point each tag in `images` at its image id until the end of the block. Raises `EngineError`.
 
         The tags must be in the form that `tagged` returns. This first restores all tags that earlier builds left
@@ -119,12 +119,14 @@ class TemporaryImageTags:
 
         Without `image`, do so for all reassigned tags. Raises `EngineError`.
         """
-        for name in list(self._loans) if image is None else [_name(image)]:
-            if self._is_overdue(name):
+        for name in list(self._loans) if image is None else [_get_engine_tag(image)]:
+            if self._is_left_by_finished_build(name):
                 async with self._changing:
-                    if self._is_overdue(name):
-                        await self._restore(name, self._loans[name])
-                        await self._store({other: loan for other, loan in self._loans.items() if other != name})
+                    if self._is_left_by_finished_build(name):
+                        await self._restore_original_tag(name, self._loans[name])
+                        await self._save_overrides(
+                            {other: loan for other, loan in self._loans.items() if other != name}
+                        )
 
     async def run(self) -> None:
         """Periodically restore the tags that finished builds have left reassigned. Runs until cancelled."""
@@ -135,43 +137,43 @@ class TemporaryImageTags:
                 log.warning("image_names_not_taken_back", names=sorted(self._loans), reason=str(error))
             await trio.sleep(RETRY_S)
 
-    def _is_overdue(self, name: str) -> bool:
+    def _is_left_by_finished_build(self, name: str) -> bool:
         return name in self._loans and name not in self._borrowed
 
     @property
-    def _names(self) -> ImageTagger:
+    def _tagger(self) -> ImageTagger:
         if self._engine is None:
             raise EngineError("this node's engine builds no images")
         return self._engine
 
     async def _apply_tags(self, images: Mapping[str, str]) -> None:
         async with self._changing:
-            await self._store(
-                {name: _TagOverride(image_id, await self._find_id(name)) for name, image_id in images.items()}
+            await self._save_overrides(
+                {name: _TagOverride(image_id, await self._find_image_id(name)) for name, image_id in images.items()}
             )
         for name, image_id in images.items():
-            await self._names.tag(image_id, [name])
+            await self._tagger.tag(image_id, [name])
 
-    async def _restore(self, name: str, loan: _TagOverride) -> None:
+    async def _restore_original_tag(self, name: str, loan: _TagOverride) -> None:
         """Point the tag back at its normal image, or remove it if there is none.
 
         A tag that no longer points to the build's image is left alone: it is already restored, or a user has reassigned
         it.
         """
-        if loan.lent_id == loan.usual_id or await self._find_id(name) != loan.lent_id:
+        if loan.lent_id == loan.usual_id or await self._find_image_id(name) != loan.lent_id:
             return
-        if loan.usual_id is not None and await self._find_id(loan.usual_id) is not None:
-            await self._names.tag(loan.usual_id, [name])
+        if loan.usual_id is not None and await self._find_image_id(loan.usual_id) is not None:
+            await self._tagger.tag(loan.usual_id, [name])
         else:
-            await self._names.untag(name)
+            await self._tagger.untag(name)
 
-    async def _find_id(self, image: str) -> str | None:
+    async def _find_image_id(self, image: str) -> str | None:
         try:
-            return await self._names.image_id(image)
+            return await self._tagger.image_id(image)
         except ImageNotFound:
             return None
 
-    def _load(self) -> dict[str, _TagOverride]:
+    def _load_overrides(self) -> dict[str, _TagOverride]:
         try:
             return (
                 {} if self._path is None else msgspec.json.decode(self._path.read_bytes(), type=dict[str, _TagOverride])
@@ -183,7 +185,7 @@ class TemporaryImageTags:
             log.error("lent_names_not_read", path=str(self._path), reason=str(error))
             return {}
 
-    async def _store(self, loans: dict[str, _TagOverride]) -> None:
+    async def _save_overrides(self, loans: dict[str, _TagOverride]) -> None:
         """Write the reassignments to disk.
 
         Raises `EngineError` only if a new reassignment cannot be written. A finished one that remains on disk is
@@ -191,7 +193,7 @@ class TemporaryImageTags:
         """
         if self._path is not None:
             try:
-                await trio.to_thread.run_sync(durable.write, self._path, msgspec.json.encode(loans))
+                await trio.to_thread.run_sync(atomic_files.write, self._path, msgspec.json.encode(loans))
             except OSError as error:
                 if loans.keys() - self._loans.keys():
                     raise EngineError(f"the names of the base images cannot be recorded: {error}") from error
@@ -199,6 +201,6 @@ class TemporaryImageTags:
         self._loans = loans
 
 
-def _name(image: str) -> str:
+def _get_engine_tag(image: str) -> str:
     """Return the tag by which the engine finds `image`, or "" if `image` has a digest."""
-    return "" if digest_in(image) else tagged(image)
+    return "" if get_digest_from_reference(image) else tagged(image)

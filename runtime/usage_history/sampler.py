@@ -15,19 +15,19 @@ import trio
 from msgspec import Struct
 
 from consensus.model.task import Task
-from consensus.queries.namespaces import make_namespace_lookup
+from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.replica.state_machine import StateMachine
-from consensus.store.names import find_or_make_key
+from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import ContainerState, ContainerUsage, Engine
 from runtime.engine.errors import EngineError
-from runtime.peers.nodes import Service
-from runtime.proxy.request_metrics import RequestCounts, Totals
-from runtime.usage_history.counters import UsageReader
-from runtime.usage_history.host import read_host
+from runtime.peers.rpc import Service
+from runtime.proxy.request_metrics import RequestCounts, RequestTotals
+from runtime.usage_history.container_counters import UsageReader
+from runtime.usage_history.host_counters import read_host_usage
 from runtime.usage_history.series import NONE, Sample
-from runtime.usage_history.store import SLOT_S, Owner, RequestSamples, UsageStore
+from runtime.usage_history.store import SLOT_S, ContainerOwner, RequestSamples, UsageStore
 from runtime.usage_history.usage import UsageQuery, UsageSeries
 
 log = structlog.get_logger()
@@ -44,7 +44,7 @@ ASK_TIMEOUT_S = 10.0
 class ReplicaUsage(Struct, frozen=True, kw_only=True):
     """The cumulative resource usage of a replica's containers since they started."""
 
-    owner: Owner
+    owner: ContainerOwner
     used: ContainerUsage
 
 
@@ -77,7 +77,7 @@ class UsageSampler:
         *,
         folder: Path,
         local: bool,
-        requests: Callable[[], Awaitable[Totals]] | None = None,
+        requests: Callable[[], Awaitable[RequestTotals]] | None = None,
         now_s: Callable[[], float] = time.time,
     ) -> None:
         self._fsm = fsm
@@ -94,7 +94,7 @@ class UsageSampler:
         self._host: _CounterReading | None = None
         self._readings: dict[str, _CounterReading] = {}
         self._samples: dict[str, Sample] = {}
-        self._requests = Totals()
+        self._requests = RequestTotals()
         self.newest: Mapping[str, ReplicaUsage] = {}
 
     async def read(self, query: UsageQuery) -> list[UsageSeries]:
@@ -103,7 +103,7 @@ class UsageSampler:
 
     async def run(self) -> None:
         """Take a sample every `SLOT_S` and save the history periodically, until cancelled."""
-        await trio.to_thread.run_sync(self._load)
+        await trio.to_thread.run_sync(self._load_history)
         try:
             await self.sample()
             for number in itertools.count(1):
@@ -119,14 +119,14 @@ class UsageSampler:
         containers = self._containers()
         now_s = self._now_s()
         try:
-            host = await trio.to_thread.run_sync(read_host)
+            host = await trio.to_thread.run_sync(read_host_usage)
             used = await self._read_container_usage(containers.values())
-            requests = Totals() if self._count_requests is None else await self._count_requests()
+            requests = RequestTotals() if self._count_requests is None else await self._count_requests()
         except OSError as error:
             log.warning("usage_not_sampled", reason=str(error))
             return
         before, self._host = self._host, _CounterReading(now_s, host)
-        state, replicas = self._fsm.state, dict[str, tuple[Owner, Sample]]()
+        state, replicas = self._fsm.state, dict[str, tuple[ContainerOwner, Sample]]()
         newest: dict[str, ReplicaUsage] = {}
         readings, samples = dict[str, _CounterReading](), dict[str, Sample]()
         for container_id, container in containers.items():
@@ -154,7 +154,7 @@ class UsageSampler:
             # The metrics belong to the sampling interval that has just ended.
             node = _compute_sample(before, self._host, began_s=0.0)
             async with self._lock:
-                self._store.add(
+                self._store.add_slot_samples(
                     round(now_s / SLOT_S) - 1,
                     node,
                     replicas,
@@ -180,7 +180,7 @@ class UsageSampler:
         reading = self._readings.get(engine_id)
         return 0.0 if reading is None else reading.at_s
 
-    def _load(self) -> None:
+    def _load_history(self) -> None:
         """Load the saved history. If the file is missing or damaged, start with an empty history."""
         try:
             self._store.restore(zlib.decompress(self._path.read_bytes()))
@@ -192,7 +192,7 @@ class UsageSampler:
     def _save(self) -> None:
         new = self._path.with_suffix(".new")
         try:
-            new.write_bytes(zlib.compress(self._store.encoded(), 1))
+            new.write_bytes(zlib.compress(self._store.serialize(), 1))
             new.replace(self._path)
         except OSError as error:
             log.warning("usage_history_not_saved", reason=str(error))
@@ -220,12 +220,12 @@ def _compute_sample(before: _CounterReading | None, now: _CounterReading, *, beg
     )
 
 
-def _get_task_owner(state: State, task: Task) -> Owner:
+def _get_task_owner(state: State, task: Task) -> ContainerOwner:
     spec = state.specs.get((task.app, task.revision))
-    return Owner(task.app, "" if spec is None else spec.namespace)
+    return ContainerOwner(task.app, "" if spec is None else spec.namespace)
 
 
-def _compute_request_rates(state: State, before: Totals, now: Totals, passed_s: float) -> RequestSamples:
+def _compute_request_rates(state: State, before: RequestTotals, now: RequestTotals, passed_s: float) -> RequestSamples:
     """Compute the request rates of the apps and replicas that received requests since `before`."""
     if passed_s <= 0:
         return RequestSamples()
@@ -240,7 +240,7 @@ def _compute_request_rates(state: State, before: Totals, now: Totals, passed_s: 
     homes_of_apps, tasks = make_namespace_lookup(state, "apps"), state.tasks
     return RequestSamples(
         {
-            Owner(find_or_make_key(homes_of_apps, namespace, name), namespace): sample
+            ContainerOwner(find_or_make_row_key(homes_of_apps, namespace, name), namespace): sample
             for (namespace, name), sample in samples(before.apps, now.apps)
         },
         {

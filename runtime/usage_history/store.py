@@ -10,7 +10,7 @@ from typing import TypeVar
 import msgspec
 from msgspec import Struct
 
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from runtime.usage_history.series import CPU, MEMORY, METRIC_COUNT, REQUEST_METRIC_COUNT, Sample, Series
 from runtime.usage_history.usage import Usage, UsageQuery, UsageSeries
 
@@ -30,7 +30,7 @@ _SERIES_COST = 20
 """The memory overhead of a series, expressed as a number of samples."""
 
 
-class Owner(Struct, frozen=True, array_like=True):
+class ContainerOwner(Struct, frozen=True, array_like=True):
     """The key and namespace of the app or job that a container belongs to."""
 
     app: str
@@ -43,25 +43,25 @@ class RequestSamples(Struct, frozen=True):
     `replicas` maps a replica's id to its owner and its sample.
     """
 
-    apps: Mapping[Owner, Sample] = {}
-    replicas: Mapping[str, tuple[Owner, Sample]] = {}
+    apps: Mapping[ContainerOwner, Sample] = {}
+    replicas: Mapping[str, tuple[ContainerOwner, Sample]] = {}
 
 
 _NO_REQUESTS = RequestSamples()
 
 
-class _Stored(Struct, frozen=True, array_like=True):
+class _SerializedSeries(Struct, frozen=True, array_like=True):
     start: int
     figures: list[bytes]
-    owner: Owner | None = None
+    owner: ContainerOwner | None = None
 
 
-class _File(Struct, frozen=True, kw_only=True):
+class _HistoryFile(Struct, frozen=True, kw_only=True):
     slot_s: int
-    node: _Stored
-    containers: dict[str, _Stored]
-    requests: list[_Stored] = []
-    replica_requests: dict[str, _Stored] = {}
+    node: _SerializedSeries
+    containers: dict[str, _SerializedSeries]
+    requests: list[_SerializedSeries] = []
+    replica_requests: dict[str, _SerializedSeries] = {}
 
 
 class UsageStore:
@@ -75,15 +75,15 @@ class UsageStore:
         self._node_id = node_id
         self.node = Series(0)
         self._containers: dict[str, Series] = {}
-        self._owners: dict[str, Owner] = {}
-        self._requests: dict[Owner, Series] = {}
-        self._replica_requests: dict[tuple[str, Owner], Series] = {}
+        self._owners: dict[str, ContainerOwner] = {}
+        self._requests: dict[ContainerOwner, Series] = {}
+        self._replica_requests: dict[tuple[str, ContainerOwner], Series] = {}
 
-    def add(
+    def add_slot_samples(
         self,
         slot: int,
         node: Sample,
-        containers: Mapping[str, tuple[Owner, Sample]],
+        containers: Mapping[str, tuple[ContainerOwner, Sample]],
         requests: RequestSamples = _NO_REQUESTS,
     ) -> None:
         """Add the samples of a time slot, which must be later than all previous slots."""
@@ -100,14 +100,14 @@ class UsageStore:
         self.node.put(slot, node)
         for container_id, (owner, sample) in containers.items():
             self._owners.setdefault(container_id, owner)
-            _put(self._containers, container_id, slot, sample)
+            _append_sample(self._containers, container_id, slot, sample)
         for owner, sample in requests.apps.items():
-            _put(self._requests, owner, slot, sample)
+            _append_sample(self._requests, owner, slot, sample)
         for replica, (owner, sample) in requests.replicas.items():
-            _put(self._replica_requests, (replica, owner), slot, sample)
+            _append_sample(self._replica_requests, (replica, owner), slot, sample)
         self._drop_old_samples(slot)
 
-    def drop_deleted_app_history(self, exists: Callable[[Owner], bool]) -> None:
+    def drop_deleted_app_history(self, exists: Callable[[ContainerOwner], bool]) -> None:
         """Drop the history of deleted apps and jobs, except for the `MAX_DELETED_CONTAINERS` newest containers.
 
         If each deploy or job has a new name, their history would otherwise displace the history of running containers.
@@ -122,13 +122,13 @@ class UsageStore:
 
     def _drop_old_samples(self, slot: int) -> None:
         first = _compute_first_kept_slot(slot, self._replica_requests.values(), MAX_REQUEST_SAMPLES)
-        _drop_before(self._replica_requests, first)
+        _drop_samples_before_slot(self._replica_requests, first)
         first = _compute_first_kept_slot(slot, [*self._containers.values(), *self._requests.values()], MAX_SAMPLES)
         self.node.drop_before(first)
-        _drop_before(self._containers, first)
+        _drop_samples_before_slot(self._containers, first)
         for container_id in self._owners.keys() - self._containers.keys():
             del self._owners[container_id]
-        _drop_before(self._requests, first)
+        _drop_samples_before_slot(self._requests, first)
 
     def read(self, query: UsageQuery) -> list[UsageSeries]:
         """Return the mean usage per interval for a query. An app's sum includes each container only while it ran."""
@@ -138,10 +138,10 @@ class UsageStore:
                 UsageSeries(name=self._node_id, usage=steps.compute_mean_usage([self.node], self._requests.values()))
             ]
         chosen = {container_id: owner for container_id, owner in self._owners.items() if _matches_query(query, owner)}
-        groups: dict[tuple[str, Owner], list[Series]] = {}
+        groups: dict[tuple[str, ContainerOwner], list[Series]] = {}
         for container_id, owner in chosen.items():
             series = self._containers[container_id]
-            if steps.has(series):
+            if steps.overlaps_series(series):
                 name = container_id if query.by == "container" else owner.app
                 groups.setdefault((name, owner), []).append(series)
         # This includes requests to apps and containers on other nodes.
@@ -151,7 +151,7 @@ class UsageStore:
         requests = {
             (name, owner): [series]
             for (name, owner), series in all_requests.items()
-            if steps.has(series) and _matches_query(query, owner)
+            if steps.overlaps_series(series) and _matches_query(query, owner)
         }
         return [
             UsageSeries(
@@ -163,9 +163,9 @@ class UsageStore:
             for name, owner in sorted(groups.keys() | requests.keys(), key=lambda item: item[0])
         ]
 
-    def encoded(self) -> bytes:
+    def serialize(self) -> bytes:
         containers = {name: _serialize_series(series, self._owners[name]) for name, series in self._containers.items()}
-        file = _File(
+        file = _HistoryFile(
             slot_s=SLOT_S,
             node=_serialize_series(self.node),
             containers=containers,
@@ -177,8 +177,8 @@ class UsageStore:
         return msgspec.msgpack.encode(file)
 
     def restore(self, data: bytes) -> None:
-        """Load what `encoded` returned. Raises msgspec.DecodeError."""
-        file = msgspec.msgpack.decode(data, type=_File)
+        """Load what `serialize` returned. Raises msgspec.DecodeError."""
+        file = msgspec.msgpack.decode(data, type=_HistoryFile)
         if file.slot_s != SLOT_S:
             return
         self.node = _deserialize_series(file.node)
@@ -195,10 +195,10 @@ class UsageStore:
         }
 
 
-_Key = TypeVar("_Key", str, Owner, tuple[str, Owner])
+_Key = TypeVar("_Key", str, ContainerOwner, tuple[str, ContainerOwner])
 
 
-def _put(all_series: dict[_Key, Series], key: _Key, slot: int, sample: Sample) -> None:
+def _append_sample(all_series: dict[_Key, Series], key: _Key, slot: int, sample: Sample) -> None:
     series = all_series.get(key)
     if series is None or slot - series.end > KEPT_SLOTS:
         series = all_series[key] = Series(slot, count=len(sample))
@@ -219,22 +219,22 @@ def _compute_first_kept_slot(slot: int, known: Collection[Series], most_samples:
     return slot + 1 - min(KEPT_SLOTS, length * most_samples // samples)
 
 
-def _drop_before(all_series: dict[_Key, Series], slot: int) -> None:
+def _drop_samples_before_slot(all_series: dict[_Key, Series], slot: int) -> None:
     for key, series in list(all_series.items()):
         series.drop_before(slot)
         if series.end <= slot:
             del all_series[key]
 
 
-def _serialize_series(series: Series, owner: Owner | None = None) -> _Stored:
-    return _Stored(series.start, [figure.tobytes() for figure in series.figures], owner)
+def _serialize_series(series: Series, owner: ContainerOwner | None = None) -> _SerializedSeries:
+    return _SerializedSeries(series.start, [figure.tobytes() for figure in series.figures], owner)
 
 
-def _matches_query(query: UsageQuery, owner: Owner) -> bool:
-    return not query.app or (owner.namespace, short(owner.app)) == (query.namespace, query.app)
+def _matches_query(query: UsageQuery, owner: ContainerOwner) -> bool:
+    return not query.app or (owner.namespace, strip_namespace(owner.app)) == (query.namespace, query.app)
 
 
-def _deserialize_series(row: _Stored, count: int = METRIC_COUNT) -> Series:
+def _deserialize_series(row: _SerializedSeries, count: int = METRIC_COUNT) -> Series:
     figures = tuple(array("f") for _ in range(count))
     for figure, data in zip(figures, row.figures, strict=False):
         figure.frombytes(data[: len(data) // 4 * 4])
@@ -258,7 +258,7 @@ class QueryIntervals:
         self._with_rates = self._count_samples_per_interval(node, CPU)
         self._with_memory = self._count_samples_per_interval(node, MEMORY)
 
-    def has(self, series: Series) -> bool:
+    def overlaps_series(self, series: Series) -> bool:
         """Return whether the series has samples in the queried intervals."""
         return series.end > self._first and series.start < self._first + self._count * self._slots
 
@@ -284,7 +284,7 @@ class QueryIntervals:
             sums = [0.0] * self._count
             known = [False] * self._count
             for series in group:
-                self._add(series, series.figures[number], sums, known)
+                self._add_to_interval_sums(series, series.figures[number], sums, known)
             lists.append(
                 [
                     _round_to_float32_digits(total / count) if is_known and count else None
@@ -306,7 +306,7 @@ class QueryIntervals:
             for step in range(self._count)
         ]
 
-    def _add(self, series: Series, figure: array[float], sums: list[float], known: list[bool]) -> None:
+    def _add_to_interval_sums(self, series: Series, figure: array[float], sums: list[float], known: list[bool]) -> None:
         first = max(0, (series.start - self._first) // self._slots)
         last = min(self._count, (series.end - self._first - 1) // self._slots + 1)
         for step in range(first, last):

@@ -22,21 +22,21 @@ import trio
 from consensus import clock
 from consensus.clock_steps import TOLERANCE_S
 from consensus.commands import ReportReversion
-from consensus.model.copy_record import copy_id, is_pooled
-from consensus.queries.backups.recovery import describe_missing_data
-from consensus.queries.backups.undo import describe_retention
+from consensus.model.volume_copies import copy_id, is_pooled
+from consensus.queries.backups.recovery_options import describe_missing_data
+from consensus.queries.backups.undo_copies import describe_retention
 from consensus.queries.volumes.copy_records import find_live_copy, tracks_volume_copies
 from consensus.queries.volumes.volume_groups import belongs_in_pool, can_have_pool, is_in_pool
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError
-from runtime.volumes import browsing
+from runtime.volumes import file_access
 from runtime.volumes.archives.archive import MakeWriter, contents, read_archive, write_archive
 from runtime.volumes.archives.tar_writer import TarWriter
-from runtime.volumes.cleaner import VolumeCleaner
+from runtime.volumes.copy_reconciler import VolumeCopyReconciler
 from runtime.volumes.copying.undo_copies import UndoCopies
-from runtime.volumes.directories import copy_contents, replace_contents, staging_beside
-from runtime.volumes.disk_errors import disk_errors
-from runtime.volumes.mounting.provider import VolumeProvider, recover_interrupted
+from runtime.volumes.directory_replacement import copy_contents, open_sibling_staging_dir, replace_contents
+from runtime.volumes.disk_errors import translate_disk_errors
+from runtime.volumes.mounting.provider import VolumeProvider, undo_interrupted_restore_or_sync
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import PoolUnavailable
 from runtime.volumes.pool.volumes import PoolFailed
@@ -50,11 +50,11 @@ from runtime.volumes.results import (
     VolumeUnreachable,
     VolumeUnsupported,
 )
-from runtime.volumes.sync.folder_guard import FolderGuard
+from runtime.volumes.sync.folder_guard import VolumeSyncGuard
 from runtime.volumes.sync.folder_plan import SyncReport
 from runtime.volumes.sync.folder_sync import sync_folder
-from runtime.volumes.sync.sync_base import read_sync_record, write_base
-from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
+from runtime.volumes.sync.last_sync_record import read_sync_record, write_sync_record
+from runtime.volumes.thread_streams import BlockingChunkReader, iterate_in_thread
 
 log = structlog.get_logger()
 
@@ -69,7 +69,7 @@ _CHUNK_BYTES = 64 << 10
 class VolumeData:
     """Reads and writes the data of this node's volumes. All methods raise VolumeError or its subclasses."""
 
-    def __init__(self, engine: Engine, provider: VolumeProvider, cleaner: VolumeCleaner) -> None:
+    def __init__(self, engine: Engine, provider: VolumeProvider, cleaner: VolumeCopyReconciler) -> None:
         self._engine = engine
         self._provider = provider
         self._cleaner = cleaner
@@ -78,20 +78,20 @@ class VolumeData:
         self._undo_copies = UndoCopies(engine, provider)
 
     async def usage(self, name: str) -> VolumeContents:
-        directory = self._directory(name, await self._find(name))
-        with disk_errors(name):
+        directory = self._require_accessible_directory(name, await self._require_copy(name))
+        with translate_disk_errors(name):
             return await trio.to_thread.run_sync(contents, directory)
 
     async def measure_pool_capacity(self) -> int:
         try:
-            return 0 if self._provider.pool is None else await self._provider.pool.measure_capacity()
+            return 0 if self._provider.pool is None else await self._provider.pool.measure_available_bytes()
         except (OSError, PoolUnavailable) as error:
             raise VolumeError(f"the storage pool is not available: {error}") from error
 
-    async def locate(self, name: str) -> VolumeState:
+    async def find_accessible_copy(self, name: str) -> VolumeState:
         """Return the volume's live copy, after checking that the daemon can access its files."""
-        found = await self._find(name)
-        self._directory(name, found)
+        found = await self._require_copy(name)
+        self._require_accessible_directory(name, found)
         return found
 
     def line(self, name: str) -> str:
@@ -123,17 +123,17 @@ class VolumeData:
             if moving:
                 stack.enter_context(uses.replacing(name))
                 await uses.require_unused(name)
-            found = await self._find(name, kept)
+            found = await self._require_copy(name, kept)
 
             async def finish() -> None:
                 # Check that the copy still exists. Vanished files are omitted, so the archive would look complete.
-                await self._find(name, found.name)
+                await self._require_copy(name, found.name)
                 if moving and pieces.warning:
                     raise VolumeBusy(f"a program on node {self._node_id} still writes to volume {name!r}")
                 if moving:
-                    uses.record_sent(name, found.name)
+                    uses.record_copy_sent(name, found.name)
 
-            directory = self._directory(name, found)
+            directory = self._require_accessible_directory(name, found)
             if not moving and await _can_snapshot(name, found):
                 directory = await stack.enter_async_context(self._temporary_snapshot(name, directory))
 
@@ -154,14 +154,14 @@ class VolumeData:
                 raise failure
 
     @asynccontextmanager
-    async def reading(self, name: str) -> AsyncIterator[tuple[VolumeState, Path | None]]:
+    async def open_for_reading(self, name: str) -> AsyncIterator[tuple[VolumeState, Path | None]]:
         """Yield the live copy, protected from deletion, and a directory for temporary snapshots of it.
 
         The directory is None if snapshots cannot be taken.
         """
         with self._read_lock(name):
-            found, pool = await self.locate(name), self._provider.pool
-            with disk_errors(name):
+            found, pool = await self.find_accessible_copy(name), self._provider.pool
+            with translate_disk_errors(name):
                 is_writable = not os.statvfs(found.path).f_flag & os.ST_RDONLY
             yield found, pool.root / "tmp" if pool and is_writable and await _can_snapshot(name, found) else None
 
@@ -170,8 +170,8 @@ class VolumeData:
         """Yield a temporary snapshot of a pooled volume. After a crash, the next daemon deletes the snapshot."""
         assert self._provider.pool is not None
         snapshot = self._provider.pool.root / "tmp" / f"backup-{secrets.token_hex(8)}"
-        with disk_errors(name):
-            is_taken = await trio.to_thread.run_sync(_take_snapshot, subvolume, snapshot)
+        with translate_disk_errors(name):
+            is_taken = await trio.to_thread.run_sync(_try_take_snapshot, subvolume, snapshot)
         try:
             yield snapshot if is_taken else subvolume
         finally:
@@ -190,9 +190,9 @@ class VolumeData:
         """
         uses = self._provider.uses
         with trio.move_on_after(_BUSY_TIMEOUT_S):
-            while uses.is_changing(name):  # noqa: ASYNC110 (rare, and short)
+            while uses.is_being_replaced_or_synced(name):  # noqa: ASYNC110 (rare, and short)
                 await trio.sleep(_POLL_S)
-        if uses.is_changing(name):
+        if uses.is_being_replaced_or_synced(name):
             raise VolumeBusy(f"volume {name!r} is being restored, or a deploy is copying files to it")
         with uses.replacing(name):
             yield
@@ -203,15 +203,15 @@ class VolumeData:
         The archive is unpacked into a new copy, so the current data stays intact. `base` is the folder sync record that
         belongs to the archived contents.
         """
-        async with self._lock_for_replacement(name), self._target(name, like=name) as (directory, new):
-            with disk_errors(name):
-                fill = partial(read_archive, read=cast(IO[bytes], ThreadReader(pieces)))
+        async with self._lock_for_replacement(name), self._open_target_directory(name, like=name) as (directory, new):
+            with translate_disk_errors(name):
+                fill = partial(read_archive, read=cast(IO[bytes], BlockingChunkReader(pieces)))
                 done = await trio.to_thread.run_sync(replace_contents, directory, fill, abandon_on_cancel=False)
-                await trio.to_thread.run_sync(write_base, directory, base)
+                await trio.to_thread.run_sync(write_sync_record, directory, base)
         return ArrivedData(done.size_bytes, done.files, new)
 
     @asynccontextmanager
-    async def drafting(
+    async def create_draft_copy(
         self, name: str, like: str, *, is_clone: bool = False, is_kept: bool = True
     ) -> AsyncIterator[VolumeState]:
         """Yield a new copy for volume `name`, with the settings of volume `like`, whose containers may keep running.
@@ -222,25 +222,25 @@ class VolumeData:
             is_clone: start from a snapshot of `like` instead of an empty directory.
             is_kept: if False, remove the copy even on success.
         """
-        source = await self.locate(like) if is_clone else None
+        source = await self.find_accessible_copy(like) if is_clone else None
         if source is not None and not await _can_snapshot(like, source):
             raise VolumeUnsupported(f"no snapshot of volume {like!r} can be taken")
         new = self._provider.new_name(name, pooled=self._belongs_in_pool(name, like))
-        async with self._guard_new_copy(name, new):
+        async with self._remove_new_copy_on_failure(name, new):
             with self._translate_engine_errors():
                 if source is None:
-                    created = await self._provider.create_copy(name, new, like=like)
+                    created = await self._provider.create_empty_copy(name, new, like=like)
                 else:
                     created = await self._provider.create_from(name, new, Path(source.path), like=like)
             yield created
             if is_kept:
-                with disk_errors(name):
-                    await trio.to_thread.run_sync(btrfs.sync, self._directory(name, created))
+                with translate_disk_errors(name):
+                    await trio.to_thread.run_sync(btrfs.sync, self._require_accessible_directory(name, created))
             else:
-                await self._remove_unfilled(name, new)
+                await self._remove_incomplete_copy(name, new)
 
     @asynccontextmanager
-    async def staging(
+    async def open_staging_copy(
         self, name: str, engine_name: str, origin: str, is_resumable: Callable[[Path], bool] | None = None
     ) -> AsyncIterator[tuple[VolumeState, bool]]:
         """Yield the staging copy `engine_name`, which a restore fills, together with a flag. The flag is true if the
@@ -250,54 +250,54 @@ class VolumeData:
         after the block. If the block fails, the copy is removed, unless `is_resumable` returns true for its directory.
         Such a copy stays until the restore ends.
         """
-        source = await self.locate(origin) if origin and is_pooled(engine_name) else None
+        source = await self.find_accessible_copy(origin) if origin and is_pooled(engine_name) else None
         is_snapshot = source is not None and await _can_snapshot(origin, source)
         created = None if is_resumable is None else await self.find_staging_copy(engine_name)
 
         def is_kept() -> bool:
             return created is not None and is_resumable is not None and is_resumable(Path(created.path))
 
-        async with self._guard_new_copy(name, engine_name, is_kept):
+        async with self._remove_new_copy_on_failure(name, engine_name, is_kept):
             with self._translate_engine_errors():
                 if source is not None and is_snapshot:
                     created = await self._provider.create_from(name, engine_name, Path(source.path), like=name)
                 elif created is None:
-                    created = await self._provider.create_copy(name, engine_name, like=name)
-            directory = self._directory(name, created)
+                    created = await self._provider.create_empty_copy(name, engine_name, like=name)
+            directory = self._require_accessible_directory(name, created)
             yield created, is_snapshot
-            with disk_errors(name):
+            with translate_disk_errors(name):
                 await trio.to_thread.run_sync(btrfs.sync, directory)
 
     async def find_staging_copy(self, engine_name: str) -> VolumeState | None:
         """Return a copy that `staging` has created, if it still exists."""
         with self._translate_engine_errors():
-            copies = await (self._provider.list_pooled() if is_pooled(engine_name) else self._provider.list_plain())
+            copies = await (self._provider.list_pooled() if is_pooled(engine_name) else self._provider.list_unpooled())
         return (copies or {}).get(engine_name)
 
     async def copy_files(self, source: str, copy: VolumeState) -> None:
         """Copy the files of volume `source` into an empty copy created by `staging`."""
-        with self._read_lock(source), disk_errors(source):
-            found = await self.locate(source)
+        with self._read_lock(source), translate_disk_errors(source):
+            found = await self.find_accessible_copy(source)
             await trio.to_thread.run_sync(copy_contents, Path(found.path), Path(copy.path))
-            await trio.to_thread.run_sync(write_base, Path(copy.path), await self.read_sync_base(source))
+            await trio.to_thread.run_sync(write_sync_record, Path(copy.path), await self.read_last_sync_record(source))
 
     async def unpack(self, name: str, copy: VolumeState, pieces: AsyncIterator[bytes]) -> None:
-        """Unpack an archive into an empty copy created by `drafting`."""
-        with disk_errors(name):
-            read = cast(IO[bytes], ThreadReader(pieces))
-            await trio.to_thread.run_sync(read_archive, self._directory(name, copy), read)
+        """Unpack an archive into an empty copy created by `create_draft_copy`."""
+        with translate_disk_errors(name):
+            read = cast(IO[bytes], BlockingChunkReader(pieces))
+            await trio.to_thread.run_sync(read_archive, self._require_accessible_directory(name, copy), read)
 
     @asynccontextmanager
     async def lock_unused_volume(self, name: str) -> AsyncIterator[VolumeState]:
         """Yield the live copy, ensuring that no container uses it for the duration of the block."""
         async with self.block_new_writers(name):
             await self._provider.uses.require_unused(name)
-            yield await self.locate(name)
+            yield await self.find_accessible_copy(name)
 
     async def sync(self, name: str, pieces: AsyncIterator[bytes], *, dry_run: bool) -> SyncReport:
         """Apply the edits from a client's folder to the volume, which may be in use. See `folder_sync`."""
         async with self._open_for_folder_sync(name, is_write=not dry_run) as (directory, guard):
-            read, volume = cast(IO[bytes], ThreadReader(pieces)), self._provider.find(name)
+            read, volume = cast(IO[bytes], BlockingChunkReader(pieces)), self._provider.find(name)
             # If the creation time came from a clock that was ahead, containers' writes would seem older than the
             # volume.
             is_dated = volume is not None and volume.created_at_s <= clock.now_s() + TOLERANCE_S
@@ -311,27 +311,27 @@ class VolumeData:
         async with self._open_for_folder_sync(name, is_write=True) as (directory, guard):
 
             def undo() -> None:
-                with staging_beside(directory) as staging:
-                    read_archive(staging, cast(IO[bytes], ThreadReader(pieces)))
+                with open_sibling_staging_dir(directory) as staging:
+                    read_archive(staging, cast(IO[bytes], BlockingChunkReader(pieces)))
                     guard.undo(staging)
 
             await trio.to_thread.run_sync(undo)
 
     @asynccontextmanager
-    async def _open_for_folder_sync(self, name: str, *, is_write: bool) -> AsyncIterator[tuple[Path, FolderGuard]]:
+    async def _open_for_folder_sync(self, name: str, *, is_write: bool) -> AsyncIterator[tuple[Path, VolumeSyncGuard]]:
         uses = self._provider.uses
-        with uses.syncing(name), self._read_lock(name), disk_errors(name), self._translate_engine_errors():
+        with uses.syncing(name), self._read_lock(name), translate_disk_errors(name), self._translate_engine_errors():
             if uses.is_replacing(name):
                 raise VolumeBusy(f"volume {name!r} is being moved: try again")
-            found = await self.locate(name)
+            found = await self.find_accessible_copy(name)
             if is_write:
                 uses.record_write(name)
             async with AsyncExitStack() as stack:
                 keep = partial(self._make_undo_copy, name)
-                yield Path(found.path), FolderGuard(self._engine, self._provider, name, found, keep, stack)
+                yield Path(found.path), VolumeSyncGuard(self._engine, self._provider, name, found, keep, stack)
 
     async def _make_undo_copy_for_upload(self, name: str, path: str) -> str:
-        found = await self._find(name)
+        found = await self._require_copy(name)
         with self._translate_engine_errors():
             lack = await self._undo_copies.explain_no_undo_copy(found, is_load=False, is_routine=True)
         if lack or (volume := self._provider.find(name)) is None:
@@ -339,20 +339,20 @@ class VolumeData:
         await self._make_undo_copy(name, f"the upload of {path[-100:]}", is_sync=True)
         return f"the previous data is kept {describe_retention(self._provider.state(), volume)}"
 
-    async def list_files(self, name: str, path: str) -> browsing.Directory:
-        with self._read_lock(name), disk_errors(name):
-            directory = self._directory(name, await self._find(name))
-            return await trio.to_thread.run_sync(browsing.list_directory, directory, path)
+    async def list_files(self, name: str, path: str) -> file_access.Directory:
+        with self._read_lock(name), translate_disk_errors(name):
+            directory = self._require_accessible_directory(name, await self._require_copy(name))
+            return await trio.to_thread.run_sync(file_access.list_directory, directory, path)
 
     @asynccontextmanager
     async def read_file(self, name: str, path: str) -> AsyncIterator[AsyncIterator[bytes]]:
         """Stream a file's contents in chunks, up to the file's current size."""
-        with self._read_lock(name), disk_errors(name):
-            directory = self._directory(name, await self._find(name))
-            file = await trio.to_thread.run_sync(browsing.open_file, directory, path)
+        with self._read_lock(name), translate_disk_errors(name):
+            directory = self._require_accessible_directory(name, await self._require_copy(name))
+            file = await trio.to_thread.run_sync(file_access.open_file, directory, path)
 
         def read() -> Iterator[bytes]:
-            with disk_errors(name):
+            with translate_disk_errors(name):
                 for left in range(os.fstat(file.fileno()).st_size, 0, -_CHUNK_BYTES):
                     yield file.read(min(left, _CHUNK_BYTES))
 
@@ -362,8 +362,8 @@ class VolumeData:
 
     async def write_file(
         self, name: str, path: str, pieces: AsyncIterator[bytes], *, version: str, in_place: bool
-    ) -> tuple[browsing.FileEntry, str]:
-        """Write a file with `browsing.write_file`, and return its entry and a message for the user.
+    ) -> tuple[file_access.FileEntry, str]:
+        """Write a file with `file_access.write_file`, and return its entry and a message for the user.
 
         The message says whether the replaced data was retained.
         """
@@ -374,8 +374,10 @@ class VolumeData:
             remark = trio.from_thread.run(self._make_undo_copy_for_upload, name, path)
 
         async with self.open_for_editing(name) as directory:
-            read = cast(IO[bytes], ThreadReader(pieces))
-            write = partial(browsing.write_file, directory, path, read, version=version, in_place=in_place, keep=keep)
+            read = cast(IO[bytes], BlockingChunkReader(pieces))
+            write = partial(
+                file_access.write_file, directory, path, read, version=version, in_place=in_place, keep=keep
+            )
             return await trio.to_thread.run_sync(write), remark
 
     @asynccontextmanager
@@ -383,29 +385,29 @@ class VolumeData:
         """Yield the volume's directory for writing individual files while containers may be using it."""
         if self._provider.uses.is_replacing(name):
             raise VolumeBusy(f"volume {name!r} is being moved or restored: try again")
-        with self._provider.uses.syncing(name), self._read_lock(name), disk_errors(name):
-            directory = self._directory(name, await self._find(name))
+        with self._provider.uses.syncing(name), self._read_lock(name), translate_disk_errors(name):
+            directory = self._require_accessible_directory(name, await self._require_copy(name))
             self._provider.uses.record_write(name)
             yield directory
 
     async def report_reversion(self, name: str, evidence: str) -> None:
         """Report to the cluster that this node's disk reverted to an earlier state, as detected on volume `name`."""
-        await self._provider.record(name, ReportReversion(self._node_id, evidence))
+        await self._provider.commit_volume_command(name, ReportReversion(self._node_id, evidence))
 
-    async def read_sync_base(self, name: str) -> bytes | None:
+    async def read_last_sync_record(self, name: str) -> bytes | None:
         """Return the record of the volume's last folder sync, or None if it was never synced."""
-        directory = self._directory(name, await self._find(name))
-        with disk_errors(name):
+        directory = self._require_accessible_directory(name, await self._require_copy(name))
+        with translate_disk_errors(name):
             return await trio.to_thread.run_sync(read_sync_record, directory)
 
     async def explain_no_undo_copy(self, name: str) -> str:
         """Return why no undo copy of the volume can be made before a dump is loaded, or "" if one can."""
-        found = await self._find(name)
+        found = await self._require_copy(name)
         try:
-            self._directory(name, found)
+            self._require_accessible_directory(name, found)
         except VolumeUnsupported as error:
             return str(error)
-        with disk_errors(name), self._translate_engine_errors():
+        with translate_disk_errors(name), self._translate_engine_errors():
             return await self._undo_copies.explain_no_undo_copy(found, is_load=True)
 
     async def keep(self, name: str, cause: str) -> str:
@@ -421,49 +423,54 @@ class VolumeData:
         """Create and record an undo copy, which keeps all or some of the volume's files so that an operation can be
         reverted.
         """
-        found = await self._find(name)
+        found = await self._require_copy(name)
         new = self._provider.new_name(name, pooled=is_pooled(found.name) and fill is None)
         with self._read_lock(name):
-            async with self._guard_new_copy(name, new):
-                with disk_errors(name), self._translate_engine_errors():
+            async with self._remove_new_copy_on_failure(name, new):
+                with translate_disk_errors(name), self._translate_engine_errors():
                     if fill is not None:
-                        created = await self._provider.create_copy(name, new, like=name)
+                        created = await self._provider.create_empty_copy(name, new, like=name)
                         await trio.to_thread.run_sync(fill, Path(created.path))
-                    elif not await self._undo_copies.fill(name, found, new):
+                    elif not await self._undo_copies.create_copy(name, found, new):
                         cause += " (its files changed while they were copied)"
-            await self._undo_copies.record(name, found, new, cause, is_sync=is_sync, is_partial=fill is not None)
-        return await self._find(name, new)
+            await self._undo_copies.record_in_cluster(
+                name, found, new, cause, is_sync=is_sync, is_partial=fill is not None
+            )
+        return await self._require_copy(name, new)
 
     async def copy(self, source: str, name: str) -> ArrivedData:
         """Create a new copy of volume `name` with the contents of volume `source`, which is on the same node."""
-        found, snapshot = await self._find(source), self._provider.find(source)
-        origin = self._directory(source, found)
+        found, snapshot = await self._require_copy(source), self._provider.find(source)
+        origin = self._require_accessible_directory(source, found)
         like = name if snapshot is not None and snapshot.is_snapshot_of(name) else source
 
         def fill(directory: Path) -> None:
             copy_contents(origin, directory)
-            trio.from_thread.run(self._find, source, found.name)
+            trio.from_thread.run(self._require_copy, source, found.name)
 
         if await _can_snapshot(source, found):
-            return await self._clone(source, origin, name, like)
-        async with self._lock_for_replacement(name, source), self._target(name, like=like) as (directory, new):
-            with disk_errors(name):
+            return await self._clone_by_snapshot(source, origin, name, like)
+        async with (
+            self._lock_for_replacement(name, source),
+            self._open_target_directory(name, like=like) as (directory, new),
+        ):
+            with translate_disk_errors(name):
                 await trio.to_thread.run_sync(replace_contents, directory, fill)
-                await trio.to_thread.run_sync(write_base, directory, await self.read_sync_base(source))
+                await trio.to_thread.run_sync(write_sync_record, directory, await self.read_last_sync_record(source))
                 done = await trio.to_thread.run_sync(contents, directory)
         return ArrivedData(done.size_bytes, done.files, new)
 
-    async def _clone(self, source: str, subvolume: Path, name: str, like: str) -> ArrivedData:
+    async def _clone_by_snapshot(self, source: str, subvolume: Path, name: str, like: str) -> ArrivedData:
         """Create a new copy of volume `name` as a snapshot of the subvolume of `source`."""
         new = self._provider.new_name(name, pooled=True)
-        async with self._lock_for_replacement(name, source), self._guard_new_copy(name, new):
+        async with self._lock_for_replacement(name, source), self._remove_new_copy_on_failure(name, new):
             with self._translate_engine_errors():
                 created = await self._provider.create_from(name, new, subvolume, like=like)
-            with disk_errors(name):
+            with translate_disk_errors(name):
                 done = await trio.to_thread.run_sync(contents, Path(created.path))
         return ArrivedData(done.size_bytes, done.files, new)
 
-    async def _find(self, name: str, engine_name: str = "") -> VolumeState:
+    async def _require_copy(self, name: str, engine_name: str = "") -> VolumeState:
         """Return the copy `engine_name` if given, otherwise the volume's live copy."""
         with self._translate_engine_errors():
             if engine_name:
@@ -471,7 +478,7 @@ class VolumeData:
             else:
                 found = await self._provider.existing(name)
         if found is not None:
-            return await recover_interrupted(name, found)
+            return await undo_interrupted_restore_or_sync(name, found)
         state = self._provider.state()
         volume, copy = state.volumes.get(name), find_live_copy(state, name, self._node_id)
         if engine_name or volume is None or copy is None or copy.status == "new":
@@ -479,7 +486,7 @@ class VolumeData:
         raise VolumeNotHere(describe_missing_data(state, volume, self._node_id))
 
     @asynccontextmanager
-    async def _target(self, name: str, *, like: str) -> AsyncIterator[tuple[Path, str]]:
+    async def _open_target_directory(self, name: str, *, like: str) -> AsyncIterator[tuple[Path, str]]:
         """Yield the directory to fill, and the engine name of the new copy.
 
         Below feature level 4, the name is "": a node then has only one copy per volume, whose contents are replaced.
@@ -490,13 +497,13 @@ class VolumeData:
                 if volume is None or volume.node_id != self._node_id:
                     await self._require_no_earlier_copy(name, await self._provider.existing(name))
                 found = await self._provider.ensure_engine_volume(name)
-            yield self._directory(name, found), ""
+            yield self._require_accessible_directory(name, found), ""
             return
         new = self._provider.new_name(name, pooled=self._belongs_in_pool(name, like))
-        async with self._guard_new_copy(name, new):
+        async with self._remove_new_copy_on_failure(name, new):
             with self._translate_engine_errors():
-                found = await self._provider.create_copy(name, new, like=like)
-            yield self._directory(name, found), new
+                found = await self._provider.create_empty_copy(name, new, like=like)
+            yield self._require_accessible_directory(name, found), new
 
     def _belongs_in_pool(self, name: str, like: str) -> bool:
         """Return whether a new copy belongs in the storage pool.
@@ -508,16 +515,16 @@ class VolumeData:
         return is_wanted and can_have_pool(state, self._node_id)
 
     @asynccontextmanager
-    async def _guard_new_copy(
+    async def _remove_new_copy_on_failure(
         self, name: str, engine_name: str, is_kept: Callable[[], bool] = lambda: False
     ) -> AsyncIterator[None]:
         """Wrap the creation and filling of a new copy. On failure, remove it unless `is_kept` returns true."""
-        self._cleaner.filling(engine_name)
+        self._cleaner.mark_copy_filling(engine_name)
         try:
             yield
         except BaseException:
             if not is_kept():
-                await self._remove_unfilled(name, engine_name)
+                await self._remove_incomplete_copy(name, engine_name)
             raise
         finally:
             self._cleaner.filled(engine_name)
@@ -528,14 +535,14 @@ class VolumeData:
         Below feature level 4, a node has one copy per name, so new data would overwrite the earlier copy.
         """
         if found is not None:
-            with disk_errors(name):
-                if await trio.to_thread.run_sync(os.listdir, self._directory(name, found)):
+            with translate_disk_errors(name):
+                if await trio.to_thread.run_sync(os.listdir, self._require_accessible_directory(name, found)):
                     raise VolumeBusy(
                         f"node {self._node_id} has an earlier copy of volume {name!r}, which must not be overwritten:"
                         " use another node, or upgrade all nodes first"
                     )
 
-    async def _remove_unfilled(self, name: str, engine_name: str) -> None:
+    async def _remove_incomplete_copy(self, name: str, engine_name: str) -> None:
         """Remove a new copy whose filling has failed. No container has mounted it."""
         with trio.move_on_after(_REMOVAL_TIMEOUT_S) as scope:
             scope.shield = True
@@ -553,7 +560,7 @@ class VolumeData:
         except EngineError as error:
             raise VolumeUnreachable(f"the container engine of {self._node_id} has failed: {error}") from error
 
-    def _directory(self, name: str, found: VolumeState) -> Path:
+    def _require_accessible_directory(self, name: str, found: VolumeState) -> Path:
         if not os.access(found.path, os.R_OK | os.W_OK | os.X_OK):
             raise VolumeUnsupported(
                 f"the files of volume {name!r} ({found.path}) cannot be reached by the daemon on {self._node_id}:"
@@ -602,14 +609,14 @@ async def _can_snapshot(name: str, found: VolumeState) -> bool:
     """Return whether a snapshot of the copy can be taken and would include all of its files."""
     if not is_pooled(found.name):
         return False
-    with disk_errors(name):
-        has_nested = await trio.to_thread.run_sync(btrfs.has_nested, Path(found.path))
+    with translate_disk_errors(name):
+        has_nested = await trio.to_thread.run_sync(btrfs.has_nested_subvolumes, Path(found.path))
     if has_nested:
         log.warning("volume_read_file_by_file", volume=name, reason="a program has created subvolumes in it")
     return not has_nested
 
 
-def _take_snapshot(subvolume: Path, snapshot: Path) -> bool:
+def _try_take_snapshot(subvolume: Path, snapshot: Path) -> bool:
     """Take a read-only snapshot, or return False if btrfs has made the pool read-only.
 
     A read-only pool cannot change, so the caller can back it up without a snapshot.
@@ -653,7 +660,7 @@ class ArchiveChunks(AsyncIterator[bytes]):
 
         async with self._send:
             try:
-                with disk_errors(self._name):
+                with translate_disk_errors(self._name):
                     self.warning = await trio.to_thread.run_sync(self._pack, write)
                 await self._finish()
             except VolumeError as error:

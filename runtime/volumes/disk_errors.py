@@ -13,7 +13,7 @@ _DISK_FULL = (errno.ENOSPC, errno.EDQUOT)
 
 
 @contextmanager
-def disk_errors(name: str) -> Iterator[None]:
+def translate_disk_errors(name: str) -> Iterator[None]:
     """Re-raise OSError and ArchiveError as volume errors that mention `name`, a volume name or a host path."""
     noun = "host path" if name.startswith("/") else "volume"
     try:

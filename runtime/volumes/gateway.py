@@ -9,14 +9,14 @@ import structlog
 from msgspec import Struct
 
 from runtime.peers.chunks import Download, declare_download, declare_upload
-from runtime.peers.nodes import NOTHING, Nodes, Service
-from runtime.peers.responses import ErrorFamily
+from runtime.peers.responses import ErrorCodeMapping
+from runtime.peers.rpc import NOTHING, NodeRpc, Service
 from runtime.volumes.archives.archive import CHUNK_BYTES
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
 from runtime.volumes.backups.volume_backups import VolumeBackups
-from runtime.volumes.browsing import Directory, FileEntry
 from runtime.volumes.data import VolumeData
-from runtime.volumes.kept.changes import Change
+from runtime.volumes.file_access import Directory, FileEntry
+from runtime.volumes.kept.unreplicated_changes import UnreplicatedChange
 from runtime.volumes.results import (
     VOLUME_ERROR_TYPES,
     ArchiveRefused,
@@ -33,7 +33,7 @@ from runtime.volumes.thread_streams import iterate_in_thread
 
 log = structlog.get_logger()
 
-VOLUME_ERRORS = ErrorFamily(VolumeError, VolumeUnreachable, {kind.code: kind for kind in VOLUME_ERROR_TYPES})
+VOLUME_ERRORS = ErrorCodeMapping(VolumeError, VolumeUnreachable, {kind.code: kind for kind in VOLUME_ERROR_TYPES})
 _READ_TIMEOUT_S = 60.0
 _COPY_TIMEOUT_S = 7 * 86400.0
 """Copying a large volume takes hours. The peer channel detects a failed node within seconds regardless."""
@@ -59,7 +59,7 @@ class CopyRequest(Struct, frozen=True):
     name: str
 
 
-class FetchRequest(Struct, frozen=True, omit_defaults=True):
+class FetchVolumeRequest(Struct, frozen=True, omit_defaults=True):
     """Asks a node to copy a volume's data to itself from `node_id`.
 
     If `snapshot` is set, the data comes from that snapshot on `node_id` instead. This needs feature level 4.
@@ -70,7 +70,7 @@ class FetchRequest(Struct, frozen=True, omit_defaults=True):
     snapshot: str = ""
 
 
-class RestoreStoredRequest(Struct, frozen=True):
+class RestoreStoredBackupRequest(Struct, frozen=True):
     """Asks a node to replace the contents of `volume` with a stored `backup` of the backup `schedule`."""
 
     schedule: str
@@ -78,7 +78,7 @@ class RestoreStoredRequest(Struct, frozen=True):
     volume: str
 
 
-class ReadStoredRequest(Struct, frozen=True):
+class ReadStoredBackupRequest(Struct, frozen=True):
     """Asks a node to stream a stored `backup` of the backup `schedule`."""
 
     schedule: str
@@ -123,7 +123,7 @@ class WrittenFile(Struct, frozen=True):
     remark: str
 
 
-class KeptSelection(Struct, frozen=True):
+class UnreplicatedFileSelection(Struct, frozen=True):
     """Selects unreplicated changes in a copy that was retained after a failover.
 
     Only changes at or below the absolute `paths` are selected, or all changes if `paths` is empty.
@@ -136,15 +136,15 @@ class KeptSelection(Struct, frozen=True):
 class KeptChanges(Struct, frozen=True):
     """A retained copy's unreplicated changes. `changes` may be truncated; `total` counts all of them."""
 
-    changes: list[Change]
+    changes: list[UnreplicatedChange]
     total: int
 
 
-LIST_KEPT = Service("volume.list_kept", KeptSelection, KeptChanges, _READ_TIMEOUT_S, VOLUME_ERRORS)
-PACK_KEPT = declare_download("volume.pack_kept", KeptSelection, VOLUME_ERRORS)
-RECOVER_KEPT = Service("volume.recover_kept", KeptSelection, int, _COPY_TIMEOUT_S, VOLUME_ERRORS)
+LIST_KEPT = Service("volume.list_kept", UnreplicatedFileSelection, KeptChanges, _READ_TIMEOUT_S, VOLUME_ERRORS)
+PACK_KEPT = declare_download("volume.pack_kept", UnreplicatedFileSelection, VOLUME_ERRORS)
+RECOVER_KEPT = Service("volume.recover_kept", UnreplicatedFileSelection, int, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 """Copies missing files from a retained copy back to the volume, and returns their number. On the copy's node,
-`KeptFiles` serves this service and those that list and download the files.
+`UnreplicatedFiles` serves this service and those that list and download the files.
 """
 LIST_FILES = Service("volume.list_files", FileRequest, Directory, _READ_TIMEOUT_S, VOLUME_ERRORS)
 READ_FILE = declare_download("volume.read_file", FileRequest, VOLUME_ERRORS)
@@ -153,14 +153,16 @@ USAGE = Service("volume.usage", str, VolumeContents, _READ_TIMEOUT_S, VOLUME_ERR
 POOL_CAPACITY = Service("volume.pool_room", NOTHING, int, _READ_TIMEOUT_S, VOLUME_ERRORS)
 """Returns the remaining capacity of the node's storage pool in bytes, even if the pool does not exist yet."""
 COPY = Service("volume.copy", CopyRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
-FETCH = Service("volume.fetch", FetchRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
+FETCH = Service("volume.fetch", FetchVolumeRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 ARRIVED = Service("volume.arrived", str, NOTHING, _READ_TIMEOUT_S, VOLUME_ERRORS)
 """Notifies a node that the cluster has recorded the outcome of a data transfer to it. Only older versions wait for
 this.
 """
 LIST_STORED_BACKUPS = Service("volume.stored", str, list[StoredBackup], _READ_TIMEOUT_S, VOLUME_ERRORS)
 """Returns the stored backups of a schedule, newest first."""
-RESTORE_STORED = Service("volume.restore_stored", RestoreStoredRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
+RESTORE_STORED = Service(
+    "volume.restore_stored", RestoreStoredBackupRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS
+)
 RESTORE_DUMP = Service("volume.restore_dump", RestoreDumpRequest, LoadedDump, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 """Loads a database dump. Handled by `DumpRestores`."""
 EXPLAIN_NO_UNDO_COPY = Service("volume.keep_lack", str, str, _READ_TIMEOUT_S, VOLUME_ERRORS)
@@ -168,7 +170,7 @@ EXPLAIN_NO_UNDO_COPY = Service("volume.keep_lack", str, str, _READ_TIMEOUT_S, VO
 UNDO_SYNC = Service("volume.undo_sync", UndoSyncRequest, NOTHING, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 SYNC_BASE = declare_download("volume.sync_base", str, VOLUME_ERRORS)
 """Streams the record of a volume's last folder sync; empty if there is none."""
-READ_STORED = declare_download("volume.read_stored", ReadStoredRequest, VOLUME_ERRORS)
+READ_STORED = declare_download("volume.read_stored", ReadStoredBackupRequest, VOLUME_ERRORS)
 BACKUP = declare_download("volume.backup", BackupRequest, VOLUME_ERRORS)
 RESTORE = declare_upload("volume.restore", str, ArrivedData, VOLUME_ERRORS, ArchiveRefused)
 SYNC = declare_upload("volume.sync", SyncRequest, SyncReport, VOLUME_ERRORS, ArchiveRefused)
@@ -182,7 +184,7 @@ class VolumeGateway:
     is retained as an unused ("kept") copy.
     """
 
-    def __init__(self, nodes: Nodes, local: VolumeData, backups: VolumeBackups) -> None:
+    def __init__(self, nodes: NodeRpc, local: VolumeData, backups: VolumeBackups) -> None:
         self._nodes = nodes
         self._local = local
         nodes.serve(USAGE, local.usage)
@@ -191,7 +193,7 @@ class VolumeGateway:
         nodes.serve(EXPLAIN_NO_UNDO_COPY, local.explain_no_undo_copy)
         nodes.serve_streaming(SYNC_BASE, self._send_sync_record)
         nodes.serve(FETCH, self._fetch_volume_from_node)
-        nodes.serve(ARRIVED, _ignore_arrival)
+        nodes.serve(ARRIVED, _ignore_data_arrived_notice)
         nodes.serve(LIST_STORED_BACKUPS, backups.stored)
         nodes.serve(RESTORE_STORED, lambda request: backups.restore(request.schedule, request.backup, request.volume))
         nodes.serve_streaming(READ_STORED, lambda request: backups.download(request.schedule, request.backup))
@@ -215,21 +217,21 @@ class VolumeGateway:
     def _serve_backup(self, request: BackupRequest) -> Download:
         return self._local.backup(request.name, request.compression, moving=request.moving, kept=request.kept)
 
-    async def _fetch_volume_from_node(self, request: FetchRequest) -> ArrivedData:
+    async def _fetch_volume_from_node(self, request: FetchVolumeRequest) -> ArrivedData:
         wanted = BackupRequest(request.snapshot or request.name, "zstd", moving=not request.snapshot)
-        base = await self._fetch_base(request.node_id, wanted.name)
+        base = await self._fetch_sync_record(request.node_id, wanted.name)
         async with self._nodes.call_streaming(request.node_id, BACKUP, wanted) as pieces:
             return await self._local.restore(request.name, pieces, base)
 
     @asynccontextmanager
     async def _send_sync_record(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        base = await self._local.read_sync_base(name) or b""
+        base = await self._local.read_last_sync_record(name) or b""
         async with aclosing(
             iterate_in_thread(base[at : at + CHUNK_BYTES] for at in range(0, len(base), CHUNK_BYTES))
         ) as pieces:
             yield pieces
 
-    async def _fetch_base(self, node_id: str, name: str) -> bytes | None:
+    async def _fetch_sync_record(self, node_id: str, name: str) -> bytes | None:
         try:
             async with self._nodes.call_streaming(node_id, SYNC_BASE, name) as pieces:
                 return b"".join([piece async for piece in pieces]) or None
@@ -246,7 +248,7 @@ class VolumeGateway:
         """
         return self._nodes.call_streaming(node_id, BACKUP, BackupRequest(name, compression, kept=kept))
 
-    def pack_kept(self, node_id: str, selection: KeptSelection) -> Download:
+    def pack_kept(self, node_id: str, selection: UnreplicatedFileSelection) -> Download:
         """Stream a gzipped tar of a retained copy's unreplicated files."""
         return self._nodes.call_streaming(node_id, PACK_KEPT, selection)
 
@@ -260,7 +262,7 @@ class VolumeGateway:
 
     def read_stored(self, node_id: str, schedule: str, backup: str) -> Download:
         """Open a stored backup of a schedule, which the node reads from the target and decrypts."""
-        return self._nodes.call_streaming(node_id, READ_STORED, ReadStoredRequest(schedule, backup))
+        return self._nodes.call_streaming(node_id, READ_STORED, ReadStoredBackupRequest(schedule, backup))
 
     async def restore(self, node_id: str, name: str, pieces: AsyncIterator[bytes]) -> ArrivedData:
         """Replace the volume's contents with an archive, once all chunks from `pieces` have been read."""
@@ -271,5 +273,5 @@ class VolumeGateway:
         return await self._nodes.call_streaming(node_id, SYNC, SyncRequest(name, dry_run), pieces)
 
 
-async def _ignore_arrival(name: str) -> None:
+async def _ignore_data_arrived_notice(name: str) -> None:
     """Do nothing. This version detects transferred data from the cluster state instead."""

@@ -11,13 +11,13 @@ from collections.abc import Collection, Mapping
 from msgspec import Struct
 
 from consensus.commands import ClaimCopy
-from consensus.model.copy_record import CopyName, DiscardedCopy, FoundCopy, KeptCopy, KeptReason, copy_id
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume import Volume
-from consensus.queries.backups.restores import list_open_restores
-from consensus.queries.stacks.adoptions import is_abandoned, list_adopting_deploys
+from consensus.model.volume_copies import CopyName, DiscardedCopy, FoundCopy, KeptCopy, KeptReason, copy_id
+from consensus.queries.backups.restores import list_restores_in_progress
+from consensus.queries.stacks.adoptions import is_deploy_over_or_rolling_back, list_adopting_deploys
 from consensus.queries.volumes.copy_records import find_live_copy, is_member
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import VolumeState
@@ -47,7 +47,7 @@ class InventoryDiff(Struct, kw_only=True):
     discarded: list[DiscardedCopy] = []
 
 
-def compare(
+def compare_copies_with_records(
     state: State, volumes: Mapping[str, VolumeState], *, cluster_id: str, node_id: str, inherited: Collection[str]
 ) -> InventoryDiff:
     """Compare the cluster's records of copies with the engine's volumes.
@@ -58,8 +58,10 @@ def compare(
         inherited: the names of the engine volumes that existed when the daemon started.
     """
     findings = InventoryDiff()
-    used = {each.engine_name for row in list_open_restores(state) for each in row.staged_volumes}
-    for adoption in (row.adoption for row in list_adopting_deploys(state, node_id) if not is_abandoned(row)):
+    used = {each.engine_name for row in list_restores_in_progress(state) for each in row.staged_volumes}
+    for adoption in (
+        row.adoption for row in list_adopting_deploys(state, node_id) if not is_deploy_over_or_rolling_back(row)
+    ):
         used.update(each.engine_name for each in (adoption.volumes if adoption and adoption.is_copying else ()))
     for live in state.live_copies.values():
         name, exists = CopyName(live.volume, live.engine_name), live.engine_name in volumes
@@ -79,9 +81,11 @@ def compare(
         found, key = volumes[engine_name], copy_id(engine_name)
         known = state.kept_copies.get(key) or state.discarded_copies.get(key)
         if known is None or not is_member(state, known.node_id):
-            if labels.is_own(found.labels, cluster_id, node_id) and is_legacy_data(state, found, node_id):
+            if labels.belongs_to_this_node(found.labels, cluster_id, node_id) and is_legacy_volume_data(
+                state, found, node_id
+            ):
                 findings.claims.append(ClaimCopy(found.labels[labels.VOLUME], node_id, engine_name))
-            elif reason := _retention_reason(state, found, cluster_id, node_id, engine_name in inherited):
+            elif reason := _find_retention_reason(state, found, cluster_id, node_id, engine_name in inherited):
                 findings.kept.append(_to_found_copy(state, found, reason))
         elif known.node_id != node_id:
             continue
@@ -97,7 +101,7 @@ def build_retained_copy_report(copy: KeptCopy | DiscardedCopy, reason: KeptReaso
     return FoundCopy(volume=copy.volume, namespace=copy.namespace, engine_name=copy.engine_name, reason=reason)
 
 
-def is_legacy_data(state: State, found: VolumeState, node_id: str) -> bool:
+def is_legacy_volume_data(state: State, found: VolumeState, node_id: str) -> bool:
     """Return whether the engine volume `found` holds data that containers mounted before feature level 4."""
     volume = state.volumes.get(found.labels[labels.VOLUME])
     if volume is None or volume.type != "local" or IDENTIFIED_LABEL in found.labels:
@@ -115,11 +119,11 @@ def belongs_to_earlier_volume(volume: Volume, found: VolumeState) -> bool:
 
 
 def _is_mounted_by_global_app(state: State, name: str) -> bool:
-    specs = (state.apps[app].spec for app in state.get_indexed_keys(lookups.APPS_BY_TRAIT, "global"))
-    return any(mount.may_refer_to(name) for spec in specs for mount in spec.all_volumes)
+    specs = (state.apps[app].spec for app in state.get_indexed_keys(secondary_indexes.APPS_BY_TRAIT, "global"))
+    return any(mount.may_refer_to(name) for spec in specs for mount in spec.all_volume_mounts)
 
 
-def _retention_reason(
+def _find_retention_reason(
     state: State, found: VolumeState, cluster_id: str, node_id: str, inherited: bool
 ) -> KeptReason | None:
     """Return why this node retains an unrecorded copy, or None if another daemon on the engine may own it."""
@@ -132,7 +136,7 @@ def _retention_reason(
         return "former_node"
     # Either a new machine has taken this machine's former name, or that member shares the engine. In the second case,
     # its copies are unrecorded only while it fills or claims them.
-    return "former_node" if inherited and not is_legacy_data(state, found, owner) else None
+    return "former_node" if inherited and not is_legacy_volume_data(state, found, owner) else None
 
 
 def _to_found_copy(state: State, found: VolumeState, reason: KeptReason) -> FoundCopy:

@@ -8,11 +8,11 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from consensus.model.copy_record import CopySize
+from consensus.model.volume_copies import CopySize
 from runtime.volumes.archives.archive import contents
 
 
-def count_allocated(root: Path) -> int:
+def count_allocated_bytes(root: Path) -> int:
     """Return the disk space that the files under `root` occupy, skipping deleted files. Raises OSError."""
     total_bytes, linked, folders = 0, set[int](), [str(root)]
     while folders:

@@ -17,7 +17,7 @@ _BUFFER_BYTES = 64 * 1024
 _MAX_GATHERED_BYTES = 1 << 20
 
 
-class ThreadReader:
+class BlockingChunkReader:
     """A blocking reader for a worker thread, fed by an async iterator in the event loop.
 
     Each call into the event loop costs two thread switches. If `gathers` is true, each call therefore waits for as many
@@ -65,7 +65,7 @@ async def iterate_in_thread(pieces: Iterator[bytes]) -> AsyncGenerator[bytes, No
 
 def rechunk(pieces: Iterable[bytes], size: int) -> Iterator[bytes]:
     """Re-split a stream into chunks of `size` bytes. Passing a chunk on costs about the same, whatever its size."""
-    return iter(partial(open_chunks(pieces).read, size), b"")
+    return iter(partial(open_chunks_as_file(pieces).read, size), b"")
 
 
 @asynccontextmanager
@@ -105,7 +105,7 @@ async def read_ahead(pieces: Iterator[bytes]) -> AsyncIterator[Iterator[bytes]]:
             failures.append(error)
 
     def consume(ahead: AsyncIterator[bytes]) -> Iterator[bytes]:
-        yield from iter(ThreadReader(ahead).read, b"")
+        yield from iter(BlockingChunkReader(ahead).read, b"")
         if failures:
             raise failures.pop()
 
@@ -113,7 +113,7 @@ async def read_ahead(pieces: Iterator[bytes]) -> AsyncIterator[Iterator[bytes]]:
         yield consume(ahead)
 
 
-def open_chunks(pieces: Iterable[bytes]) -> IO[bytes]:
+def open_chunks_as_file(pieces: Iterable[bytes]) -> IO[bytes]:
     """Wrap an iterable of chunks in a buffered file. Small reads are cheap, and only the last read is short."""
     return io.BufferedReader(_RawChunkReader(pieces), _BUFFER_BYTES)
 

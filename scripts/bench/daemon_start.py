@@ -20,7 +20,7 @@ from statistics import median
 
 import httpx2
 
-from hivemind.own_packages import NAMES
+from hivemind.package_import_priority import NAMES
 from runtime.network.nft import netlink
 from runtime.volumes.fence.kernel import NftFence
 from scripts.bench.requirements import require_lab

@@ -33,7 +33,7 @@ sys.path[0] = str(Path(__file__).resolve().parents[2])
 
 import msgspec  # noqa: E402
 
-from runtime.agent_config import choose_parallel_starts  # noqa: E402
+from runtime.agent_config import choose_container_start_concurrency  # noqa: E402
 from scripts.bench.contenders import (  # noqa: E402
     Contender,
     DockerCommand,
@@ -51,7 +51,7 @@ from scripts.bench.rounds import Stopwatch, deploy_row, killed_row, scale_rows, 
 from scripts.bench.running import RunningContainers  # noqa: E402
 from tests.lab.lab import Lab  # noqa: E402
 
-PARALLEL = choose_parallel_starts(os.cpu_count() or 1)
+PARALLEL = choose_container_start_concurrency(os.cpu_count() or 1)
 """The same limit as the agent's: more parallel starts would slow down the engine."""
 LOCAL_LOSS = "loss, local"
 CONTENDERS = ("hivemind", "swarm", "floor", "swarm overlay", "floor network", "docker run")

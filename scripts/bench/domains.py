@@ -26,7 +26,7 @@ sys.path[0] = str(Path(__file__).resolve().parents[2])
 import httpx2  # noqa: E402
 from msgspec import Struct  # noqa: E402
 
-from runtime.proxy.haproxy import find_program, max_connections  # noqa: E402
+from runtime.proxy.haproxy import find_haproxy_binary, max_connections  # noqa: E402
 from scripts.bench.requirements import require_programs, require_root  # noqa: E402
 from tests.support.apps import containers, deploy  # noqa: E402
 from tests.support.certificates import self_signed  # noqa: E402
@@ -115,7 +115,7 @@ def by_hand(folder: Path, address: str, replicas: list[str]) -> Iterator[None]:
     with (folder / "by-hand.log").open("wb") as log:
         # In a session of its own, as that of the daemon: the kernel divides its time among sessions.
         process = subprocess.Popen(
-            [find_program(), "-db", "-f", config], stdout=log, stderr=subprocess.DEVNULL, start_new_session=True
+            [find_haproxy_binary(), "-db", "-f", config], stdout=log, stderr=subprocess.DEVNULL, start_new_session=True
         )
         try:
             yield
@@ -150,7 +150,7 @@ def main() -> None:
         app = {
             "name": "shop",
             "image": "hivemind/static",
-            "command": [find_program(), "-db", "-f", str(folder / "replica.cfg")],
+            "command": [find_haproxy_binary(), "-db", "-f", str(folder / "replica.cfg")],
             "replicas": 3,
             "ports": [{"container_port": 80}],
             "routes": [{"domain": address, "tls": "own", "keep_http": True}],

@@ -23,7 +23,7 @@ from pathlib import Path
 from consensus.model.http_route import OFF, HttpRoute
 from runtime.network.routes import Backend
 from runtime.proxy.config import ListenSettings, NodeEnvironment, compile_config
-from runtime.proxy.haproxy import SHARED_POOLS, find_program
+from runtime.proxy.haproxy import SHARED_POOLS, find_haproxy_binary
 from runtime.proxy.route_targets import Replica, RouteTarget
 from scripts.bench.domains import REPLICA, answers, measure
 from scripts.bench.requirements import require_programs
@@ -39,7 +39,7 @@ def run_haproxy(folder: Path, port: int, files: Mapping[str, str]) -> Iterator[i
     folder.mkdir()
     for name, content in files.items():
         (folder / name).write_text(content)
-    command = [find_program(), SHARED_POOLS, "-db", "-f", str(folder / "haproxy.cfg")]
+    command = [find_haproxy_binary(), SHARED_POOLS, "-db", "-f", str(folder / "haproxy.cfg")]
     with (folder / "log").open("wb") as log, subprocess.Popen(command, stdout=log, start_new_session=True) as process:
         try:
             wait_until(partial(answers, f"http://{ADDRESS}:{port}/", DOMAIN), 30, f"HAProxy in {folder}")

@@ -26,7 +26,7 @@ import structlog
 import trio
 
 from hivemind.peer import Identity, PeerChannel
-from hivemind.peer.ca import make_csr, make_key
+from hivemind.peer.ca import generate_private_key_pem, make_csr
 from scripts.bench.consensus import KEYS, VALUE, measure
 from scripts.bench.machine_load import machine_cpu_s, processes_cpu_s
 from tests.faults.log_cluster import PEER_PORT, LogCluster
@@ -63,7 +63,7 @@ class Learner:
     def down(self, node_id: str) -> None: ...
     def refused(self, node_id: str) -> None: ...
 
-    def message(self, node_id: str, body: Any) -> None:
+    def on_message(self, node_id: str, body: Any) -> None:
         if body["type"] != "append_entries":
             return
         if "prevLogIdx" in body:
@@ -105,8 +105,10 @@ async def cluster_with(folder: Path, count: int) -> AsyncIterator[LogCluster]:
     addresses = [host for host, _ in voters.values()]
     cluster = LogCluster(folder, 3, addresses=addresses, peers=voters | places, machine="values")
     for name in names:
-        key = make_key()
-        certificate = cluster.ca.sign(make_csr(key, name), name, now_s=time.time() - 86400, lifetime_s=400 * 86400)
+        key = generate_private_key_pem()
+        certificate = cluster.ca.sign_node_csr(
+            make_csr(key, name), name, now_s=time.time() - 86400, lifetime_s=400 * 86400
+        )
         (folder / name).mkdir()
         identity = Identity(name, "faults", key, certificate, (cluster.ca.certificate_pem,), bytes(32), b"keys")
         identity.save(folder / name)

@@ -19,19 +19,19 @@ import time
 import trio
 from msgspec.structs import replace
 
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec, Port
-from consensus.model.network import DEFAULT_SERVICE_RANGE, OverlayMode
 from consensus.model.node import Node, NodeFacts, NodeStatus
+from consensus.model.overlay_network import DEFAULT_SERVICE_RANGE, OverlayMode
 from consensus.model.service import Service, free_address
 from consensus.model.task import Health, Task, TaskState, TaskStatus
-from consensus.store.indexes import rebuild_indexes
+from consensus.store.index_rebuild import rebuild_indexes
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.nft import Nft
-from runtime.network.nft.ruleset import Command, Ruleset, diff_rulesets, replace_table
+from runtime.network.nft.ruleset import Command, Ruleset, diff_rulesets, make_replace_table_commands
 from scripts.bench.requirements import require_programs, require_root
 from tests.consensus.making import CLUSTER
 
@@ -138,7 +138,7 @@ def main() -> None:
         began_s = time.perf_counter()
         ruleset = compiler.update(state, set(state.apps), {})
         assert ruleset is not None
-        to_kernel(replace_table(ruleset))
+        to_kernel(make_replace_table_commands(ruleset))
         load_s = time.perf_counter() - began_s
         cpu_s = _cpu_s()
         times_s = change_times_s(compiler, state, ruleset)

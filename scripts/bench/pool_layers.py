@@ -20,7 +20,7 @@ from statistics import median
 
 from msgspec import Struct
 
-from runtime.volumes.pool import image, loop
+from runtime.volumes.pool import image_file, loop_device
 from scripts.bench.requirements import require_programs, require_root
 from tests.support.postgres import find_postgres
 
@@ -42,9 +42,11 @@ CONTENDERS = {
     "the same, filled with zeros first": Layers(_EXT4, "zeros"),
     "the same, with ext4's fast_commit": Layers((*_EXT4, "-O", "fast_commit"), "allocated"),
     "the same, without ext4's journal": Layers((*_EXT4, "-O", "^has_journal"), "allocated"),
-    "a disk of its own": Layers((image.MKFS, "--quiet", "--nodiscard", "--metadata", "single", "--nodesize", "4096")),
+    "a disk of its own": Layers(
+        (image_file.MKFS, "--quiet", "--nodiscard", "--metadata", "single", "--nodesize", "4096")
+    ),
     "the same, with two copies of metadata": Layers(
-        (image.MKFS, "--quiet", "--nodiscard", "--metadata", "dup", "--nodesize", "4096")
+        (image_file.MKFS, "--quiet", "--nodiscard", "--metadata", "dup", "--nodesize", "4096")
     ),
 }
 
@@ -62,10 +64,10 @@ def mount_layers(stack: ExitStack, folder: Path, layers: Layers) -> Path:
     disk, pool = folder / "disk", folder / "disk/root"
     disk.mkdir(parents=True)
     write_zeros(folder / "disk.img", _DISK_MIB)
-    with loop.attach(folder / "disk.img") as device:
+    with loop_device.attach(folder / "disk.img") as device:
         run(*layers.mkfs, device)
         run("mount", "-o", "noatime,nodiscard", device, disk)
-    stack.callback(image.unmount, disk)
+    stack.callback(image_file.unmount, disk)
     if not layers.pool:
         return disk
     pool.mkdir()
@@ -73,9 +75,9 @@ def mount_layers(stack: ExitStack, folder: Path, layers: Layers) -> Path:
         write_zeros(disk / "pool.img", _POOL_MIB)
         run(*CONTENDERS["a disk of its own"].mkfs, disk / "pool.img")
     else:
-        image.create(disk / "pool.img", _POOL_MIB << 20)
-    image.mount(disk / "pool.img", pool)
-    stack.callback(image.unmount, pool)
+        image_file.create(disk / "pool.img", _POOL_MIB << 20)
+    image_file.mount(disk / "pool.img", pool)
+    stack.callback(image_file.unmount, pool)
     return pool
 
 

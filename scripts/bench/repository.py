@@ -41,8 +41,8 @@ import trio
 
 from consensus.model.recovery_point import make_point_id
 from runtime.backups.repository.repository import Repository
-from runtime.backups.repository.restic.crypto import OVERHEAD_BYTES, compute_id
-from runtime.backups.repository.restic.packs import Blob, IndexFile, PackList, compute_pack_size
+from runtime.backups.repository.restic.crypto import OVERHEAD_BYTES, compute_content_id
+from runtime.backups.repository.restic.packs import IndexFile, PackBlobEntry, PackBlobList, compute_pack_size
 from runtime.backups.repository.restic.store import ResticStore
 from runtime.volumes.backups.increment_format import SETTLED_S
 from runtime.volumes.backups.location import DirectoryLocation
@@ -241,10 +241,12 @@ def write_synthetic_index(repository: Path, key: bytes, packs: int) -> None:
     path, length = "clusters/first/restic/shop", (1 << 20) + OVERHEAD_BYTES
     store, run = ResticStore(DirectoryLocation(repository), key, path, None), make_point_id(time.time(), "")
     for _ in range(packs):
-        blobs = [Blob(os.urandom(32).hex(), "data", number * length, length) for number in range(_BLOBS_PER_PACK)]
-        listed = PackList(os.urandom(32).hex(), blobs)
-        sealed = store.key.seal_json(IndexFile([listed], run))
-        (repository / path / "index" / compute_id(sealed)).write_bytes(sealed)
+        blobs = [
+            PackBlobEntry(os.urandom(32).hex(), "data", number * length, length) for number in range(_BLOBS_PER_PACK)
+        ]
+        listed = PackBlobList(os.urandom(32).hex(), blobs)
+        sealed = store.key.encrypt_json(IndexFile([listed], run))
+        (repository / path / "index" / compute_content_id(sealed)).write_bytes(sealed)
         (pack := repository / path / "data" / listed.id[:2] / listed.id).parent.mkdir(exist_ok=True)
         with pack.open("wb") as file:
             file.truncate(compute_pack_size(blobs))

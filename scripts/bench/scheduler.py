@@ -15,12 +15,12 @@ import time
 from collections import Counter
 
 from consensus.model.node import Node, NodeFacts, NodeStatus, Taint
-from consensus.model.scheduling import SchedulerSettings
+from consensus.model.scheduler_settings import SchedulerSettings
 from consensus.model.workload import Toleration
-from hivemind.orchestrator.scheduler.affinity import AffinityMatch
-from hivemind.orchestrator.scheduler.demand import Demand
-from hivemind.orchestrator.scheduler.place import place
-from hivemind.orchestrator.scheduler.snapshot import PendingTask, Snapshot
+from hivemind.orchestrator.scheduler.cluster_snapshot import PendingTask, SchedulerSnapshot
+from hivemind.orchestrator.scheduler.place import place_tasks
+from hivemind.orchestrator.scheduler.service_affinity import AffinityMatch
+from hivemind.orchestrator.scheduler.task_requirements import TaskRequirements
 
 GIB = 1 << 30
 TASKS_PER_NODE = 200
@@ -62,7 +62,7 @@ def make_tasks(count: int, rng: random.Random) -> list[PendingTask]:
     """The tasks of APPS apps of different sizes and demands."""
     weights = [rng.uniform(0.2, 3.0) for _ in range(APPS)]
     demands = [
-        Demand(
+        TaskRequirements(
             cpu=rng.choice([0.05, 0.1, 0.2, 0.3]),
             memory_bytes=rng.choice([1, 2, 4, 6]) * GIB // 8,
             node_affinity=rng.choice(["", "", "", "role=front", "role!=front"]),
@@ -89,7 +89,7 @@ def measure(nodes: int, strategy: str) -> None:
         violated={node.id: 1.0 for node in all_nodes[::11]},
         nearness={node.id: rng.random() for node in all_nodes},
     )
-    snapshot = Snapshot(
+    snapshot = SchedulerSnapshot(
         nodes=all_nodes,
         affinities={"app=near, app!=far": affinity},
         busy={node.id: rng.randrange(8) / 10 for node in all_nodes},
@@ -97,7 +97,7 @@ def measure(nodes: int, strategy: str) -> None:
     )
     tasks = make_tasks(nodes * TASKS_PER_NODE, rng)
     started_s = time.process_time()
-    decisions = place(snapshot, tasks)
+    decisions = place_tasks(snapshot, tasks)
     took_s = time.process_time() - started_s
     placed = Counter(decision.node_id for decision in decisions)
     missing = placed.pop(None, 0)

@@ -59,7 +59,7 @@ def do_work(entries: list[bytes], rounds: int) -> Iterator[str]:
         yield "encode a snapshot"
         state = snapshot.decode(data).state
         yield "decode a snapshot"
-        assert sum(task.is_ended_attempt for task in state.tasks.values()) == 0
+        assert sum(task.is_finished_job_attempt for task in state.tasks.values()) == 0
         yield "scan all tasks"
         assert all(state.list_app_tasks(name) for name in state.apps)
         yield "look up each app's tasks"

@@ -17,7 +17,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.model.network import OverlayMode
+from consensus.model.overlay_network import OverlayMode
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Quotas, Tenant
 from runtime.network.nft.compiler import RulesetCompiler

@@ -19,7 +19,7 @@ from typing import Any
 import msgspec
 import trio
 
-import hivemind.node.host.engine
+import hivemind.node.host.engine_selection
 from hivemind.cli.main import main
 from hivemind.node.daemon import Daemon
 from hivemind.observability.loop_lag import LagReport, LoopLagMonitor
@@ -57,7 +57,7 @@ async def _answer_signals(lag: LoopLagMonitor, folder: Path) -> None:
     part, profile = folder / f"{_ANSWER}.part", None
     with trio.open_signal_receiver(signal.SIGUSR1, signal.SIGUSR2) as signals:
         async for number in signals:
-            part.write_bytes(msgspec.json.encode(lag.report()))
+            part.write_bytes(msgspec.json.encode(lag.get_lag_report()))
             if number == signal.SIGUSR2 and profile is None:
                 profile = cProfile.Profile()
                 profile.enable()
@@ -66,7 +66,7 @@ async def _answer_signals(lag: LoopLagMonitor, folder: Path) -> None:
                 profile = None
             part.rename(folder / _ANSWER)
             LoopLagMonitor.__init__(lag)
-            lag.begin()
+            lag.start_counting()
 
 
 async def _run_timed(self: Daemon, stop: trio.Event) -> None:
@@ -84,6 +84,6 @@ async def _select_engine(*_: Any, **__: Any) -> Any:
 
 if __name__ == "__main__":
     if os.environ.get("ENGINE") == "memory":
-        hivemind.node.host.engine.select_engine = _select_engine  # type: ignore[attr-defined]
+        hivemind.node.host.engine_selection.select_engine = _select_engine  # type: ignore[attr-defined]
     Daemon.run = _run_timed  # type: ignore[method-assign]
     main()

@@ -14,7 +14,7 @@ from typing import Any
 import click
 from msgspec import NODEFAULT, Struct, inspect, structs
 
-from api.events.reference import EVENTS
+from api.events.payload_schemas import EVENTS
 from consensus.authorization.access import NAMESPACED, RESOURCES, VERBS
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
@@ -26,12 +26,12 @@ from consensus.model.mounts import DataMount
 from consensus.model.route_headers import Cors
 from consensus.model.route_login import RouteLogin
 from consensus.model.side_container import SideContainer
-from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen
+from consensus.model.update_strategy import ABTesting, BaseStrategy, BlueGreen
 from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
 from hivemind.cli.main import cli
 from hivemind.config import DaemonConfig
-from hivemind.manual.markdown import anchor
+from hivemind.manual.markdown import make_heading_anchor
 from hivemind.settings import FIRST_START_SETTINGS, SETTINGS, RateLimits
 from scripts.clients.docs import doc_of
 from scripts.clients.structs import alternatives, info, is_nullable, structs_in
@@ -134,7 +134,7 @@ def _title(kind: type[Struct]) -> str:
 
 def _link(kind: type[Struct]) -> str:
     title = _title(kind)
-    return f"[{title}](#{anchor(title)})"
+    return f"[{title}](#{make_heading_anchor(title)})"
 
 
 def _bases(kind: type[Struct]) -> list[type[Struct]]:
@@ -302,7 +302,7 @@ def _flag_lines(path: str, flags: list[_Flag], described: dict[_Flag, str]) -> I
     yield from _table(own)
     for other, group in linked.items():
         names = ", ".join(f"`{flag.name}`" for flag in group)
-        yield from (f"As for [`{other.removeprefix('hivemind ')}`](#{anchor(other)}): {names}.", "")
+        yield from (f"As for [`{other.removeprefix('hivemind ')}`](#{make_heading_anchor(other)}): {names}.", "")
     for flag in own:
         described.setdefault(flag, path)
 

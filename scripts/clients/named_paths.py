@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from api.http.parameter import NAMESPACE, Parameter
-from api.resources.names import map_path_variable_tables
+from api.resources.name_resolution import map_path_variable_tables
 from api.resources.route import Route
 from scripts.clients.go_types import HEADER as GO_HEADER
 from scripts.clients.models import HEADER
@@ -42,7 +42,7 @@ def _named_paths(routes: Iterable[Route[Any]]) -> tuple[Sequence[str], Sequence[
             "{" in route.path and NAMESPACE.name in map(_name, route.parameters)
         ):
             nouns.add(route.path.partition("/{")[0])
-        elif "{" not in route.path and (route.takes_namespace or _lists_namespaces(route)):
+        elif "{" not in route.path and (route.takes_namespace_parameter or _lists_namespaces(route)):
             others.add(route.path)
         else:
             # Such as the creation of network policies, whose list has a filter.

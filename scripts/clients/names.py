@@ -45,7 +45,7 @@ from api.routes.stream import EventsAnswer
 from api.routes.upkeep import LeaderAnswer
 from api.routes.users import UserBody
 from api.views.app import RestartView
-from api.views.backup import BackupScheduleDetail, S3Body, ScheduleBody
+from api.views.backup_schedule import BackupScheduleDetail, S3Body, ScheduleBody
 from api.views.container import HealthView, MountView
 from api.views.deployment import DeploymentDetail, DeploymentItem, HookItem
 from api.views.job import JobDetail, RunDetail
@@ -58,9 +58,9 @@ from consensus.model.health_check import HttpProbe, TcpProbe
 from consensus.model.job import JobSpec, KeptRuns
 from consensus.model.mounts import VolumeMount
 from consensus.model.network_policy import Peer
-from consensus.model.restart import RestartPolicy
+from consensus.model.restart_policy import RestartPolicy
 from consensus.model.service import ServiceChange, ServiceCheck
-from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple
+from consensus.model.update_strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple
 
 Names = Mapping[type[Struct], str]
 

@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus.commands import StartNode
-from consensus.model.network import OverlayMode
+from consensus.model.overlay_network import OverlayMode
 from tests.api.copied_volumes import CopyWorld
 
 

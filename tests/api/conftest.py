@@ -11,11 +11,11 @@ import pytest
 import trio
 from msgspec.structs import asdict, astuple, replace
 
-from api import catch_up
+from api import state_catch_up
 from api.app import Api, create_app
-from api.deps import DeployPlan, Deps, KeyRound, KeyUnknown, MemberView, Settings
-from api.formats.helm.charts.service import HelmCharts
-from api.interfaces.cloud_instance import (
+from api.deps import DeployPlan, Deps, KeyUnknown, MemberKeyrings, MemberView, Settings
+from api.formats.helm.charts.service import HelmChartService
+from api.interfaces.cloud_types import (
     CloudError,
     CloudNetwork,
     FoundInstances,
@@ -31,54 +31,54 @@ from api.interfaces.reboots import CHECK_REBOOT, RebootBlockers
 from api.interfaces.upgrade import READ_UPGRADE, START_UPGRADE, LastUpgrade
 from consensus import commands
 from consensus.log.errors import StorageFull, Unavailable
-from consensus.log.features import LEVEL
-from consensus.model.address import FloatingAddress
+from consensus.log.feature_levels import LEVEL
 from consensus.model.alert_receiver import AlertReceiver
 from consensus.model.app_spec import AppSpec
 from consensus.model.cloud_machine import MachineSpec
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.cluster import Cluster
+from consensus.model.floating_address import FloatingAddress
 from consensus.model.image import ImageFound
 from consensus.model.node import NodeFacts
 from consensus.model.task import Health, Task, TaskState, TaskStatus
 from consensus.model.user import Role, User
-from consensus.replica.proposer import LocalProposer
+from consensus.replica.proposer import RaftlessTestProposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.certificates.uploads import Uploads
-from hivemind.credentials.data_keys import DataKeys
+from hivemind.certificates.uploads import CertificateUploadHandler
+from hivemind.credentials.data_keys import DataKeyCipher
 from hivemind.credentials.sealing import MemberKeys
-from hivemind.credentials.secret_values import SecretValues
-from hivemind.node.git.repository_inspection import inspect_checkout, list_branches
-from hivemind.orchestrator.placing.dry_run import explain_unreschedulable
-from hivemind.orchestrator.stacks.restore_forecast import foresee_restore
-from runtime.addresses.services import ADDRESS_PROBE, ADDRESS_STATUS
+from hivemind.credentials.secret_values import SecretValueCipher
+from hivemind.node.git.repository_inspection import describe_checkout_deploy, list_branches
+from hivemind.orchestrator.placing.dry_run import explain_stuck_apps_if_node_lost
+from hivemind.orchestrator.stacks.restore_forecast import predict_restore_blocker_and_pulls
+from runtime.addresses.rpcs import ADDRESS_PROBE, ADDRESS_STATUS
 from runtime.adoption.inventory import FIND_PROJECT, FIND_VOLUMES
-from runtime.backups.checks import CHECK_BACKUPS
+from runtime.backups.integrity_checks import CHECK_BACKUPS
 from runtime.container_access import (
     ContainerGone,
     ContainerStats,
     EngineRefusal,
-    HealthRecord,
+    HealthProbeRecord,
     HealthReport,
     LogLine,
     NodeUnreachable,
 )
-from runtime.container_gateway.local import FORMER, NODE_HISTORY
-from runtime.databases import services as databases
-from runtime.engine.image_facts import ImageFacts
-from runtime.images import node as images
+from runtime.container_gateway.local_handlers import FORMER, NODE_HISTORY
+from runtime.databases import peer_calls as databases
+from runtime.engine.image_metadata import ImageFacts
+from runtime.images import rpc_services as images
 from runtime.images.results import LoginRefused, NodeImage, PulledImage, PullUnderWay, RemovedImage
-from runtime.logs.former_container import FormerContainer
-from runtime.node.resource_sample import NodeVitals
-from runtime.peers.nodes import Service
+from runtime.logs.removed_container import FormerContainer
+from runtime.node.resource_sample import NodeResourceSample
+from runtime.peers.rpc import Service
 from runtime.pipelines.logs import READ_LOG
 from runtime.pipelines.poller import POLL_ONCE
 from runtime.proxy.access_log import READ_REQUESTS
-from runtime.proxy.handled_request import HandledRequest, RequestQuery
+from runtime.proxy.access_log_types import HandledRequest, RequestQuery
 from runtime.registry.messages import error_response
+from runtime.ssrf_protection import UserUrlGuard
 from runtime.usage_history.sampler import READ_USAGE
 from runtime.usage_history.usage import Usage, UsageQuery, UsageSeries
-from runtime.user_urls import UserUrls
 from runtime.volumes import gateway as volumes
 from runtime.volumes.mirrors.services import MIRROR_STATUS
 from runtime.volumes.mounting.host_paths import FIND_PATHS
@@ -89,7 +89,7 @@ from tests.api.fake_scans import FakeScans
 from tests.api.fake_volumes import FakeVolumes
 
 NOW_S = 1_750_000_000.0
-VITALS = NodeVitals(
+VITALS = NodeResourceSample(
     cpu_percent=25.0,
     load=0.5,
     memory_available_bytes=12 << 30,
@@ -141,7 +141,7 @@ class FakeCluster:
     def members(self) -> Mapping[str, MemberView]:
         return {"node-1": MemberView(state="alive", vitals=VITALS, rtt_s=0.001, last_seen_s=NOW_S)}
 
-    def add_observations(self, state):
+    def add_uncommitted_observations(self, state):
         return state
 
     def explain_quorum_loss(self) -> str:
@@ -246,7 +246,9 @@ class FakeContainers:
     async def health(self, task: Task, *, container: str = "") -> HealthReport:
         if self.fault is not None:
             raise self.fault
-        return HealthReport(health=Health.HEALTHY, last_check_s=NOW_S, history=[HealthRecord(NOW_S, Health.HEALTHY)])
+        return HealthReport(
+            health=Health.HEALTHY, last_check_s=NOW_S, history=[HealthProbeRecord(NOW_S, Health.HEALTHY)]
+        )
 
 
 class FakeRequests:
@@ -372,9 +374,9 @@ class FakeNodes:
     async def _read_upgrade(self, node_id: str, request: None) -> LastUpgrade:
         return LastUpgrade()
 
-    async def _read_history(self, node_id: str, request: None) -> list[NodeVitals]:
+    async def _read_history(self, node_id: str, request: None) -> list[NodeResourceSample]:
         return [
-            NodeVitals(
+            NodeResourceSample(
                 timestamp_s=NOW_S,
                 cpu_percent=1.0,
                 memory_total_bytes=100,
@@ -400,7 +402,7 @@ class FakeUpkeep:
         self.left: list[str] = []
         self.fault: Exception | None = None
 
-    async def request_leave(self, node_id: str) -> None:
+    async def ask_node_to_leave(self, node_id: str) -> None:
         if self.fault is not None:
             raise self.fault
         self.left.append(node_id)
@@ -413,7 +415,7 @@ class FakeUpkeep:
         return self._cluster.leader_id
 
     @asynccontextmanager
-    async def backup(self) -> AsyncIterator[AsyncIterator[bytes]]:
+    async def stream_state_backup(self) -> AsyncIterator[AsyncIterator[bytes]]:
         if self._cluster.leader_id is None:
             raise StorageFull("there is no room")
         async with pieces(b"one", b"two") as backup:
@@ -438,8 +440,8 @@ class FakeKeys:
         self.failed: dict[str, str] = {}
         self.fault: Exception | None = None
 
-    async def list(self) -> KeyRound:
-        return KeyRound(rings=self.rings, failed=self.failed)
+    async def list(self) -> MemberKeyrings:
+        return MemberKeyrings(rings=self.rings, failed=self.failed)
 
     async def install(self, key: bytes) -> str:
         self._change()
@@ -596,7 +598,7 @@ class FakeCloud:
         self._ask("instances", provider)
         return FoundInstances({"aws": self.found}, [])
 
-    async def perform_dry_run(self, name: str, spec: MachineSpec) -> None:
+    async def dry_run_machine_creation(self, name: str, spec: MachineSpec) -> None:
         self._ask("rehearse", name)
 
     async def change_power(self, provider: str, instance_id: str, change: str) -> None:
@@ -642,7 +644,7 @@ class World:
     def __init__(self, *, session: str = "local", **settings: Any) -> None:
         self.clock = Clock()
         self.fsm = StateMachine()
-        self.proposer = LocalProposer(self.fsm, now_s=self.clock, session=session)
+        self.proposer = RaftlessTestProposer(self.fsm, now_s=self.clock, session=session)
         self.cluster = FakeCluster()
         self.containers = FakeContainers()
         self.keys = FakeKeys()
@@ -666,7 +668,7 @@ class World:
             "requests_per_user_per_hour": None,
             "leader_wait_s": 0.2,
         }
-        self.data_keys = DataKeys(lambda: self.fsm.state, MemberKeys(lambda: [bytes(32)]), self.clock)
+        self.data_keys = DataKeyCipher(lambda: self.fsm.state, MemberKeys(lambda: [bytes(32)]), self.clock)
         self.deps = Deps(
             replica=self.fsm,
             proposer=self.proposer,
@@ -676,7 +678,7 @@ class World:
             volumes=self.volumes,
             folders=None,
             logins=None,
-            urls=UserUrls(),
+            urls=UserUrlGuard(),
             scans=self.scans,
             check_login=self.images.check_login,
             builder=FakeBuilds(),
@@ -684,7 +686,7 @@ class World:
             installer=None,
             compare_images=self.registry.compare,
             inspect_image=self.registry.inspect,
-            inspect_checkout=inspect_checkout,
+            inspect_checkout=describe_checkout_deploy,
             list_branches=self._list_branches,
             image_volumes=self._find_image_volumes,
             exports=self.exports,
@@ -692,12 +694,12 @@ class World:
             gossip_keys=self.keys,
             upkeep=self.upkeep,
             passwords=self.hasher,
-            secret_values=SecretValues(self.data_keys),
-            certificates=Uploads(self.data_keys, self.clock),
+            secret_values=SecretValueCipher(self.data_keys),
+            certificates=CertificateUploadHandler(self.data_keys, self.clock),
             resolve_image=self.registry,
             plan_deploy=self._plan,
-            explain_homeless=explain_unreschedulable,
-            foresee_restore=foresee_restore,
+            explain_homeless=explain_stuck_apps_if_node_lost,
+            foresee_restore=predict_restore_blocker_and_pulls,
             token_key=lambda: self.token_key,
             previous_token_key=lambda: self.previous_token_key,
             run_key=b"of runs",
@@ -712,7 +714,7 @@ class World:
         )
         self.charts = FakeCharts()
         self.app: Api = create_app(self.deps)
-        self.app.dispatcher.services.shared[HelmCharts] = self.charts
+        self.app.dispatcher.services.shared[HelmChartService] = self.charts
 
     async def _list_branches(self, url: str, login: str, host_keys: Any) -> tuple[str, list[str]]:
         """Only the servers that tests start on loopback are asked."""
@@ -839,7 +841,7 @@ class Client:
 @pytest.fixture(autouse=True)
 def _no_pause_between_questions(monkeypatch: pytest.MonkeyPatch) -> None:
     """The leader is a task of the same process, and thousands of requests here are for what does not exist."""
-    monkeypatch.setattr(catch_up, "CHECK_INTERVAL_S", 0.0)
+    monkeypatch.setattr(state_catch_up, "CHECK_INTERVAL_S", 0.0)
 
 
 @pytest.fixture

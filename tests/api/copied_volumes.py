@@ -6,9 +6,9 @@ from typing import Any
 
 from consensus import commands
 from consensus.commands.volume_group import GroupPlan
-from consensus.model.copy_record import CopyName, copy_id, make_unique_engine_name
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
+from consensus.model.volume_copies import CopyName, copy_id, make_unique_engine_name
 from consensus.model.volume_group import Promotion, StoragePoolReport, VolumeGroup, VolumePolicy
 from consensus.outcomes import Refusal
 from runtime.volumes.inventory import build_retained_copy_report

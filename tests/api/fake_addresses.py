@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 import trio
 
-from consensus.queries.network.addresses import list_candidate_nodes
+from consensus.queries.network.floating_addresses import list_candidate_nodes
 from consensus.store.state import State
-from runtime.addresses.services import AddressStatus, ProbeRequest, ProbeResult
+from runtime.addresses.rpcs import AddressStatus, ProbeRequest, ProbeResult
 from runtime.container_access import NodeUnreachable
 
 FREE = ProbeResult(interface="eth0", subnet="10.0.0.0/24")

@@ -7,9 +7,9 @@ from typing import Any
 
 from api.formats.helm.charts.model import (
     ChartError,
+    ChartRenderRequest,
     ChartRepository,
-    ChartRequest,
-    ChartSearch,
+    ChartSearchCriteria,
     ChartVersion,
     RenderedChart,
     RepositoryResolver,
@@ -31,12 +31,12 @@ class FakeCharts:
     async def complete(self, archive: bytes, repository_at: RepositoryResolver) -> bytes:
         return archive
 
-    async def search(self, repository: ChartRepository, search: ChartSearch) -> list[ChartVersion]:
+    async def search(self, repository: ChartRepository, search: ChartSearchCriteria) -> list[ChartVersion]:
         if repository.url.endswith("/down"):
             raise ChartError("status 503")
         return [ChartVersion(name=f"{search.keyword}-chart", version="9.5.0", description="A chart")]
 
-    async def render(self, request: ChartRequest) -> RenderedChart:
+    async def render(self, request: ChartRenderRequest) -> RenderedChart:
         secrets = (each for each in request.known if (each["kind"], each["metadata"]["name"]) == ("Secret", "login"))
         known = [
             each["stringData"]["password"]

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from consensus.model.copy_record import make_unique_engine_name
 from consensus.model.database import ServerImage
-from runtime.databases.services import Ranges, Restored, RestoreRequest, ServerStatus, TimeRange
+from consensus.model.volume_copies import make_unique_engine_name
+from runtime.databases.peer_calls import Ranges, Restored, RestoreRequest, ServerStatus, TimeRange
 from runtime.volumes.results import VolumeError
 
 

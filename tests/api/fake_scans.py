@@ -5,13 +5,13 @@ from __future__ import annotations
 from consensus.commands import RecordImageScan
 from consensus.model.image_scan import (
     ImageScan,
+    PackageVulnerability,
     UnidentifiedArchives,
-    Vulnerability,
     compress_findings,
-    merge_into_findings,
+    merge_package_vulnerabilities,
     scan_key,
 )
-from consensus.replica.proposer import UserProposer
+from consensus.replica.proposer import UserCommandProposer
 from consensus.replica.state_machine import StateMachine
 from runtime.container_access import GatewayError
 from runtime.scanning.messages import ScanReport
@@ -22,8 +22,8 @@ SCANNED_S = 1_750_000_000.0
 class FakeScans:
     """`found`: name without digest → vulnerabilities, or the error of the scan. Other images have none."""
 
-    def __init__(self, fsm: StateMachine, proposer: UserProposer) -> None:
-        self.found: dict[str, list[Vulnerability] | GatewayError] = {}
+    def __init__(self, fsm: StateMachine, proposer: UserCommandProposer) -> None:
+        self.found: dict[str, list[PackageVulnerability] | GatewayError] = {}
         self.unidentified: UnidentifiedArchives | None = None
         self.asked: list[tuple[str, str, bool]] = []
         self._fsm = fsm
@@ -42,7 +42,7 @@ class FakeScans:
             data_updated_at_s=SCANNED_S - 3600,
             system="debian 12.1",
             packages=80,
-            packed=compress_findings(merge_into_findings(found)),
+            packed=compress_findings(merge_package_vulnerabilities(found)),
             unidentified=self.unidentified,
         )
         await self._proposer.propose(RecordImageScan(scan))

@@ -9,7 +9,7 @@ from typing import Any
 import trio
 
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
-from runtime.volumes.browsing import Directory, FileEntry
+from runtime.volumes.file_access import Directory, FileEntry
 from runtime.volumes.gateway import FileRequest, WrittenFile
 from runtime.volumes.mirrors.services import MirrorStatus
 from runtime.volumes.results import (

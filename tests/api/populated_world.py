@@ -14,30 +14,30 @@ import msgspec
 from msgspec.structs import replace
 
 from api.app import create_app
-from api.formats.helm.charts.service import HelmCharts
+from api.formats.helm.charts.service import HelmChartService
 from api.interfaces import upgrade
 from api.openapi.examples import make_example
-from api.restores.contents import collect_contents
+from api.restores.contents import collect_namespace_contents
 from consensus import commands
 from consensus.model.alert import Alert, Severity
 from consensus.model.cloud_machine import MachinePhase
 from consensus.model.cluster_image import ImageVersion
-from consensus.model.copy_record import FoundCopy, copy_id
 from consensus.model.database import DataFacts
-from consensus.model.image_scan import Vulnerability
-from consensus.model.stack_contents import encode_contents
-from consensus.replica.proposer import LocalProposer
+from consensus.model.image_scan import PackageVulnerability
+from consensus.model.stack_backup_contents import encode_contents
+from consensus.model.volume_copies import FoundCopy, copy_id
+from consensus.replica.proposer import RaftlessTestProposer
 from consensus.replica.state_machine import StateMachine
-from runtime.backups.capture.services import PROBE
-from runtime.backups.opening import Repositories
-from runtime.databases.services import TimeRange
+from runtime.backups.capture.rpcs import PROBE
+from runtime.backups.repository_opener import RepositoryOpener
+from runtime.databases.peer_calls import TimeRange
 from runtime.engine.image_build import BuildEvent
-from runtime.pipelines.logs import READ_LOG, LogPart
-from runtime.proxy.handled_request import HandledRequest
-from runtime.user_urls import UserUrls
-from runtime.volumes.archives import sealing
+from runtime.pipelines.logs import READ_LOG, LogChunk
+from runtime.proxy.access_log_types import HandledRequest
+from runtime.ssrf_protection import UserUrlGuard
+from runtime.volumes.archives import encryption
 from runtime.volumes.gateway import LIST_KEPT, RECOVER_KEPT, KeptChanges
-from runtime.volumes.kept.changes import Change
+from runtime.volumes.kept.unreplicated_changes import UnreplicatedChange
 from tests.api import git_stacks
 from tests.api.conftest import NOW_S, Client, FakeCommand, FakeContainers, pieces
 from tests.api.copied_volumes import CopyWorld, mount
@@ -128,7 +128,7 @@ class _Builder:
 class _Leader:
     """Also reports each new cloud machine as created, because the request that orders one waits for that."""
 
-    def __init__(self, proposer: LocalProposer, fsm: StateMachine) -> None:
+    def __init__(self, proposer: RaftlessTestProposer, fsm: StateMachine) -> None:
         self._proposer, self._fsm = proposer, fsm
 
     async def propose(self, command: Any, **options: Any) -> Any:
@@ -155,18 +155,18 @@ class PopulatedWorld(CopyWorld):
         self.values: dict[str, Any] = {}
         self.cleanup = AsyncExitStack()
         self.containers = _Containers()
-        urls, leader = UserUrls([ip_network("127.0.0.1/32")]), _Leader(self.proposer, self.fsm)
+        urls, leader = UserUrlGuard([ip_network("127.0.0.1/32")]), _Leader(self.proposer, self.fsm)
         self.deps = replace(self.deps, containers=self.containers, builder=_Builder(), urls=urls, proposer=leader)
         self.app = create_app(self.deps)
-        self.app.dispatcher.services.shared[HelmCharts] = self.charts
+        self.app.dispatcher.services.shared[HelmChartService] = self.charts
         self.volumes.held = {("node-1", name): b"data" for name in ("demo", "data", "before", "kept")}
         self.volumes.backups["demo"] = {BACKUP: b"data"}
         self.databases.ranges = [TimeRange(schedule="wal", first_s=1, last_s=int(NOW_S), is_present=True)]
         self.requests.handled["node-1"] = [_make_example(HandledRequest)]
-        self.scans.found["scanned:1"] = [_make_example(Vulnerability)]
-        self._respond(LIST_KEPT, KeptChanges([Change(b"late", "missing", 4, NOW_S)], 1))
+        self.scans.found["scanned:1"] = [_make_example(PackageVulnerability)]
+        self._respond(LIST_KEPT, KeptChanges([UnreplicatedChange(b"late", "missing", 4, NOW_S)], 1))
         self._respond(RECOVER_KEPT, 1)
-        self._respond(READ_LOG, LogPart(["build: done"], 12))
+        self._respond(READ_LOG, LogChunk(["build: done"], 12))
         self.report_upgrade(upgrade.UpgradeStatus.COMPLETED)
 
     @classmethod
@@ -191,14 +191,14 @@ class PopulatedWorld(CopyWorld):
 
     async def add_backups(self) -> None:
         """Add a policy with the repository `$repository`, which has the recovery point `$point` of the stack shop."""
-        self.cleanup.enter_context(patch.object(sealing, "MEMORY_BYTES", 1 << 16))
+        self.cleanup.enter_context(patch.object(encryption, "MEMORY_BYTES", 1 << 16))
         self.values["repository"] = path = self.cleanup.enter_context(TemporaryDirectory())
         self._respond(PROBE, None)
         await self.send(
             "PUT", "/backups/policy", {"target": {"type": "directory", "path": path}, "passphrase": PASSPHRASE}
         )
-        repository = Repositories(lambda: self.fsm.state, self.deps.unseal, self.deps.urls).open()
-        saved = collect_contents(self.deps, self.fsm.state, "shop")
+        repository = RepositoryOpener(lambda: self.fsm.state, self.deps.unseal, self.deps.urls).open()
+        saved = collect_namespace_contents(self.deps, self.fsm.state, "shop")
         point = await back_up(repository, "shop", {}, at_s=NOW_S, contents=encode_contents(saved), tenant=saved.tenant)
         self.values["point"] = point.id
 

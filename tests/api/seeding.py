@@ -7,17 +7,17 @@ from typing import Any
 import msgspec
 
 from consensus import commands
-from consensus.log.features import NAMES_PER_NAMESPACE
+from consensus.log.feature_levels import NAMES_PER_NAMESPACE
 from consensus.model.alert import Alert, Severity
 from consensus.model.backup import BackupSpec, S3Target
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.config_file import ConfigFile
-from consensus.model.copy_record import CopyName, FoundCopy, copy_id
 from consensus.model.deployment import Change
 from consensus.model.job import JobSpec
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.volume import Volume
+from consensus.model.volume_copies import CopyName, FoundCopy, copy_id
 from tests.api.conftest import NOW_S
 from tests.hivemind.certificates.making import made
 

@@ -10,7 +10,7 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
-from api.auth import api_keys, tokens
+from api.auth import api_keys, login_tokens
 from api.catalog import all_routes
 from api.resources.route import Route, RouteTableError, check
 from consensus import commands
@@ -58,7 +58,7 @@ async def test_matrix(world: Any, make_client: Any, route: Route) -> None:
     await world.propose(commands.CreateRole(SCOPED))
     await world.propose(commands.UpdateUser(user_id="vera", role=SCOPED.name))
     got = await status(await world.login("vera"))
-    assert (got == 403) is (route.access > Access.SELF and route.need.resource not in NAMESPACED), got
+    assert (got == 403) is (route.access > Access.SELF and route.required_permission.resource not in NAMESPACED), got
 
 
 def test_a_route_without_an_access_level_is_refused() -> None:
@@ -187,7 +187,7 @@ async def test_users(world: Any, make_client: Any, admin: Any) -> None:
 async def test_credentials_made_at_another_node_are_known_at_once(world: Any, make_client: Any, by_token: bool) -> None:
     """This node hears of the new user only when it asks the leader."""
     ann = user("ann", Role.VIEWER)
-    token = tokens.issue(ann, key=world.token_key, token_id="t1", now_s=world.clock(), lifetime_s=60)[0]
+    token = login_tokens.issue(ann, key=world.token_key, token_id="t1", now_s=world.clock(), lifetime_s=60)[0]
     headers = {"Authorization": f"Bearer {token}"} if by_token else basic("ann", "ann-password")
     client = make_client(world, headers)
     world.cluster.leader_id = "node-2"

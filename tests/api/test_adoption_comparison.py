@@ -10,23 +10,23 @@ from msgspec.structs import replace
 
 from api.formats.compose.translation import translate_stack
 from api.http.errors import Conflict
+from api.stacks.adoption.broken_connections import list_broken_connection_refusals, order_connected_projects
 from api.stacks.adoption.container_comparison import (
     FIELDS,
     ComparedField,
-    ContainerPair,
+    ContainerAndReplacement,
     flatten_inspect_fields,
     list_differences,
 )
-from api.stacks.adoption.cut_connections import list_disconnections, order_connected_projects
-from api.stacks.adoption.data_plan import map_replacement_containers
-from api.stacks.adoption.images import pin_running_images
-from api.stacks.adoption.planner import list_layer_data_notes, list_replica_notes
+from api.stacks.adoption.data_copy_plan import map_replacement_containers
+from api.stacks.adoption.image_pinning import pin_running_images
+from api.stacks.adoption.planner import check_data_in_writable_layers, list_replica_count_change_notes
 from api.stacks.adoption.project_search import exclude_same_name_projects
-from api.stacks.adoption.shared_data import list_host_path_uses, map_shared_paths
+from api.stacks.adoption.shared_data import list_host_path_uses, map_shared_paths_to_users
 from consensus.store.state import State
 from runtime.adoption.inventory import ProjectContainer, ProjectSurvey
 from runtime.container_access import LayerData
-from runtime.engine.base import Inspection, Mount
+from runtime.engine.base import ContainerInspection, Mount
 from tests.consensus.making import CLUSTER
 
 SERVICE = {
@@ -75,7 +75,9 @@ def translate(**services):
 def compare(document, **keys):
     successor = map_replacement_containers(translate(app=SERVICE | keys))["app"]
     image = {"Config": {"Env": ["PATH=/bin"], "Cmd": ["/bin/sh"]}}
-    return list_differences(ContainerPair(Inspection(document, image), successor, frozenset({"app", "wiki"})))
+    return list_differences(
+        ContainerAndReplacement(ContainerInspection(document, image), successor, frozenset({"app", "wiki"}))
+    )
 
 
 def make_container(name, *mounts, networks=(), **fields):
@@ -98,7 +100,7 @@ def make_container(name, *mounts, networks=(), **fields):
 
 
 def make_survey(containers, neighbours=(), *, image={}, labels={}, places={}):  # noqa: B006
-    inspections = {each.engine_id: Inspection({"Config": {"Labels": labels}}, image) for each in containers}
+    inspections = {each.engine_id: ContainerInspection({"Config": {"Labels": labels}}, image) for each in containers}
     more = {"neighbours": list(neighbours), "inspections": inspections, "places": places}
     return ProjectSurvey(containers=containers, volumes={}, writers={}, images={}, **more)
 
@@ -143,7 +145,7 @@ def test_the_advice_for_data_in_a_layer_copies_into_a_new_folder():
         each.engine_id: [LayerData(path="/data/db.sqlite3", kind="database", folder="/data")] for each in containers
     }
     survey = replace(make_survey(containers), layer_data=found)
-    notes = list_layer_data_notes(translate(a={"image": "app"}, b={"image": "app"}), survey)
+    notes = check_data_in_writable_layers(translate(a={"image": "app"}, b={"image": "app"}), survey)
     for name, note in zip("ab", notes, strict=True):
         command = f"`mkdir {name}-data && docker cp -a {name}:/data {name}-data`, mount ./{name}-data/data at /data"
         assert (note.refused, command in str(note)) == (True, True), note
@@ -152,7 +154,7 @@ def test_the_advice_for_data_in_a_layer_copies_into_a_new_folder():
 def test_stopped_new_and_scaled_services_are_listed():
     containers = [make_container("idle", is_running=False), make_container("web"), make_container("same")]
     wanted = translate(**{name: {"image": "app"} for name in ("idle", "new", "same")}, web={"image": "app", "scale": 2})
-    notes = list_replica_notes(wanted, make_survey(containers))
+    notes = list_replica_count_change_notes(wanted, make_survey(containers))
     assert sorted(note.place for note in notes) == ["services.idle", "services.new", "services.web"]
 
 
@@ -200,7 +202,7 @@ def test_a_built_image_replaces_the_running_one():
 def test_folders_that_another_container_sees_are_shared(own, other, shared):
     neighbour = make_container("backup", other, is_running=False)
     survey = make_survey([make_container("web", *own)], [neighbour], places={"/link": "/srv/web/data"})
-    assert len(map_shared_paths(survey, list_host_path_uses(survey, {}))) == shared
+    assert len(map_shared_paths_to_users(survey, list_host_path_uses(survey, {}))) == shared
 
 
 def test_every_member_of_a_group_gets_the_same_order():
@@ -235,7 +237,7 @@ def test_lost_connections_are_refused(neighbour, keys, stacks, message):
     database = {"image": "app", "ports": [{"published": "15432", "target": 5432}]}
     wanted = translate(web={"image": "app", "networks": {"proxy": None}, **keys}, db=database)
     survey = make_survey([own], [other], labels={"traefik.enable": "true"})
-    notes = list_disconnections(survey, map_replacement_containers(wanted), stacks, "192.0.2.1")
+    notes = list_broken_connection_refusals(survey, map_replacement_containers(wanted), stacks, "192.0.2.1")
     assert [(note.refused, message in note.message) for note in notes] == [(True, True)] * bool(message)
 
 

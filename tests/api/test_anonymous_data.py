@@ -12,7 +12,7 @@ from api.app import create_app
 from api.deploy_engine.desired_state import OWNER
 from api.views.stack import LABEL
 from consensus import commands as c
-from consensus.log.features import ANONYMOUS_VOLUMES
+from consensus.log.feature_levels import ANONYMOUS_VOLUMES
 from consensus.model.anonymous_volume import list_anonymous_paths
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from consensus import commands as c
-from consensus.model.setting import kinds
+from consensus.model.setting import get_setting_definitions
 from consensus.queries.network.certificates import CertificateIndex, list_used_keys, map_desired_domains
 from consensus.queries.network.domains import get_api_domain
 from hivemind.certificates.renewal_schedule import plan_certificates
@@ -37,8 +37,8 @@ async def test_a_setting_that_some_nodes_do_not_know_names_the_feature_level(mak
     world = World()
     await world.found(feature_level=level)
     admin = make_client(world, await world.login())
-    assert kinds()["domains.api"].level == 4
-    for key, kind in kinds().items():
+    assert get_setting_definitions()["domains.api"].level == 4
+    for key, kind in get_setting_definitions().items():
         for method, sent in (("PUT", {"value": kind.default}), ("DELETE", None)):
             status, answer = await admin.send(method, f"/config/{key}", sent)
             if kind.level <= level:

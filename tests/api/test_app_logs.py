@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from api.containers.app_logs import LogQuery, make_app_log_source, merge_logs
 from consensus import commands
 from runtime.container_access import ContainerGone, LogLine, LogSearch
-from runtime.logs.former_container import FormerContainer
+from runtime.logs.removed_container import FormerContainer
 
 ALL = LogQuery(tail=None, since_s=None, until_s=None, follow=False)
 

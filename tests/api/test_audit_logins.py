@@ -6,7 +6,7 @@ import base64
 
 import pytest
 
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from tests.api.conftest import Client, World
 
 

@@ -4,7 +4,7 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
-from api.auth.journal import AuditJournal
+from api.auth.audit_journal import AuditJournal
 from api.dispatch.background import BackgroundTasks
 
 
@@ -12,7 +12,7 @@ async def test_a_note_that_cannot_be_stored_costs_no_other_note(world):
     errors = []
     journal = AuditJournal(replace(world.deps, contain=lambda unit, error: errors.append(type(error))))
     for target in ("first", "lone surrogate \ud800", "last"):
-        journal.note(user_id="u1", address="127.0.0.1", action="probe", target=target, outcome="refused")
+        journal.add_record(user_id="u1", address="127.0.0.1", action="probe", target=target, outcome="refused")
     await journal.flush()
     stored = [record.target for _, record in sorted(world.fsm.state.audit.items()) if record.action == "probe"]
     assert (stored, errors) == (["first", "last"], [ValueError])

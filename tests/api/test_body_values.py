@@ -9,7 +9,7 @@ import pytest
 from consensus.commands import DeployApp, SetSetting
 from consensus.model.app_spec import AppSpec
 from consensus.model.health_check import HealthCheck, HttpProbe
-from consensus.model.setting import kinds
+from consensus.model.setting import get_setting_definitions
 
 APP = {"name": "web", "image": "nginx"}
 BROKEN_SERVERS = ("host.test:5l4", "host.test:65536", "host.test:²", "[::1", "[x]", "a..test", "x" * 64, "1.2.3.256")
@@ -139,7 +139,11 @@ async def test_unusual_servers_are_accepted(admin: Any, server: str) -> None:
 
 async def test_no_setting_takes_a_broken_url(admin: Any, world: Any) -> None:
     url = "https://host.test:5l4"
-    accepted = {key for key in kinds() if (await admin.send("PUT", f"/config/{key}", {"value": url}))[0] != 400}
+    accepted = {
+        key
+        for key in get_setting_definitions()
+        if (await admin.send("PUT", f"/config/{key}", {"value": url}))[0] != 400
+    }
     assert accepted == {"tracing.service_name"}, "which is any text"
 
 

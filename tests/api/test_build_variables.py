@@ -11,8 +11,8 @@ import pytest
 from msgspec.structs import replace
 
 from api.app import create_app
-from consensus.model.stack_build import SECRETS_ARGUMENT
-from runtime.builds.credentials import LogMask
+from consensus.model.stack_build_settings import SECRETS_ARGUMENT
+from runtime.builds.secret_protection import BuildSecretMask
 from tests.api.conftest import Client, World
 from tests.api.test_owners import must
 from tests.api.test_previews import Shop, github
@@ -57,7 +57,7 @@ async def test_arguments_and_names_get_the_value_with_a_warning(world: Any, admi
     assert (status, request.images, request.options.args) == (200, [f"web:{VALUE}"], {"NPM": VALUE})
     assert "build argument NPM: the value of the secret variable TOKEN stays in the image's history" in answer
     assert VALUE not in answer
-    assert LogMask(request.credentials, request.masked).apply(f"RUN echo {VALUE}") == "RUN echo ***"
+    assert BuildSecretMask(request.credentials, request.masked).mask_secrets(f"RUN echo {VALUE}") == "RUN echo ***"
 
 
 async def test_a_refusal_does_not_quote_the_value(admin: Client) -> None:
@@ -115,7 +115,9 @@ async def test_builds_get_only_the_chosen_secrets_and_previews_their_own(world: 
     assert await fetch_secrets() == {"TOKEN": REFERENCE, "DATABASE_URL": url}
     filled, digest = await resolve("shop", url)
     password = filled.split(":")[2].partition("@")[0]
-    assert LogMask(world.builder.request.credentials, world.builder.request.masked).apply(password) == "***"
+    assert (
+        BuildSecretMask(world.builder.request.credentials, world.builder.request.masked).mask_secrets(password) == "***"
+    )
     assert (await resolve("shop", url))[1] == digest != (await resolve("shop", f"{url}?a"))[1]
 
     await shop.send(github(7))

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from api.formats.compose.loader.documents import parse_documents
 from api.formats.compose.loader.errors import ComposeError
-from api.stacks.catalog.layout import BrokenTemplate
-from api.stacks.catalog.templates import list_templates, search_templates
+from api.formats.compose.loader.yaml_parsing import parse_documents
+from api.stacks.catalog.project_draft import BrokenTemplate
+from api.stacks.catalog.templates import parse_templates, search_templates
 from tests.api.test_catalog_readers import coolify, dokploy, list_routes, read
 
 MAIN = "${main_domain}"
@@ -110,5 +110,5 @@ services:
 
 def test_a_search_ranks_name_matches_first() -> None:
     names = ["press", "press-with-db", "bpress", "another"]
-    templates = list_templates("team", {f"{name}.yaml": "# tags: press" for name in names})
+    templates = parse_templates("team", {f"{name}.yaml": "# tags: press" for name in names})
     assert [each.item.name for each in search_templates(templates, "Press")] == names

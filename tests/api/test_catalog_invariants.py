@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from api.stacks.catalog import adaptation, dokploy, layout
+from api.stacks.catalog import adaptation, dokploy, project_draft
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.http_route import NO_TIMEOUT, HttpRoute
@@ -66,8 +66,8 @@ async def install_as_released(files: dict[str, str]) -> Shop:
     """Return a cluster with the stack that version 0.5 made of `files`."""
     shop = await Shop().start(files, nodes=1)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(layout, "TRAEFIK_DEFAULTS", {})
-        patch.setattr(dokploy, "move_hosts", lambda *_: None)
+        patch.setattr(project_draft, "TRAEFIK_DEFAULTS", {})
+        patch.setattr(dokploy, "move_routes_to_user_domain", lambda *_: None)
         patch.setattr(dokploy, "_COMMENTED", re.compile("(?!)"))
         await shop.install(**APP, domain="app.test")
     return shop

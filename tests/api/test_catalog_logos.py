@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from api.stacks.catalog.folders import read_templates
 from api.stacks.catalog.logo_files import MAX_BYTES, detect_media_type, embed_logos, find_logos
-from api.stacks.catalog.templates import list_templates
+from api.stacks.catalog.template_files import read_templates
+from api.stacks.catalog.templates import parse_templates
 from tests.support.templates import LOGO, make_dokploy, save
 
 
@@ -27,7 +27,7 @@ def test_an_embedded_logo_does_not_change_its_template(tmp_path: Path, inner: st
     files = read_templates(tmp_path / inner)
     embedded = embed_logos(tmp_path / inner, files)
     assert embedded.keys() - files.keys() == {"book.logo"}
-    assert list_templates("team", embedded) == list_templates("team", files)
+    assert parse_templates("team", embedded) == parse_templates("team", files)
 
 
 def test_the_content_decides_the_media_type() -> None:

@@ -8,15 +8,15 @@ from typing import Any
 import pytest
 
 from api.stacks.catalog import adaptation
-from consensus.apply.stack_rollouts import find_target_spec
+from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.commands import ReportPool, SetBackupPolicy, SetStackBackupSettings
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSpec, DirectoryTarget, Retention
 from consensus.model.backup_policy import OFF, StackBackupSettings
 from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.volume_group import StoragePoolReport
-from runtime.engine.image_facts import ImageFacts
+from runtime.engine.image_metadata import ImageFacts
 from tests.api.test_catalog_readers import coolify, dokploy
 from tests.api.test_routes_catalog import BOOK, S3, Shop, list_changes
 from tests.support.templates import make_coolify

@@ -15,25 +15,27 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from api.formats.compose.loader.env_file import parse_env_variables
-from api.formats.compose.reading import read_project
+from api.formats.compose.server_side_parsing import read_project
 from api.formats.compose.stored.stored_variables import format_env_file
 from api.http.errors import InvalidRequest
-from api.stacks.catalog.folders import read_templates
-from api.stacks.catalog.layout import BrokenTemplate
-from api.stacks.catalog.merging import merge_texts
-from api.stacks.catalog.templates import list_templates
-from api.stacks.catalog.values import Values
+from api.stacks.catalog.project_draft import BrokenTemplate
+from api.stacks.catalog.template_files import read_templates
+from api.stacks.catalog.templates import parse_templates
+from api.stacks.catalog.three_way_merge import merge_texts
+from api.stacks.catalog.values import TemplateValues
 from tests.support.templates import make_coolify, make_dokploy, save
 
 NOW_S = 1_700_000_000
 
 
-def read(files: dict[str, str], **given: str) -> tuple[dict[str, Any], Values]:
+def read(files: dict[str, str], **given: str) -> tuple[dict[str, Any], TemplateValues]:
     """Return the project of a template as a deploy gets it, with the values of its secrets."""
-    values = Values("app", "app.test", NOW_S, given=given)
-    [template] = list_templates("team", files)
-    compose = read_project("app", template.lay_out(values).write(), is_whole=True).compose
-    return yaml.safe_load(values.reveal(yaml.safe_dump(compose, default_style='"', width=1 << 20))), values
+    values = TemplateValues("app", "app.test", NOW_S, given=given)
+    [template] = parse_templates("team", files)
+    compose = read_project("app", template.build_project(values).write(), is_whole=True).compose
+    return yaml.safe_load(
+        values.expand_secret_references(yaml.safe_dump(compose, default_style='"', width=1 << 20))
+    ), values
 
 
 def coolify(*environment: str, header: str = "", **others: Any) -> dict[str, str]:
@@ -242,7 +244,7 @@ def test_templates_are_found_as_people_save_them(tmp_path: Path, place: str) -> 
     (folder / "latin.yaml").write_bytes("# slogan: é".encode("latin-1"))
     (folder / "link.yaml").symlink_to(save({"private": text}, tmp_path) / "private")
     (folder / "linked").symlink_to(folder / "two")
-    found = {each.item.name: each for each in list_templates("team", read_templates(tmp_path / "source"))}
+    found = {each.item.name: each for each in parse_templates("team", read_templates(tmp_path / "source"))}
     assert sorted(found) == ["latin", "one", "two"]
     assert "save the file as UTF-8" in found["latin"].item.problem
     assert found["one"].files == {"one.yaml": text}

@@ -5,16 +5,16 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from api.restores.cloning import isolate_contents
+from api.restores.cloning import rewrite_contents_for_clone
 from consensus import commands as c
 from consensus.model.clone import Clone
 from consensus.model.host_access import host_access
-from consensus.model.stack_contents import StackContents
+from consensus.model.stack_backup_contents import StackContents
 from consensus.outcomes import Refusal
-from hivemind.backups.verify_plan import ResourceNeeds, plan_restore_test
+from hivemind.backups.restore_test_plan import ResourceNeeds, plan_restore_test
 from hivemind.orchestrator.placing import placement
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from runtime.node.resource_sample import NodeVitals
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
+from runtime.node.resource_sample import NodeResourceSample
 from tests.api.conftest import Client
 from tests.api.populated_world import PopulatedWorld
 from tests.consensus.making import spec
@@ -54,12 +54,12 @@ def make_contents(**fields):
 
 
 def plan(contents):
-    load = NodeVitals(memory_available_bytes=8 << 30, disk_total_bytes=100 << 30, disk_available_bytes=90 << 30)
+    load = NodeResourceSample(memory_available_bytes=8 << 30, disk_total_bytes=100 << 30, disk_available_bytes=90 << 30)
     return plan_restore_test(cluster().state, TEST, contents, ResourceNeeds(0, {}), {"n1": load})
 
 
 def test_nothing_in_a_clone_refers_to_production():
-    clone, _ = isolate_contents(make_contents(networks=["shop_back"]), "copy")
+    clone, _ = rewrite_contents_for_clone(make_contents(networks=["shop_back"]), "copy")
     assert [word for word in (b"shop", b"8080", b"192.0.2.1") if word in msgspec.json.encode(clone)] == []
     assert (clone.jobs["mail"].suspended, clone.paused, clone.confined) == (True, (), ("web",))
 
@@ -67,7 +67,7 @@ def test_nothing_in_a_clone_refers_to_production():
 @pytest.mark.parametrize("field", ACCESS)
 def test_node_access_is_removed_from_a_clone_and_keeps_a_restore_test_from_starting(field):
     saved = make_contents(**{field: ACCESS[field]})
-    clone, warnings = isolate_contents(saved, "copy")
+    clone, warnings = rewrite_contents_for_clone(saved, "copy")
     assert list(map(host_access, clone.workloads)) == [{}, {}]
     assert field in warnings[0]
     tested, obstacle = plan(saved)
@@ -82,7 +82,7 @@ def test_a_restore_test_needs_free_reservations_but_not_the_time_zone_of_its_nod
 def test_the_host_network_is_no_way_out_of_a_clone():
     feed = cluster()
     feed.accepted(c.CreateClone(TEST), c.DeployApp(spec("web", namespace="copy", network_mode="host")))
-    feed.accepted(*placement.plan(feed.state, NodeMetrics()))
+    feed.accepted(*placement.plan(feed.state, NodeLoadAndCoordinates()))
     assert "would bypass the clone's isolation" in feed.tasks("copy/web")[0].placement_message
 
 

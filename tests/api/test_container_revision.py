@@ -6,9 +6,9 @@ from typing import Any
 
 from api.views.container import make_container_item
 from consensus import commands as c
-from consensus.model.deployment import Change, Deployment, Move
+from consensus.model.deployment import Change, Deployment, DeploymentAction
 from consensus.model.job import JobSpec
-from consensus.model.strategy import BlueGreen
+from consensus.model.update_strategy import BlueGreen
 from tests.consensus.making import Feed, spec
 
 
@@ -29,7 +29,7 @@ def test_a_container_has_the_number_of_its_revision_once_that_is_in_the_history(
     feed.accepted(c.CreateDeployment("web", Change(image="new"), BlueGreen(keep_old="1m"), execute=True))
     feed.accepted(c.CreateTasks("web", [1], deployment(feed).new_revisions[0]))
     assert revisions(feed) == [1, None]
-    feed.accepted(c.AdvanceDeployment(deployment(feed).id, deployment(feed).version, Move.PROMOTE))
+    feed.accepted(c.AdvanceDeployment(deployment(feed).id, deployment(feed).version, DeploymentAction.PROMOTE))
     assert revisions(feed) == [1, 2]
     feed.accepted(c.CreateJob(JobSpec(name="report", image="busybox")))
     (attempt,) = feed.tasks("report")
@@ -48,5 +48,5 @@ async def test_the_container_list_shows_a_revision_as_soon_as_it_is_in_the_histo
         return sorted(numbers, key=lambda number: number or 0)
 
     assert await shown() == [None, 1]
-    await world.propose(c.AdvanceDeployment(made.id, made.version, Move.PROMOTE))
+    await world.propose(c.AdvanceDeployment(made.id, made.version, DeploymentAction.PROMOTE))
     assert await shown() == [1, 2]

@@ -11,7 +11,7 @@ import trio.testing
 import zstandard
 
 from consensus import commands
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 
 
 @pytest.mark.parametrize(

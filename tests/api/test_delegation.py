@@ -13,13 +13,13 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
-from api.auth import tokens
+from api.auth import login_tokens
 from api.catalog import all_routes
 from consensus import commands
-from consensus.log.features import LEVEL
-from consensus.model.copy_record import Comparison
-from consensus.model.origin import Origin
+from consensus.log.feature_levels import LEVEL
+from consensus.model.request_origin import Origin
 from consensus.model.user import Role
+from consensus.model.volume_copies import Comparison
 from tests.api.conftest import Client, World, user
 from tests.api.seeding import Seeded
 from tests.api.test_access import basic
@@ -265,7 +265,7 @@ async def test_that_holds_for_tokens_and_users_of_released_versions(world: World
     await world.propose(commands.CreateUser(user=user("eve", Role.ADMIN)))
     for issued_s, expected in ((now_s - 60, 401), (now_s, 200)):
         claims = {"sub": "eve", "jti": "1", "iat": issued_s, "exp": now_s + 3600, "ver": 1}
-        token = jwt.encode(claims, tokens._make_key_pair(world.token_key).private, algorithm="EdDSA")
+        token = jwt.encode(claims, login_tokens._make_key_pair(world.token_key).private, algorithm="EdDSA")
         assert await status(Client(world, {"Authorization": f"Bearer {token}"})) == expected
 
 
@@ -320,13 +320,13 @@ async def test_a_waiting_read_gets_no_answer_after_the_revocation(world: World, 
 
 async def test_a_download_ends_with_the_revocation(world: World, admin: Client) -> None:
     key, made = await make_key(world, admin, "ci")
-    backup = world.upkeep.backup
+    backup = world.upkeep.stream_state_backup
 
     def revoke_and_back_up() -> Any:
         world.fsm.state = replace(world.fsm.state, api_keys=world.fsm.state.api_keys.delete(made["id"]))
         return backup()
 
-    world.upkeep.backup = revoke_and_back_up  # type: ignore[method-assign]
+    world.upkeep.stream_state_backup = revoke_and_back_up  # type: ignore[method-assign]
     with pytest.raises(BaseException) as caught:  # noqa: PT011
         await world.app.test_client().get("/api/cluster/backup", headers=key.headers)
     assert "revoked meanwhile" in repr(caught.value)
@@ -338,7 +338,7 @@ async def test_a_stream_that_checks_permissions_itself_ends_when_they_do(world: 
     authenticator = world.app.dispatcher.services.authenticator
     token = joe.headers["Authorization"].removeprefix("Bearer ")
     route = next(route for route in all_routes() if route.name == "GET /stacks/{stack_name}/logs")
-    still_allowed = authenticator.watch(authenticator.identify_token(token), token, route.need)
+    still_allowed = authenticator.watch(authenticator.identify_token(token), token, route.required_permission)
     assert still_allowed()
     await world.propose(commands.SetMember(tenant_id="ours", user_id="joe"))
     assert not still_allowed()
@@ -352,14 +352,14 @@ async def test_downloads_and_reads_of_the_join_token_are_audited() -> None:
     await world.propose(commands.BindVolume(seeded.key(seeded.volume), None, "node-1"))
     routes = [r for r in all_routes() if r.reads and not r.media_type.startswith(("text/", "application/json"))]
     routes += [route for route in all_routes() if route.name == "GET /cluster/token"]
-    world.containers.read_files = lambda *_, **__: world.upkeep.backup()  # type: ignore[attr-defined]
+    world.containers.read_files = lambda *_, **__: world.upkeep.stream_state_backup()  # type: ignore[attr-defined]
     stored = "v-20260101T030000Z-1.tar.zst"
     world.volumes.backups[seeded.key(seeded.schedule)] = {stored: b"archive"}
     copies = world.fsm.state.kept_copies
     compared = replace(copies[seeded.kept_copy], comparison=Comparison(missing=1))
     world.fsm.state = replace(world.fsm.state, kept_copies=copies.set(compared.id, compared))
     for route in routes:
-        query = "?namespace=ours" if route.takes_namespace else ""
+        query = "?namespace=ours" if route.takes_namespace_parameter else ""
         query += "&path=/data" if route.path.endswith(("/files", "/file")) else ""
         path = seeded.path(route).replace("/backups/backup", f"/backups/{stored}")
         answer = await world.app.test_client().head(f"/api{path}{query}", headers=admin.headers)

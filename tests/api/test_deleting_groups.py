@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from consensus.model.versions import KEPT_VERSIONS
+from consensus.model.secret_and_config_versions import KEPT_VERSIONS
 from tests.api.fake_charts import FakeCharts
 from tests.api.test_routes_helm import installed
 from tests.api.test_routes_stacks import PROJECT, put

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_ssh_private_key
 
-from consensus.log.features import DEPLOY_KEYS
+from consensus.log.feature_levels import DEPLOY_KEYS
 from consensus.model.ssh import compute_fingerprint
 from hivemind.client.answers import typed
 from hivemind.client.models import PipelineDetail

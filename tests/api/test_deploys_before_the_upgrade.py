@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from consensus.log.features import NAMES_PER_NAMESPACE, SCHEDULED_SERVICES
+from consensus.log.feature_levels import NAMES_PER_NAMESPACE, SCHEDULED_SERVICES
 from tests.api.conftest import Client
 
 

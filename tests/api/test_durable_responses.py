@@ -9,8 +9,8 @@ from consensus.commands.volume_group import GroupPlan
 from consensus.model.database import DataFacts
 from consensus.model.node import NodeStatus
 from consensus.queries.volumes.durable_responses import list_groups_delaying_responses
-from hivemind.cli.output.replication import describe_durability
-from hivemind.orchestrator.volumes.durable_alerts import list_unconfirmed_write_alerts
+from hivemind.cli.output.replication import describe_durable_responses
+from hivemind.orchestrator.volumes.durable_response_alerts import list_unconfirmed_write_alerts
 from tests.api.test_stack_databases import LINE, describe, start, translate, warn
 
 
@@ -63,7 +63,7 @@ async def test_the_status_follows_the_record_and_the_nodes(without_copy, state):
 
     async def read():
         stack = await admin.get("/stacks/shop")
-        return describe_durability(stack["durable_responses"]), len(
+        return describe_durable_responses(stack["durable_responses"]), len(
             list(list_unconfirmed_write_alerts(world.fsm.state))
         )
 

@@ -9,7 +9,7 @@ import pytest
 import trio
 from structlog.testing import capture_logs
 
-from api.http.errors import Conflict, InternalError, translate
+from api.http.errors import Conflict, InternalError, to_api_error
 from consensus.log.errors import OutcomeUnknown, Unavailable
 
 
@@ -88,7 +88,7 @@ async def test_an_unexpected_exception_is_500_without_its_details(admin: Any, wo
     status, error = await admin.send("POST", "/restart", {"name": "web"})
     assert (status, error["code"]) == (500, "internal_error")
     assert "secret" not in error["message"]
-    assert isinstance(translate(ExceptionGroup("many", [ValueError(), KeyError()])), InternalError)
+    assert isinstance(to_api_error(ExceptionGroup("many", [ValueError(), KeyError()])), InternalError)
 
 
 async def test_a_consistent_read_waits_for_a_read_barrier(admin: Any, world: Any) -> None:

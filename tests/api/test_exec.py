@@ -14,9 +14,9 @@ from quart.testing.connections import WebsocketResponseError
 
 from api.containers import exec_socket
 from api.containers.exec_socket import parse_command
-from api.http.closing import ShutdownSignal
 from api.http.errors import InvalidRequest
-from consensus.log.features import LEVEL
+from api.http.shutdown_signal import ShutdownSignal
+from consensus.log.feature_levels import LEVEL
 from tests.api.websocket_end import WebsocketDisconnectError
 
 
@@ -144,11 +144,13 @@ class EndedCommand:
 
 @pytest.mark.parametrize("ended_by", ["timeout", "shutdown"])
 async def test_the_connection_stays_open_after_the_close_frame(ended_by: str, mock_clock: Any) -> None:
-    """The server closes the connection when `run` returns. Late input then reset it, and the exit code was lost."""
+    """The server closes the connection when `relay_exec_session` returns. Late input then reset it, and the exit code
+    was lost.
+    """
     socket, closing, returned = SilentClient(), ShutdownSignal(), trio.Event()
 
     async def serve() -> None:
-        await exec_socket.run(socket, EndedCommand(), closing, check_s=60.0, still_allowed=lambda: True)
+        await exec_socket.relay_exec_session(socket, EndedCommand(), closing, check_s=60.0, still_allowed=lambda: True)
         returned.set()
 
     async with trio.open_nursery() as nursery:

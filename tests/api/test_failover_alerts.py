@@ -5,11 +5,11 @@ import itertools
 import pytest
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.app_spec import Port
-from consensus.model.copy_record import Comparison, copy_id
 from consensus.model.http_route import HttpRoute
-from hivemind.orchestrator.stacks import undo_copies
+from consensus.model.volume_copies import Comparison, copy_id
+from hivemind.orchestrator.stacks import undo_copy_expiry
 from tests.api.conftest import NOW_S
 from tests.api.copied_volumes import CopyWorld
 from tests.api.test_scopes import scoped
@@ -36,7 +36,7 @@ def list_alerts(world):
 
 
 def list_expiring(world):
-    return {each.copy_id for each in undo_copies.plan(world.fsm.state, NOW_S + 1e9)[0]}
+    return {each.copy_id for each in undo_copy_expiry.plan_expiry(world.fsm.state, NOW_S + 1e9)[0]}
 
 
 async def test_each_combination_of_results(world):

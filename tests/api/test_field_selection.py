@@ -12,7 +12,7 @@ from tests.api.seeding import Seeded
 @pytest.mark.slow
 async def test_every_object_route_selects_fields(admin, world):
     seeded, checked = await Seeded(world, "ours").make(), set()
-    for route in (each for each in all_routes() if each.selects_fields):
+    for route in (each for each in all_routes() if each.supports_field_selection):
         path = seeded.path(route)
         status, whole = await admin.send("GET", path)
         if status == 200 and whole:

@@ -10,12 +10,12 @@ import yaml
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import load
 from consensus import commands
-from consensus.model.copy_record import is_pooled
+from consensus.model.volume_copies import is_pooled
 from consensus.model.volume_group import StoragePoolReport
-from consensus.queries.volumes.volume_groups import find_policy
+from consensus.queries.volumes.volume_groups import find_replication_policy
 from hivemind.orchestrator.apps import replicas
 from hivemind.orchestrator.placing import placement
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from tests.api.copied_volumes import CopyWorld
 
 DB = "services: {db: {image: db, volumes: ['data:/data']}}\n"
@@ -28,7 +28,7 @@ async def world() -> CopyWorld:
 
 def read_copies(world):
     state = world.fsm.state
-    return {key.rpartition("/")[2]: find_policy(state, key).copies for key in state.volumes}
+    return {key.rpartition("/")[2]: find_replication_policy(state, key).copies for key in state.volumes}
 
 
 def read_files(main, **others):
@@ -142,7 +142,10 @@ async def apply(admin, *texts, expected=200):
 
 
 async def place(world):
-    for plan in (lambda state: replicas.plan(state, state.apps), lambda state: placement.plan(state, NodeMetrics())):
+    for plan in (
+        lambda state: replicas.plan(state, state.apps),
+        lambda state: placement.plan(state, NodeLoadAndCoordinates()),
+    ):
         for command in plan(world.fsm.state):
             await world.do(command)
 
@@ -154,7 +157,7 @@ async def test_all_containers_of_a_stateful_set_mount_the_same_claim(admin, worl
     pod["containers"].append({"name": "backup", "image": "db", "volumeMounts": mounts})
     await apply(admin, yaml.safe_dump(stateful))
     [app] = world.fsm.state.apps.values()
-    names = [mount.name for mount in app.spec.all_volumes if mount.mount_path == "/data"]
+    names = [mount.name for mount in app.spec.all_volume_mounts if mount.mount_path == "/data"]
     assert names == ["data-db"] * 3
 
 

@@ -13,7 +13,7 @@ from api.views.container import is_state_unknown
 from api.views.health_counts import HealthCounts, _is_unhealthy
 from api.views.volume import map_tasks_by_volume
 from consensus import commands as c
-from consensus.apply.node import get_health_label
+from consensus.apply.node import get_health_status_text
 from consensus.authorization.namespace_scope import EVERYWHERE, NOWHERE, NamespaceScope
 from consensus.model.task import Health
 from consensus.queries.nodes.drain import omit_waiting_successors
@@ -45,7 +45,9 @@ def list_states(seed):
 
 def count_all(state, reach):
     tasks = [task for task in state.tasks.values() if reach.holds(find_namespace(state, "tasks", task.id))]
-    wanted = omit_waiting_successors(state, [task for task in tasks if task.wanted and not task.is_ended_attempt])
+    wanted = omit_waiting_successors(
+        state, [task for task in tasks if task.wanted and not task.is_finished_job_attempt]
+    )
     bad = [task for task in wanted if is_state_unknown(state, task) or _is_unhealthy(task)]
     working = [task for task in wanted if task.serving and task not in bad]
     counts = Counter(containers=len(wanted), unhealthy=len(bad))
@@ -56,7 +58,7 @@ def count_all(state, reach):
         is_answered = not expected or any(task.app in expected for task in working)
         is_failing = any(task.app in apps and task.wanted and _is_unhealthy(task) for task in tasks)
         counts.update(services=1, answered=is_answered, silent=is_failing and not is_answered)
-    return sum(get_health_label(node) == "healthy" for node in state.nodes.values()), counts
+    return sum(get_health_status_text(node) == "healthy" for node in state.nodes.values()), counts
 
 
 def rank(task):
@@ -72,12 +74,16 @@ def test_views_equal_scans_after_any_states(seed):
     for state in list_states(seed):
         tasks = sorted(state.tasks.values(), key=lambda task: (rank(task), task.id))
         for reach in REACHES:
-            assert health.count(state, reach) == count_all(state, reach)
-            keys = order.select(state, reach.namespaces)
+            assert health.compute_counts(state, reach) == count_all(state, reach)
+            keys = order.list_sorted_keys(state, reach.namespaces)
             assert list(keys) == [task.id for task in tasks if reach.holds(find_namespace(state, "tasks", task.id))]
             returned.append((keys, list(keys)))
         for volume in state.volumes:
-            mounts = ((task, state.resolve_spec(task).all_volumes) for task in tasks if not task.is_ended_attempt)
+            mounts = (
+                (task, state.resolve_task_spec(task).all_volume_mounts)
+                for task in tasks
+                if not task.is_finished_job_attempt
+            )
             users = [task.id for task, own in mounts if any(mount.name == volume for mount in own)]
             assert sorted(map_tasks_by_volume(state).get(volume, [])) == sorted(users)
     assert all(list(keys) == copy for keys, copy in returned), "a request may still read an earlier list"
@@ -88,10 +94,10 @@ def test_a_successor_that_waits_for_a_drain_does_not_count():
     (task_id,) = feed.accepted(c.DeployApp(spec("web"))).task_ids
     feed.accepted(c.PlaceTasks([c.Placement(task_id, "n1")]))
     feed.report(running(), task_id)
-    assert health.count(feed.state, EVERYWHERE)[1]["containers"] == 1
+    assert health.compute_counts(feed.state, EVERYWHERE)[1]["containers"] == 1
     feed.accepted(c.SetMaintenance("n1", enable=True, drain=True), c.CreateTasks("web", [1]))
     assert len(feed.state.tasks) == 2
-    assert health.count(feed.state, EVERYWHERE)[1]["containers"] == 1
+    assert health.compute_counts(feed.state, EVERYWHERE)[1]["containers"] == 1
 
 
 def test_many_changes_at_once_and_nothing_stays_of_deleted_rows(monkeypatch):
@@ -100,9 +106,11 @@ def test_many_changes_at_once_and_nothing_stays_of_deleted_rows(monkeypatch):
     empty = feed.state
     for numbers in (range(4), range(4, 5), range(5, 12)):
         grow(feed.fsm, numbers, nodes=["n1"])
-        assert order.select(feed.state, None) == sorted(feed.state.apps)
-        assert order.select(feed.state, {"crowd"}) == sorted(key for key in feed.state.apps if "crowd/" in key)
-        assert health.count(feed.state, EVERYWHERE) == count_all(feed.state, EVERYWHERE)
-    assert (list(order.select(empty, None)), health.count(empty, EVERYWHERE)) == ([], (2, Counter()))
+        assert order.list_sorted_keys(feed.state, None) == sorted(feed.state.apps)
+        assert order.list_sorted_keys(feed.state, {"crowd"}) == sorted(
+            key for key in feed.state.apps if "crowd/" in key
+        )
+        assert health.compute_counts(feed.state, EVERYWHERE) == count_all(feed.state, EVERYWHERE)
+    assert (list(order.list_sorted_keys(empty, None)), health.compute_counts(empty, EVERYWHERE)) == ([], (2, Counter()))
     assert order._places == order._lists == {}
     assert health._of_tasks == health._of_services == health._by_namespace == dict(health._working) == {}

@@ -200,13 +200,13 @@ def test_the_folder_is_the_default_filter_whatever_its_name(folder: str) -> None
     spec = PipelineSpec(repository_url=URL, stack_config=stack)
     assert not list(spec.problems())
     paths = [f"{folder}/x/y", "base.yaml", f"{folder}x/y", "a/y" if folder != "a" else "b/y", f"x/{folder}/y"]
-    assert [spec.triggers.matches_changes([path]) for path in paths] == [True, True, False, False, False]
+    assert [spec.effective_triggers.matches_changes([path]) for path in paths] == [True, True, False, False, False]
 
 
 def test_given_paths_win_and_the_root_filters_nothing() -> None:
     settings = {"repository_url": URL, "stack_config": {"path": "a"}, "trigger_config": {"paths": ["b"]}}
-    assert msgspec.convert(settings, PipelineSpec).triggers.paths == ["b"]
-    assert not PipelineSpec(repository_url=URL, stack_config=PipelineStack(path=".")).triggers.paths
+    assert msgspec.convert(settings, PipelineSpec).effective_triggers.paths == ["b"]
+    assert not PipelineSpec(repository_url=URL, stack_config=PipelineStack(path=".")).effective_triggers.paths
 
 
 async def test_viewers_do_not_see_the_token_in_the_url_of_a_webhook(admin: Any, world: Any) -> None:

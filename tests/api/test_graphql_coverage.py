@@ -93,7 +93,7 @@ FIELDS = {
     "GET /audit": "audit",
     "GET /events": "events",
     **{f"GET {noun.path}": noun.plural for noun in RESOURCE_TYPES if isinstance(noun, CrudResource)},
-    **{f"GET {noun.item_path}": noun.single for noun in RESOURCE_TYPES if isinstance(noun, CrudResource)},
+    **{f"GET {noun.item_path}": noun.snake_case_name for noun in RESOURCE_TYPES if isinstance(noun, CrudResource)},
 }
 WITHOUT = {
     "GET /owners": "the objects have their owners as fields",

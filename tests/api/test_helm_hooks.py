@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import trio
 
-from api.formats.helm import changes
+from api.formats.helm import release_changes
 from consensus import commands
 from consensus.log.errors import OutcomeUnknown
 from consensus.model.task import TaskState, TaskStatus
@@ -48,9 +48,11 @@ class Chart:
         fsm = self.world.fsm
         with trio.fail_after(5):
             while not (
-                tasks := [each for each in fsm.state.list_app_tasks(job) if each.wanted and not each.is_ended_attempt]
+                tasks := [
+                    each for each in fsm.state.list_app_tasks(job) if each.wanted and not each.is_finished_job_attempt
+                ]
             ):
-                await fsm.watch.wait_past(fsm.watch.index)
+                await fsm.watch.wait_past_index(fsm.watch.index)
         placement = commands.Placement(tasks[0].id, "node-1")
         await self.world.propose(commands.PlaceTasks(placements=[placement]))
         await self.world.report(tasks[0].id, TaskStatus(state=TaskState.RUNNING, engine_id="e"))
@@ -217,7 +219,7 @@ async def test_a_change_survives_a_cluster_without_a_leader(
 
     await admin.send("POST", "/helm/repositories", {"name": "bitnami", "url": "https://charts.test"})
     monkeypatch.setattr(world.proposer, "propose", unsure)
-    monkeypatch.setattr(changes, "_RETRY_S", 0.01)
+    monkeypatch.setattr(release_changes, "_RETRY_S", 0.01)
     status, answer = await admin.send("POST", "/helm/releases", chart.body(name="web"))
     assert (status, answer["status"], chart.jobs) == (201, "pending-install", ["migrate"])
     await chart.end("migrate")

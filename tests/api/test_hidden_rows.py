@@ -13,7 +13,7 @@ from api.resources.route import Route
 from consensus import commands
 from consensus.authorization.access import Access
 from consensus.store.tables import NAMESPACED_TABLES
-from runtime.logs.former_container import FormerContainer
+from runtime.logs.removed_container import FormerContainer
 from tests.api.conftest import Client
 from tests.api.seeding import Seeded
 from tests.api.test_scopes import OURS, scoped
@@ -70,7 +70,7 @@ async def test_a_hidden_row_is_answered_as_a_missing_one(world: Any, route: Rout
                 got = await answer(client, route.method, names.path(route) + query, body, names)
                 await world.app.journal.flush()
                 growth = world.fsm.index - index
-                assert growth == 0 or route.need.access is not Access.VIEW, "a read has written"
+                assert growth == 0 or route.required_permission.access is not Access.VIEW, "a read has written"
                 answers.append((*got, growth))
             assert answers[0] == answers[1], (query, is_wrong)
             assert answers[0][0] == 404 or "unknown" in query or is_wrong, answers[0]

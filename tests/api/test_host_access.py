@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from consensus.commands import AdvanceDeployment
-from consensus.model.deployment import Move
+from consensus.model.deployment import DeploymentAction
 
 BIND = {"host_path": "/etc", "mount_path": "/host"}
 POWERS = [
@@ -57,7 +57,7 @@ async def test_an_operator_cannot_bring_back_access_that_an_admin_took(
     olga = make_client(world, await world.login("olga"))
     await admin.send("POST", "/deploy", {**APP, "binds": [BIND]})
     _, update = await admin.send("PUT", "/apps/web", APP)
-    for move in (Move.PROMOTE, Move.COMPLETE):
+    for move in (DeploymentAction.PROMOTE, DeploymentAction.COMPLETE):
         deployment = world.fsm.state.deployments[update["deployment_id"]]
         await world.propose(AdvanceDeployment(deployment.id, deployment.version, move))
     for path, body in (("/apps/web/rollback", {}), (f"/deployments/{update['deployment_id']}/rollback", None)):

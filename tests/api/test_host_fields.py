@@ -10,15 +10,15 @@ import pytest
 import trio
 from quart.testing.connections import WebsocketResponseError
 
-from api.admission.host_access.admission import CHECKS, admit
-from api.admission.host_access.fields import RULES
+from api.admission.host_access.admission import CHECKS, authorise_command_host_access
+from api.admission.host_access.field_rules import RULES
 from api.admission.host_access.privileged_containers import RequestAuthor
 from api.auth.identity import Identity
 from api.catalog import all_routes
 from api.http.errors import Conflict
 from consensus import commands
 from consensus.authorization.namespace_scope import EVERYWHERE
-from consensus.log.struct_fields import find_structs, list_fields
+from consensus.log.struct_fields import find_struct_types, list_fields
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSpec
 from consensus.model.job import JobSpec
@@ -29,7 +29,7 @@ from consensus.model.side_container import SideContainer
 from consensus.model.volume import Volume
 from consensus.outcomes import Done
 from hivemind.orchestrator.placing.dry_run import dry_run
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from runtime.engine.image_build import BuildOptions
 
 ROOTS = (AppSpec, JobSpec, Volume, BackupSpec, ServiceChange, PipelineSpec, BuildOptions)
@@ -90,7 +90,7 @@ def inside(*roots: type) -> set[type]:
 def test_every_field_has_a_decision() -> None:
     fields = {f"{kind.__name__}.{name}" for kind in inside(*ROOTS) for name in kind.__struct_fields__}
     decided = {f"{kind.__name__}.{name}" for kind, rules in RULES.items() for name in rules}
-    assert fields == decided, "decide in api/admission/host_access/fields.py who may set these"
+    assert fields == decided, "decide in api/admission/host_access/field_rules.py who may set these"
 
 
 def test_every_command_with_a_spec_is_checked() -> None:
@@ -104,7 +104,7 @@ def test_every_field_of_a_request_has_a_decision() -> None:
     """Requests for operations on nodes, as far as they are no specs. Their fields are in host_requests.txt."""
     prefixes = tuple(f"/{word}" for word in ON_NODES.split())
     bodies = [route.body for route in all_routes() if route.body is not None and route.path.startswith(prefixes)]
-    kinds = inside(*(kind for body in bodies for kind in find_structs(body))) - RULES.keys()
+    kinds = inside(*(kind for body in bodies for kind in find_struct_types(body))) - RULES.keys()
     found = {f"{kind.__module__}.{kind.__name__}: {' '.join(sorted(kind.__struct_fields__))}" for kind in kinds}
     lines = Path(__file__).with_name("host_requests.txt").read_text().splitlines()
     decided = {line for line in lines if line and not line.startswith("#")}
@@ -303,7 +303,7 @@ async def test_a_hard_tenant_gets_no_bind_in_disguise(shop: Shop) -> None:
         name="v", namespace="shop", created_at_s=0, type="network", filesystem="none", server="a", path="/b"
     )
     with pytest.raises(Conflict, match=r"filesystem: .* hard"):
-        admit(
+        authorise_command_host_access(
             msgspec.structs.replace(state, tenants=state.tenants.set(hard.id, hard)),
             author,
             commands.CreateVolume(volume),
@@ -381,7 +381,7 @@ async def test_the_process_engine_runs_commands_of_members_only_if_it_trusts_the
 
     def nodes() -> set[str | None]:
         spec = msgspec.convert(app, AppSpec)
-        plan: Any = dry_run(shop.world.fsm.state, spec, NodeMetrics(), 0.0, reach=frozenset({"shop"}))
+        plan: Any = dry_run(shop.world.fsm.state, spec, NodeLoadAndCoordinates(), 0.0, reach=frozenset({"shop"}))
         return {each.placement.node_id for each in plan.replicas}
 
     assert nodes() == {"node-1"}

@@ -16,8 +16,8 @@ from api.dispatch import idempotency
 from api.dispatch.idempotency import REPLAYED
 from consensus import commands
 from consensus.log.errors import OutcomeUnknown
-from consensus.log.features import LEVEL
-from consensus.model.origin import ONCE_TTL_S
+from consensus.log.feature_levels import LEVEL
+from consensus.model.request_origin import ONCE_TTL_S
 from hivemind.credentials.sealing import MemberKeys
 from tests.api.conftest import Client, FakeCluster, World
 
@@ -195,7 +195,7 @@ async def test_writes_share_one_entry_for_their_responses(world: World, admin: C
     for name in "abc":
         _, _, headers = await admin.request("POST", "/volumes/create", {"name": name}, **{"Idempotency-Key": name})
         assert REPLAYED not in headers
-    assert world.fsm.unanswered.find("admin/a") is not None
+    assert world.fsm.unanswered.find_transition("admin/a") is not None
     await world.app.responses.flush()
     assert (world.fsm.index, len(world.fsm.state.responses)) == (index + 4, 3)
-    assert world.fsm.unanswered.find("admin/a") is None
+    assert world.fsm.unanswered.find_transition("admin/a") is None

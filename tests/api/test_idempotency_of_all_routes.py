@@ -13,8 +13,8 @@ import hivemind
 from api.app import create_app
 from api.catalog import all_routes
 from api.dispatch import idempotency
-from api.resources.effects import RouteSideEffects, classify_effects
 from api.resources.route import Route
+from api.resources.route_side_effects import RouteSideEffects, classify_effects
 from tests.api.conftest import Client
 from tests.api.valid_requests import prepare_request
 

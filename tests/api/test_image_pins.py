@@ -8,7 +8,7 @@ import pytest
 
 from api.deps import ImageMissing, ImageUnresolved
 from consensus.commands import AdvanceDeployment
-from consensus.model.deployment import Move
+from consensus.model.deployment import DeploymentAction
 
 ONE, TWO = "sha256:" + "1" * 64, "sha256:" + "2" * 64
 APP = {"name": "web", "image": "web:1"}
@@ -26,7 +26,9 @@ async def _finish(world: Any) -> None:
     """Advance the running deployment to its end, as the leader would."""
     state = world.fsm.state
     deployment = state.deployments[state.apps["web"].rollout]
-    for move in [Move.COMPLETE] if deployment.promoted else [Move.PROMOTE, Move.COMPLETE]:
+    for move in (
+        [DeploymentAction.COMPLETE] if deployment.promoted else [DeploymentAction.PROMOTE, DeploymentAction.COMPLETE]
+    ):
         version = world.fsm.state.deployments[deployment.id].version
         await world.propose(AdvanceDeployment(deployment.id, version, move))
 

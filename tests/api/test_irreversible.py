@@ -14,9 +14,9 @@ import pytest
 from api.catalog import all_routes
 from api.dispatch.batch import run_atomically
 from consensus import commands
-from consensus.apply import copy_record, get_handler
-from consensus.model.copy_record import FoundCopy
+from consensus.apply import get_handler, volume_copy_tracking
 from consensus.model.node import NodeStatus
+from consensus.model.volume_copies import FoundCopy
 from consensus.queries.volumes.copy_records import find_live_copy
 from hivemind.cli.main import cli
 from runtime.volumes.gateway import RESTORE_DUMP
@@ -101,8 +101,12 @@ TABLE = (
     Row(("POST /batch",), "what each of its operations keeps", ""),
 )
 _PRIMITIVES = (
-    *(copy_record.demote_live_to_kept, copy_record.discard, copy_record._discard_kept),
-    *(copy_record.renew, copy_record.keep_for_undo),
+    *(
+        volume_copy_tracking.retain_live_copy_as_former_data,
+        volume_copy_tracking.discard,
+        volume_copy_tracking._discard_kept_copy,
+    ),
+    *(volume_copy_tracking.start_new_lineage, volume_copy_tracking.keep_copy_for_undo),
 )
 
 

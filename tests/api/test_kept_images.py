@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from api.deps import ImageUnresolved
-from api.stacks.catalog.upgrading import CACHE_S
+from api.stacks.catalog.image_upgrade import CACHE_S
 from consensus.apply.rollout import MAX_HISTORY_REVISIONS
 from consensus.commands import AdvanceDeployment, DeployNewImages, RecordImageCheck
-from consensus.model.deployment import Move
+from consensus.model.deployment import DeploymentAction
 from consensus.model.image import ImageFound
 from consensus.model.image_update import NewImage
 from tests.api.test_routes_catalog import BOOK, Shop
@@ -92,10 +92,10 @@ class Site(Shop):
 
 
 ROLLBACKS = {
-    "failure": (Move.FAIL, Move.ROLLED_BACK),
-    "late failure": (Move.PROMOTE, Move.FAIL, Move.ROLLED_BACK),
-    "app": (Move.PROMOTE, Move.COMPLETE),
-    "stack": (Move.PROMOTE, Move.COMPLETE),
+    "failure": (DeploymentAction.FAIL, DeploymentAction.ROLLED_BACK),
+    "late failure": (DeploymentAction.PROMOTE, DeploymentAction.FAIL, DeploymentAction.ROLLED_BACK),
+    "app": (DeploymentAction.PROMOTE, DeploymentAction.COMPLETE),
+    "stack": (DeploymentAction.PROMOTE, DeploymentAction.COMPLETE),
 }
 IMPLICIT = {
     "same file": lambda site: site.deploy(site.file),

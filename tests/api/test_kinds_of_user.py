@@ -63,7 +63,7 @@ async def test_each_kind_gets_past_exactly_the_operations_of_its_rights(kind: st
             continue
         # HEAD gets the same status as GET without starting a stream.
         method, body = "HEAD" if route.reads else route.method, {} if route.body is None else {"json": {}}
-        query = "?namespace=ours" if route.takes_namespace else ""
+        query = "?namespace=ours" if route.takes_namespace_parameter else ""
         path = f"/api{concrete(route)}{query}"
         status = (await world.app.test_client().open(path, method=method, headers=client.headers, **body)).status_code
         refusal = 401 if name is None else 403
@@ -76,4 +76,6 @@ async def test_each_kind_gets_past_exactly_the_operations_of_its_rights(kind: st
         authenticator = world.app.dispatcher.services.authenticator
         identity = authenticator.identify_token(client.headers["Authorization"].removeprefix("Bearer "))
         for socket in list_websocket_routes():
-            assert identity.reach(socket.need).holds("ours") is allows(socket), socket.name
+            assert identity.get_allowed_namespaces(socket.required_permission).holds("ours") is allows(socket), (
+                socket.name
+            )

@@ -7,7 +7,7 @@ from typing import Any
 import yaml
 
 from api.formats.kubernetes.manifests import translate_manifests
-from api.formats.kubernetes.previous_manifests import drop_settings_added_by
+from api.formats.kubernetes.previous_manifests import drop_settings_from_manifests
 from consensus.model.app_spec import AppSpec
 
 WEB = """
@@ -83,5 +83,5 @@ def test_other_apps_are_left_alone() -> None:
 
 def test_deleted_objects_take_their_settings_along() -> None:
     alone = applied(WEB)
-    assert drop_settings_added_by(applied(f"{WEB}---{AROUND_WEB}"), documents(AROUND_WEB)) == alone
-    assert drop_settings_added_by(alone, documents(AROUND_WEB)) == alone
+    assert drop_settings_from_manifests(applied(f"{WEB}---{AROUND_WEB}"), documents(AROUND_WEB)) == alone
+    assert drop_settings_from_manifests(alone, documents(AROUND_WEB)) == alone

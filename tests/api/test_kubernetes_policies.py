@@ -79,7 +79,7 @@ def test_peers(peer: dict[str, Any], expected: Any) -> None:
 def test_expressions_select_what_they_select_in_kubernetes(selectors: dict[str, Any], selected: str) -> None:
     spec = {"podSelector": {}, "ingress": [{"from": [selectors]}]}
     wanted = translate_manifests([{"kind": "NetworkPolicy", "metadata": {"name": "p"}, "spec": spec}], "shop")
-    (peer,) = wanted.policies["shop.p"].everywhere.ingress_rules[0].peers
+    (peer,) = wanted.policies["shop.p"].as_cluster_wide.ingress_rules[0].peers
     assert peer.selector is not None
     found = []
     for namespace in ("blog", "shop"):

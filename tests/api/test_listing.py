@@ -13,7 +13,7 @@ from msgspec import Struct
 from api.http.errors import InvalidRequest
 from api.http.query import Query
 from api.resources import listing as lists
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from consensus import commands
 
 
@@ -36,13 +36,13 @@ class Item(Struct, frozen=True):
     parts: list[Part]
 
 
-LISTING = Listing("items", Item, {"grade": "rank"})
+LISTING = ListEndpointSpec("items", Item, {"grade": "rank"})
 
 
-def select(items: list[Any], query: Query, listing: Listing) -> dict[str, Any]:
+def select(items: list[Any], query: Query, listing: ListEndpointSpec) -> dict[str, Any]:
     """Filter, sort and page `items` in one step; `Call.paginate` does the same in slices."""
     request = lists.read(query, listing)
-    chosen = lists.sort_items([item for item in items if request.wants(item)], request)
+    chosen = lists.sort_items([item for item in items if request.matches_filters(item)], request)
     page = chosen[request.offset : request.offset + request.limit]
     return lists.make_page(page, len(chosen), request, listing)
 

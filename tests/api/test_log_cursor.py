@@ -7,7 +7,7 @@ import itertools
 import msgspec
 import pytest
 
-from api.containers.log_cursor import LogCursor, Notice
+from api.containers.log_cursor import InsertedLogNotice, LogCursor
 from api.http.errors import InvalidRequest
 from runtime.container_access import LogLine
 
@@ -20,8 +20,8 @@ def test_any_two_interruptions() -> None:
         positions, received = {}, []
         for cut in (*cuts, None):
             cursor = LogCursor(msgspec.json.encode(positions).decode(), 0.0)
-            received += cursor.advance(LINES[:cut])
-            assert cursor.advance([Notice("stderr", 9.0, b"cannot read", "web-1")])
+            received += cursor.take_new_lines(LINES[:cut])
+            assert cursor.take_new_lines([InsertedLogNotice("stderr", 9.0, b"cannot read", "web-1")])
             positions |= cursor.take_changed_positions()
         assert received == LINES, cuts
 
@@ -29,8 +29,10 @@ def test_any_two_interruptions() -> None:
 @pytest.mark.parametrize("tail", [0, 2])
 def test_lines_before_the_tail_stay_out(tail: int) -> None:
     first = LogCursor("{}", 2.5)
-    first.advance(LINES[10 - tail : 10])
-    assert LogCursor(msgspec.json.encode(first.take_changed_positions()).decode(), 9.0).advance(LINES) == LINES[10:]
+    first.take_new_lines(LINES[10 - tail : 10])
+    assert (
+        LogCursor(msgspec.json.encode(first.take_changed_positions()).decode(), 9.0).take_new_lines(LINES) == LINES[10:]
+    )
 
 
 @pytest.mark.parametrize("header", ["", "[]", '{"a": 1}', '{"a": [-1]}', '{"a": [1e99]}'])

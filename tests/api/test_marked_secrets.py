@@ -18,9 +18,9 @@ from graphql import get_named_type, is_object_type, is_required_argument
 from api.catalog import all_routes
 from api.graphql.schema import schema
 from api.routes.resource_types import RESOURCE_TYPES
-from consensus.log.struct_fields import find_structs
+from consensus.log.struct_fields import find_struct_types
 from consensus.model.mount_passwords import hide_passwords
-from consensus.queries.security import sealed
+from consensus.queries.security import encrypted_values
 from tests.api.conftest import NOW_S, Client, World
 from tests.api.test_host_fields import inside
 from tests.api.test_scopes import STREAMS
@@ -269,7 +269,7 @@ def test_every_text_field_of_a_request_has_a_case_or_is_public() -> None:
         for route in routes:
             if re.fullmatch(re.sub(r"\{\w+\}", "[^/]+", route.name), request):
                 marked |= set(list_marked_fields(msgspec.convert(body, route.body)))
-    kinds = inside(*(kind for route in routes for kind in find_structs(route.body)))
+    kinds = inside(*(kind for route in routes for kind in find_struct_types(route.body)))
     fields = {name_field(kind, f.name) for kind in kinds for f in msgspec.structs.fields(kind) if has_text(f.type)}
     public = set(re.sub("#.*", "", Path(__file__).with_name("public_fields.txt").read_text()).split())
     undecided = {field for field in fields - marked - public if field.partition(".")[2] not in public}
@@ -344,8 +344,8 @@ async def test_a_mount_password_is_stored_sealed_and_not_quoted_in_refusals(
     volume = next(volume for volume in world.fsm.state.volumes.values() if volume.type == "network")
     assert volume.mount_options == "username=ann,password=<hidden>"
     # The key of these tests seals nothing.
-    assert list(sealed.list_encrypted_values(volume)) == [f"username=ann,password={SECRET}".encode()]
-    assert volume in sealed.list_rows_with_encryption(world.fsm.state)
+    assert list(encrypted_values.list_encrypted_values(volume)) == [f"username=ann,password={SECRET}".encode()]
+    assert volume in encrypted_values.list_rows_with_encryption(world.fsm.state)
     olga = Client(world, await world.login("olga"))
     for password, expected in ((f"{SECRET} x", 400), ("<hidden>", 400), (f"{SECRET},,bind", 403)):
         body = {"name": "other", **CIFS, "mount_options": f"password={password}"}

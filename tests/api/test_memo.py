@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from api.resources.memo import Memo
+from api.resources.identity_cache import SourceIdentityCache
 from consensus.model.task import TaskState, TaskStatus
 
 
 def test_a_new_source_is_computed_again_and_the_cache_is_bounded() -> None:
-    memo: Memo[list[int], int] = Memo(most=2)
+    memo: SourceIdentityCache[list[int], int] = SourceIdentityCache(most=2)
     one, other = [1], [1]
     assert memo.get("a", one, lambda: 1) == 1
     assert memo.get("a", one, lambda: 2) == 1
@@ -20,11 +20,11 @@ def test_a_new_source_is_computed_again_and_the_cache_is_bounded() -> None:
 
 
 def test_values_of_an_earlier_source_and_beyond_a_trim_are_dropped() -> None:
-    memo: Memo[list[int], int] = Memo(one_source=True)
+    memo: SourceIdentityCache[list[int], int] = SourceIdentityCache(one_source=True)
     one, other = [1], [1]
-    memo.keep("old", one, 1)
+    memo.store("old", one, 1)
     for key in "abc":
-        memo.keep(key, other, 2)
+        memo.store(key, other, 2)
     assert memo.find("old", one) is None
     memo.trim(2)
     assert [memo.find(key, other) for key in "abc"] == [None, 2, 2]

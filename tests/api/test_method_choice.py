@@ -8,9 +8,9 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from api.formats.detection.folder import Folder
 from api.formats.detection.formats import list_manifests
 from api.formats.detection.method_choice import MethodChanged, choose_deploy_method
+from api.formats.detection.project_folder import BoundedProjectFolder
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_stack import DeployedCommit, IgnoredFile, PipelineStack
@@ -98,7 +98,7 @@ def test_the_files_of_other_methods_are_no_manifests(tmp_path):
     lay_out(tmp_path, *FILES)
     (tmp_path / "package.json").write_text("{}")
     (tmp_path / "compose.yaml").write_text("kind: Job")
-    assert [path.name for path in list_manifests(Folder(tmp_path))] == ["compose.yaml", "web.yaml"]
+    assert [path.name for path in list_manifests(BoundedProjectFolder(tmp_path))] == ["compose.yaml", "web.yaml"]
 
 
 def test_a_build_method_in_the_settings_chooses_the_application(tmp_path):

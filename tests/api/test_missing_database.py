@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.model.missing_database import advise_disabling_tls, infer_missing_url_variables
-from hivemind.deploying.generated_project import explain_missing_databases
+from consensus.model.database_connection_errors import advise_disabling_tls, infer_missing_url_variables
+from hivemind.deploying.generated_project import warn_of_unset_database_urls
 from tests.api.test_new_stacks import describe
 
 POSTGRES, REDIS = ["DATABASE_URL"], ["REDIS_URL"]
@@ -60,7 +60,7 @@ def test_the_symptoms_in_a_log(line, expected):
 )
 def test_other_names_get_their_own_advice_unless_the_code_also_reads_a_given_one(tmp_path, names, advice):
     (tmp_path / "db.js").write_text(" ?? ".join(f"process.env.{name}" for name in names))
-    warnings = explain_missing_databases("shop", tmp_path, ["POSTGRES_URL", "MONGODB_URI"])
+    warnings = warn_of_unset_database_urls("shop", tmp_path, ["POSTGRES_URL", "MONGODB_URI"])
     assert [advice in each for each in warnings] == [True] * bool(advice)
 
 
@@ -72,7 +72,7 @@ def test_a_client_that_requires_tls_is_told_what_to_remove():
 async def test_a_first_deploy_is_warned_only_of_the_urls_that_no_setting_provides(admin, tmp_path):
     async def list_warnings():
         unset = (await admin.get("/stacks/shop/variables"))["unset_database_urls"]
-        return explain_missing_databases("shop", tmp_path, unset)
+        return warn_of_unset_database_urls("shop", tmp_path, unset)
 
     (tmp_path / "app.py").write_text('os.environ["DATABASE_URL"], os.environ["REDIS_URL"]')
     assert len(await list_warnings()) == 2

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from api.catalog import all_routes
-from api.resources.names import map_path_variable_tables
+from api.resources.name_resolution import map_path_variable_tables
 from api.resources.route import Route
-from consensus.queries.namespaces import NAMED_TABLES
+from consensus.queries.namespace_authorization import NAMED_TABLES
 from consensus.store.tables import NAMESPACED_TABLES, find_namespace
 from tests.api.conftest import Client
 from tests.api.seeding import Seeded

@@ -7,12 +7,12 @@ from ipaddress import ip_network
 
 import pytest
 
-from api.formats.detection.description import InspectionRequest
 from api.formats.detection.inspection import describe_checkout
+from api.formats.detection.inspection_types import InspectionRequest
 from consensus.model.build_settings import BuildSettings
-from consensus.model.stack_build import StackBuild
-from hivemind.node.git.repository_inspection import inspect_checkout
-from runtime.user_urls import UserUrls
+from consensus.model.stack_build_settings import StackBuild
+from hivemind.node.git.repository_inspection import describe_checkout_deploy
+from runtime.ssrf_protection import UserUrlGuard
 from tests.api import conftest
 from tests.api.conftest import Client
 from tests.api.git_stacks import URL, get_pipeline
@@ -24,7 +24,7 @@ from tests.support.stack_site import write_files
 def git(tmp_path, monkeypatch) -> Iterator[GitServer]:
     """A private repository. Worlds that are made later may reach it."""
     monkeypatch.setenv("GIT_SSL_CAINFO", str(tmp_path / GitServer.CERTIFICATE))
-    monkeypatch.setattr(conftest, "UserUrls", lambda: UserUrls([ip_network("127.0.0.0/8")]))
+    monkeypatch.setattr(conftest, "UserUrlGuard", lambda: UserUrlGuard([ip_network("127.0.0.0/8")]))
     with GitServer(tmp_path, login="ann:secret") as server:
         yield server
 
@@ -133,7 +133,7 @@ async def test_an_inspection_ends_at_its_limits(tmp_path, files, limits):
     request = InspectionRequest(
         checkout=str(tmp_path.resolve()), path="", format="auto", images=BuildSettings(), variables={}, **limits
     )
-    assert (await inspect_checkout(request)).problem == request.describe_limits()
+    assert (await describe_checkout_deploy(request)).problem == request.format_limit_exceeded_message()
 
 
 async def test_a_free_name_is_offered_an_unused_domain(world, admin):
@@ -157,9 +157,15 @@ async def test_a_stack_polls_until_it_has_a_webhook(world, admin):
     await admin.send(
         "PUT", "/stacks/shop/source", {"repository_url": URL, "stack_config": {"poll_until_webhook": True}}
     )
-    assert (get_pipeline(world).poll_s, (await admin.get("/stacks/shop"))["source"]["poll_interval"]) == (60.0, "1m")
+    assert (get_pipeline(world).poll_interval_s, (await admin.get("/stacks/shop"))["source"]["poll_interval"]) == (
+        60.0,
+        "1m",
+    )
     assert (await admin.send("POST", "/cicd/pipelines/shop/webhook?namespace=shop"))[0] < 300
-    assert (get_pipeline(world).poll_s, (await admin.get("/stacks/shop"))["source"]["poll_interval"]) == (None, None)
+    assert (get_pipeline(world).poll_interval_s, (await admin.get("/stacks/shop"))["source"]["poll_interval"]) == (
+        None,
+        None,
+    )
 
 
 def test_an_inspection_shows_its_guesses_and_the_other_candidate(tmp_path):

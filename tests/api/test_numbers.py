@@ -7,10 +7,10 @@ from typing import get_args
 import msgspec
 import pytest
 
-from api.admission.numbers import RULES, SETTINGS, _check_range, list_body_warnings
+from api.admission.risky_value_warnings import RULES, SETTINGS, _warn_if_outside_safe_range, list_risky_value_warnings
 from api.catalog import all_routes
-from consensus.log.struct_fields import find_structs, walk_structs
-from consensus.model.setting import kinds
+from consensus.log.struct_fields import find_struct_types, walk_struct_types
+from consensus.model.setting import get_setting_definitions
 
 HARMLESS = {
     "counts recovery points, of which the newest always stays": """PointRetention.last PointRetention.daily
@@ -43,18 +43,18 @@ def has_number(annotation):
 
 
 def list_numbers():
-    bodies = {kind for route in all_routes() if route.body is not None for kind in find_structs(route.body)}
-    fields = ((kind, field) for kind in walk_structs(bodies) for field in msgspec.structs.fields(kind))
+    bodies = {kind for route in all_routes() if route.body is not None for kind in find_struct_types(route.body)}
+    fields = ((kind, field) for kind in walk_struct_types(bodies) for field in msgspec.structs.fields(kind))
     return {(kind.__name__, field.name) for kind, field in fields if has_number(field.type)}
 
 
 def test_every_number_has_a_rule_or_is_harmless():
     harmless, numbers = {word for words in HARMLESS.values() for word in words.split()}, list_numbers()
     unjudged = {(kind, name) for kind, name in numbers - RULES.keys() if harmless.isdisjoint((name, f"{kind}.{name}"))}
-    assert sorted(unjudged) == [], "give them a rule in api/admission/numbers.py, or list them in HARMLESS"
+    assert sorted(unjudged) == [], "give them a rule in api/admission/risky_value_warnings.py, or list them in HARMLESS"
     assert sorted(RULES.keys() - numbers) == []
     assert sorted(harmless - {word for kind, name in numbers for word in (name, f"{kind}.{name}")}) == []
-    settings = {key for key, kind in kinds().items() if type(kind.default) in (int, float)}
+    settings = {key for key, kind in get_setting_definitions().items() if type(kind.default) in (int, float)}
     assert {key for key in settings if not key.startswith(HARMLESS_SETTINGS)} == SETTINGS.keys()
 
 
@@ -63,18 +63,22 @@ def test_every_number_has_a_rule_or_is_harmless():
 )
 def test_a_rule_warns_beyond_its_limits_only(rule):
     harmful = rule.most * 1.1 if not rule.least else rule.least / 2
-    assert [rule.effect in text for text in _check_range("field", harmful, rule)] == [True]
-    assert not list(_check_range("field", rule.least, rule))
+    assert [rule.effect in text for text in _warn_if_outside_safe_range("field", harmful, rule)] == [True]
+    assert not list(_warn_if_outside_safe_range("field", rule.least, rule))
 
 
 def test_no_default_gets_a_warning():
-    bodies = {kind for route in all_routes() if route.body is not None for kind in find_structs(route.body)}
-    for kind in walk_structs(bodies):
+    bodies = {kind for route in all_routes() if route.body is not None for kind in find_struct_types(route.body)}
+    for kind in walk_struct_types(bodies):
         for field in msgspec.structs.fields(kind):
             if rule := RULES.get((kind.__name__, field.name)):
-                assert not list(_check_range(field.name, field.default, rule))
-    assert not [text for key, rule in SETTINGS.items() for text in _check_range(key, kinds()[key].default, rule)]
-    assert list_body_warnings(None) == []
+                assert not list(_warn_if_outside_safe_range(field.name, field.default, rule))
+    assert not [
+        text
+        for key, rule in SETTINGS.items()
+        for text in _warn_if_outside_safe_range(key, get_setting_definitions()[key].default, rule)
+    ]
+    assert list_risky_value_warnings(None) == []
 
 
 def schedule(**more):

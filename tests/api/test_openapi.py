@@ -14,13 +14,13 @@ from jsonschema import Draft202012Validator
 
 from api.catalog import all_routes, list_websocket_routes
 from api.http.responses import JSON
-from api.openapi.document import build
+from api.openapi.document import build_openapi_document
 from api.openapi.examples import make_example
 from api.resources.route import Route
 from tests.api.valid_requests import prepare_request
 
 ROUTES = all_routes()
-DOCUMENT = build(ROUTES, version="1", sockets=list_websocket_routes())
+DOCUMENT = build_openapi_document(ROUTES, version="1", sockets=list_websocket_routes())
 
 
 def refs(value: Any) -> list[str]:

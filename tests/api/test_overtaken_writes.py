@@ -10,8 +10,8 @@ import pytest
 from msgspec.structs import force_setattr, replace
 
 from api.catalog import all_routes
-from api.resources.effects import RouteSideEffects, classify_effects
-from consensus.log.features import LEVEL, PREMISES
+from api.resources.route_side_effects import RouteSideEffects, classify_effects
+from consensus.log.feature_levels import LEVEL, PREMISES
 from tests.api.conftest import Client, World
 from tests.api.valid_requests import prepare_request
 

@@ -15,27 +15,27 @@ import trio.testing
 from msgspec.structs import replace
 
 import api
-from api.auth import run_tokens
+from api.auth import pipeline_run_tokens
 from api.dispatch.audit_objects import list_audit_objects
 from consensus import commands as c
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
 from consensus.log.entry import CommandId
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.image import ImageFound
 from consensus.model.image_update import NewImage
-from consensus.model.origin import Origin
 from consensus.model.ownership import OWNED_TABLES, DelegateKind
 from consensus.model.pipeline_run import IMAGE, PipelineRunStatus
+from consensus.model.request_origin import Origin
 from consensus.outcomes import Refusal
-from consensus.queries.security import owners
+from consensus.queries.security import owner_authorization
 from consensus.queries.security.delegates import list_delegates
 from consensus.store.tables import TABLES
-from hivemind.alerting.notice import build_notification
+from hivemind.alerting.pending_notifications import build_notification
 from hivemind.exports.reconfiguration import run_export_unless_suspended
-from hivemind.orchestrator.alerts.owner_alerts import OwnerWatcher
+from hivemind.orchestrator.alerts.owner_alerts import OwnerPermissionWatcher
 from hivemind.orchestrator.scheduled.backups import BackupPlanner
 from tests.api.conftest import Client, World
 from tests.api.test_delegation import make_key
@@ -105,7 +105,7 @@ async def run_export(world: World) -> bool:
         sent.append(settings)
 
     def explain() -> str:
-        return owners.explain_stopped_delegate(world.fsm.state, "export", "logging", world.clock())
+        return owner_authorization.explain_stopped_delegate(world.fsm.state, "export", "logging", world.clock())
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(run_export_unless_suspended, world.fsm, lambda: None, explain, send)
@@ -198,7 +198,9 @@ async def show(admin: Client, noun: Noun) -> Any:
 
 async def list_alerts(world: World) -> list[str]:
     keys = [(each.kind, each.key) for each in list_delegates(world.fsm.state)]
-    await OwnerWatcher(world.fsm, world.proposer, None, wall_s=world.clock)._match(world.fsm.state, keys)
+    await OwnerPermissionWatcher(world.fsm, world.proposer, None, wall_s=world.clock)._sync_alerts(
+        world.fsm.state, keys
+    )
     return [alert.message for alert in world.fsm.state.list_alerts(AlertKind.OWNER_LOST)]
 
 
@@ -359,7 +361,9 @@ async def test_the_expiry_of_a_stacks_key_raises_the_alert_without_any_write(
     await must(key, *NOUNS["stack"].save, NOUNS["stack"].body)
     start_s = world.clock() - trio.current_time()
     nursery.start_soon(
-        OwnerWatcher(world.fsm, world.proposer, None, wall_s=lambda: start_s + trio.current_time())._lead
+        OwnerPermissionWatcher(
+            world.fsm, world.proposer, None, wall_s=lambda: start_s + trio.current_time()
+        )._watch_as_leader
     )
     await trio.sleep(3500)
     assert list(world.fsm.state.list_alerts(AlertKind.OWNER_LOST)) == []
@@ -382,8 +386,10 @@ async def test_a_stopped_receiver_is_told_only_that(world: World, admin: Client)
 async def push(world: World, services: dict[str, Any]) -> tuple[int, Any]:
     """Deploy `services` by a run, as its node would."""
     run = await begin_run(world)
-    claims = run_tokens.RunClaims(run.id, 1, owners.find_owner(world.fsm.state, "pipeline", run.pipeline))
-    client = Client(world, {"Authorization": f"Bearer {run_tokens.issue(claims, world.deps.run_key)}"})
+    claims = pipeline_run_tokens.RunClaims(
+        run.id, 1, owner_authorization.find_owner(world.fsm.state, "pipeline", run.pipeline)
+    )
+    client = Client(world, {"Authorization": f"Bearer {pipeline_run_tokens.issue(claims, world.deps.run_key)}"})
     status, data = await client.send("PUT", "/stacks/shop", {"compose": {"services": services}})
     await world.propose(c.EndPipelineRun(run.id, 1, "" if status == 200 else data["message"]))
     return status, data

@@ -12,7 +12,7 @@ from api.catalog import all_routes
 from api.http.body import decode
 from api.http.errors import InvalidRequest
 from consensus.commands import DeployApp
-from consensus.log.features import LEVEL, NAMES_PER_NAMESPACE
+from consensus.log.feature_levels import LEVEL, NAMES_PER_NAMESPACE
 from consensus.model.app_spec import AppSpec
 
 SAMPLES = ("a1", "1", "444", "/a", "icmp", "critical", "a@b.test", "sha256:" + "1" * 64, "")

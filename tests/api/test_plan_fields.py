@@ -7,9 +7,9 @@ import json
 from hypothesis import given
 from hypothesis import strategies as st
 
-from api.views.differences import compare_files
+from api.views.differences import diff_file_contents
 from consensus.commands import AdvanceDeployment
-from consensus.model.deployment import Move
+from consensus.model.deployment import DeploymentAction
 
 WEB = {"image": "nginx:1", "environment": {"A": "1", "GONE": "x"}, "x-hivemind": {"routes": ["shop.example.com=80"]}}
 
@@ -33,7 +33,9 @@ async def test_the_plan_has_what_the_file_changes_and_what_it_undoes(admin, worl
     (newest, _) = (await admin.get("/apps/web/history?namespace=shop"))["revisions"]
     assert newest["summary"] == "changed routes[www.shop.example.com]"
     version = world.fsm.state.deployments[answer["deployment_id"]].version
-    await world.propose(AdvanceDeployment(deployment_id=answer["deployment_id"], version=version, move=Move.COMPLETE))
+    await world.propose(
+        AdvanceDeployment(deployment_id=answer["deployment_id"], version=version, move=DeploymentAction.COMPLETE)
+    )
     changed = {**WEB, "image": "nginx:2", "environment": {"A": "2"}, "scale": 2, "command": ["-v"]}
     assert (await put(admin, {"services": {"web": changed}}, dry_run=True))["app web"] == {
         "image": ("nginx:1", "nginx:2"),
@@ -66,7 +68,7 @@ _LINES = st.lists(st.sampled_from("abc"), max_size=8)
 @given(_LINES, _LINES)
 def test_the_changed_lines_turn_the_old_file_into_the_new_one(old, new):
     lines = list(old)
-    for change in compare_files("\n".join(old).encode(), "\n".join(new).encode()):
+    for change in diff_file_contents("\n".join(old).encode(), "\n".join(new).encode()):
         start = int(change.field.removeprefix("line ")) - 1
         removed, added = ([] if text is None else text.split("\n") for text in (change.old, change.new))
         assert lines[start : start + len(removed)] == removed
@@ -75,5 +77,5 @@ def test_the_changed_lines_turn_the_old_file_into_the_new_one(old, new):
 
 
 def test_other_data_differs_by_its_size():
-    (change,) = compare_files(b"\xff\0", b"\xff\0\1")
+    (change,) = diff_file_contents(b"\xff\0", b"\xff\0\1")
     assert (change.field, change.old, change.new) == ("content", "2 bytes", "3 bytes")

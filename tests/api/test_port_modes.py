@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from consensus import commands
-from consensus.apply.stack_rollouts import find_target_spec
-from consensus.log.features import compute_required_level
+from consensus.apply.stack_change_blockers import find_target_spec
+from consensus.log.feature_levels import compute_required_feature_level
 from consensus.model.app_spec import Port
 from tests.api.test_kubernetes_fields import notes
 from tests.api.test_service_names import apply, deploy, join_overlay, list_changes, list_ports
@@ -49,7 +49,7 @@ async def test_a_stack_is_deployed_as_before_until_all_nodes_know_the_mode(world
     answer = await deploy(admin, web={"ports": [OWN]})
     assert list_modes(world, "shop/web") == ["ingress"]
     assert any(each.startswith("web.ports: published on all nodes") for each in answer["warnings"])
-    assert compute_required_level(commands.DeployApp(spec(ports=[Port(80, 81, mode="host")]))) == 4
+    assert compute_required_feature_level(commands.DeployApp(spec(ports=[Port(80, 81, mode="host")]))) == 4
 
 
 async def test_a_deploy_warns_if_the_scheduler_chooses_the_nodes_that_answer(world, admin):

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 import pytest
 from msgspec.structs import replace
 
-from api.formats.pull_request_hooks import parse_pull_request
+from api.formats.pull_request_webhooks import parse_pull_request
 from consensus import commands
 from consensus.model.commit_status import CommitStatus
 from consensus.model.pipeline_run import PipelineRunStatus
@@ -19,7 +19,7 @@ from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store.tables import NAMESPACED_TABLES, find_namespace
 from hivemind.credentials.registry_logins import RegistryCredentialResolver
 from hivemind.orchestrator.scheduled import pipelines, previews
-from runtime.pipelines.notice import commit_status
+from runtime.pipelines.notification_requests import build_commit_status_request
 from tests.api.conftest import NOW_S
 
 A, B, C = "a" * 40, "b" * 40, "c" * 40
@@ -105,7 +105,7 @@ class Shop:
         raise AssertionError("the leader does not come to rest")
 
     async def lead(self):
-        due, _ = previews.plan(self.state, self.world.clock())
+        due, _ = previews.plan_preview_steps(self.state, self.world.clock())
         for command in due:
             assert not isinstance(await self.world.propose(command), Refusal)
         return due
@@ -185,11 +185,13 @@ async def test_the_status_of_the_commit_links_to_the_preview(shop):
     run_id = (await shop.send(github()))["run_id"]
     run = shop.state.pipeline_runs[run_id]
     pipeline, target = shop.state.pipelines[run.pipeline], CommitStatus(type="gitea")
-    body = json.loads(commit_status(pipeline, replace(run, status=PipelineRunStatus.SUCCESS), A, target, "token").body)
+    body = json.loads(
+        build_commit_status_request(pipeline, replace(run, status=PipelineRunStatus.SUCCESS), A, target, "token").body
+    )
     assert (body["context"], body["target_url"]) == ("hivemind/shop/preview", "https://shop-pr-7.preview.example.com")
     # Without `ref`, GitLab adds the status to the pipeline that the merge request has.
     ended, target = replace(run, status=PipelineRunStatus.FAILED), CommitStatus(type="gitlab")
-    assert "ref" not in json.loads(commit_status(pipeline, ended, A, target, "token").body)
+    assert "ref" not in json.loads(build_commit_status_request(pipeline, ended, A, target, "token").body)
 
 
 async def test_the_domains_and_volumes_of_production_are_replaced(shop):
@@ -252,7 +254,7 @@ async def test_a_repeated_delivery_within_one_second_deploys_no_earlier_commit(s
 async def test_after_its_lifetime_only_a_new_commit_starts_a_preview_again(shop):
     await shop.configure(lifetime="1h")
     await shop.send(github())
-    assert previews.plan(shop.state, NOW_S) == ([], NOW_S + 3600)
+    assert previews.plan_preview_steps(shop.state, NOW_S) == ([], NOW_S + 3600)
     await shop.wait(3600)
     assert (await shop.list())[7]["message"] == "its lifetime is over"
     await shop.send(github(after_s=3700, title="Another title"))
@@ -392,7 +394,7 @@ async def test_previews_leave_room_for_the_runs_of_production(shop, world):
         await shop.send(github(number))
 
     async def assign():
-        for command in pipelines.plan(shop.state, world.clock())[0]:
+        for command in pipelines.plan_pipeline_runs(shop.state, world.clock())[0]:
             await world.propose(command)
         return [run.namespace for run in shop.state.pipeline_runs.values() if run.status is PipelineRunStatus.RUNNING]
 

@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 import pytest
 
 from consensus import commands
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.pipeline_run import Commit, PipelineRunStatus
 from consensus.model.pipeline_trigger import PipelineTriggers
@@ -171,7 +171,7 @@ async def test_a_node_compares_the_commits_unless_the_server_says_that_none_was_
         asked.append(name)
 
     world.deps.nodes.handlers[POLL_ONCE] = poll_once
-    monkeypatch.setattr("api.routes.pipelines.choose_poller", lambda state, pipeline: node)
+    monkeypatch.setattr("api.routes.pipelines.choose_polling_node", lambda state, pipeline: node)
     _, answer = await _post(world, path, json.dumps(_changing("README", **more)).encode(), x_gitlab_token=secret)
     assert (asked, answer["data"]["run_id"] is not None) == (looks, begins)
 

@@ -93,10 +93,12 @@ async def test_a_push_whose_clone_fails_has_a_commit_to_mark(world, admin, monke
     async def add(*_):
         pass
 
-    monkeypatch.setattr(execution, "repository_of", lambda *_: SimpleNamespace(newest=newest, check_out=check_out))
+    monkeypatch.setattr(
+        execution, "open_pipeline_repository", lambda *_: SimpleNamespace(newest=newest, check_out=check_out)
+    )
     tools = SimpleNamespace(report=world.propose, logs=SimpleNamespace(add=add))
     with pytest.raises(CheckoutFailed):
-        await execution.Execution(get_pipeline(world), list_runs(world)[-1], tools, None, tmp_path)._clone()
+        await execution.PipelineAttempt(get_pipeline(world), list_runs(world)[-1], tools, None, tmp_path)._clone()
     assert list_runs(world)[-1].commit == Commit(B)
 
 

@@ -16,11 +16,11 @@ from consensus.model.backup import BackupResult, BackupSpec, DirectoryTarget, Du
 from consensus.model.backup_policy import POLICY_ARCHIVE, PointReport
 from consensus.model.database import DataFacts
 from consensus.model.recovery_point import RepositoryAccess
-from consensus.queries.backups.recovery import describe_missing_data
-from consensus.queries.nodes.stranded import describe_stranded
-from hivemind.recovery.missing_resources import list_lost_with_nodes
-from runtime.databases.services import TimeRange
-from runtime.volumes.backups.names import backup_name
+from consensus.queries.backups.recovery_options import describe_missing_data
+from consensus.queries.nodes.stranded_tasks import explain_stranded_task
+from hivemind.recovery.missing_resources import list_resources_lost_with_nodes
+from runtime.databases.peer_calls import TimeRange
+from runtime.volumes.backups.naming_and_retention import make_backup_name
 from runtime.volumes.results import StoredBackup
 from tests.api.conftest import NOW_S, Client
 from tests.api.copied_volumes import CopyWorld, mount
@@ -56,9 +56,9 @@ def with_backups(state: Any, **times_s: float) -> Any:
 
 def list_advice(state: Any) -> list[str]:
     volume, (task,) = state.volumes["data"], state.list_app_tasks("db")
-    (lack,) = (each.command for each in list_lost_with_nodes(state, []) if "volume data" in each.what)
+    (lack,) = (each.command for each in list_resources_lost_with_nodes(state, []) if "volume data" in each.what)
     message = make_volume_item(state, volume, []).message
-    return [lack, message, describe_stranded(state, task), describe_missing_data(state, volume, "node-1")]
+    return [lack, message, explain_stranded_task(state, task), describe_missing_data(state, volume, "node-1")]
 
 
 def describe_fate(state: Any) -> str:
@@ -146,7 +146,7 @@ async def test_a_restore_of_a_backup_says_when_the_archive_reaches_further(
         TimeRange(schedule="nightly", first_s=0, last_s=last_s, is_present=False, history="0123abcd", is_latest=True),
         TimeRange(schedule="nightly", first_s=0, last_s=int(NOW_S), is_present=True, history="ffffffff", line="other"),
     ]
-    backup = backup_name("data", began_s=NOW_S - 600, number=1, compression="zstd", sealed=False, dump=dump)
+    backup = make_backup_name("data", began_s=NOW_S - 600, number=1, compression="zstd", sealed=False, dump=dump)
     preview = await admin.get(f"/volumes/data/replacement?schedule={'dumps' if dump else 'nightly'}&backup={backup}")
     command = f"`hivemind database restore db -n default --to {format_utc(last_s)[:19]}Z --history 0123abcd --replace`"
     assert (command in preview["message"], "WAL archive" in preview["message"]) == (later_s > 0, later_s > 0)
@@ -157,7 +157,9 @@ async def test_a_new_schedule_on_the_target_of_a_lost_cluster_names_the_archive_
 ) -> None:
     async def list_stored(node_id: str, schedule: str) -> list[StoredBackup]:
         return [
-            StoredBackup(backup_name("data", began_s=0, number=1, compression="zstd", sealed=False, owner="000000"), 1)
+            StoredBackup(
+                make_backup_name("data", began_s=0, number=1, compression="zstd", sealed=False, owner="000000"), 1
+            )
         ]
 
     monkeypatch.setattr(world.volumes, "stored", list_stored)

@@ -16,10 +16,10 @@ from msgspec.structs import replace
 from api.app import create_app
 from api.http.request import Request
 from runtime.engine.image_build import BuildEvent, BuildRequest
-from runtime.registry.blobs import Blobs
-from runtime.registry.content import Content
+from runtime.registry.blob_store import BlobStore
+from runtime.registry.cluster_store import Content
 from runtime.registry.digests import compute_digest
-from runtime.registry.distribution import Distribution
+from runtime.registry.distribution import DistributionApi
 from runtime.registry.manifests import OCI_MANIFEST
 from tests.api.test_scopes import OURS, scoped
 from tests.runtime.peer_net import PeerNet
@@ -62,9 +62,9 @@ async def registry(world: Any, tmp_path: Path) -> AsyncIterator[Any]:
             nodes=net.channel("node-1").nodes,
             now_s=world.clock,
         )
-        content.blobs = Blobs(tmp_path, lambda: 0.0)  # Whatever the disk of this machine has left.
+        content.blobs = BlobStore(tmp_path, lambda: 0.0)  # Whatever the disk of this machine has left.
         world.builder = FakeBuilder()
-        world.deps = replace(world.deps, registry=Distribution(content).answer, builder=world.builder)
+        world.deps = replace(world.deps, registry=DistributionApi(content).handle_request, builder=world.builder)
         world.app = create_app(world.deps)
         yield world
         nursery.cancel_scope.cancel()

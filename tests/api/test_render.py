@@ -8,22 +8,22 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import make_spec
+from api.deploy_engine.database_specs import make_database_app_spec
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.render.manual import keep_manual_changes
+from api.deploy_engine.render.manual_changes import keep_manual_changes
 from api.deploy_engine.render.stack import Source, render
 from api.deploy_engine.render.variables import ParsedStackFiles
 from api.deploy_engine.route_guards import find_serving_route, list_missing_guards
+from api.deploy_engine.secret_substitution import map_secret_references
 from api.deploy_engine.settings_patch import StackSettingsChange, patch_settings
-from api.deploy_engine.substitutions import map_secret_references
-from api.formats.compose.stored.import_0_7 import _remove_false_references, _remove_settings
+from api.formats.compose.stored.legacy_stack_import import _remove_stack_settings_from_spec, _revert_mistaken_references
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.http_route import HttpRoute
 from consensus.model.mounts import VolumeMount
-from consensus.model.spec_merge import apply_changes, list_differences
+from consensus.model.spec_merge import list_differing_paths, merge_three_way
 from consensus.model.stack_settings import ServiceSettings, StackSettings
 
-POSTGRES = msgspec.to_builtins(make_spec("postgres", "postgres", "postgres:17"))
+POSTGRES = msgspec.to_builtins(make_database_app_spec("postgres", "postgres", "postgres:17"))
 CHANGES = [
     {"variables": {"MODE": "postgres"}},
     {"variables": {"DB_USER": {"value": "postgres", "secret": True}}},
@@ -67,7 +67,7 @@ def render_changes(order):
     for index in order:
         made = patch_settings(made, msgspec.convert(CHANGES[index], StackSettingsChange))
     source = Source(objects=read({}), labels={STACK_LABEL: "shop"})
-    readings = ParsedStackFiles(original=read({}), present=read(made.file_variables))
+    readings = ParsedStackFiles(original=read({}), present=read(made.interpolation_variables))
     return render("shop", source, made, map_secret_references(made.secret_variables), readings=readings)
 
 
@@ -75,7 +75,7 @@ def render_changes(order):
 @given(order=ALL_SUBSETS)
 def test_the_order_of_independent_settings_does_not_matter(order):
     one, other = (render_changes(each).objects for each in (order, sorted(order)))
-    assert list(list_differences(one.apps, other.apps)) == []
+    assert list(list_differing_paths(one.apps, other.apps)) == []
     assert (one.secrets, one.volumes, one.unsized) == (other.secrets, other.volumes, other.unsized)
 
 
@@ -86,7 +86,7 @@ def test_a_variable_changes_only_the_fields_that_name_it(order, variable):
     before, after = (render_changes(each).objects.apps for each in (others, [*others, variable]))
     mount = ("web", "secrets", "env:HIVEMIND_SECRET_DB_USER")
     expected = [{("web", "env", "MODE")}, {("web", "env", "DB_USER"), mount}, set()][variable]
-    assert set(list_differences(before, after)) == expected
+    assert set(list_differing_paths(before, after)) == expected
 
 
 @settings(max_examples=30)
@@ -95,8 +95,9 @@ def test_the_record_for_older_nodes_recovers_the_source(order):
     rendered = render_changes(order)
     assert (
         list(
-            list_differences(
-                _remove_settings(rendered.objects.apps["web"], rendered.settings), rendered.base.apps["web"]
+            list_differing_paths(
+                _remove_stack_settings_from_spec(rendered.objects.apps["web"], rendered.settings),
+                rendered.base.apps["web"],
             )
         )
         == []
@@ -117,8 +118,8 @@ def test_the_import_removes_only_the_references_that_the_files_lack():
     read_env = {"PGDATA": "/var/lib/postgresql/[data]", "URL": f"postgres://{user}@db", "USER": user, "OWN": "a"}
     env = {"PGDATA": f"/var/lib/{user}ql/[data]", "URL": f"{user}://{user}@db", "USER": user, "OWN": f"b{user}"}
     own, files = (AppSpec(name="db", image="db", env=each) for each in (env, read_env))
-    assert _remove_false_references(own, files, {"HIVEMIND_SECRET_USER"}).env == read_env | {"OWN": f"b{user}"}
-    assert _remove_false_references(own, files, ()) == own
+    assert _revert_mistaken_references(own, files, {"HIVEMIND_SECRET_USER"}).env == read_env | {"OWN": f"b{user}"}
+    assert _revert_mistaken_references(own, files, ()) == own
 
 
 SPECS = st.builds(
@@ -136,11 +137,11 @@ SPECS = st.builds(
 @settings(max_examples=40)
 @given(rendered=SPECS, applied=SPECS, live=SPECS)
 def test_a_merge_takes_the_manual_changes_from_the_running_spec_and_the_rest_from_the_render(rendered, applied, live):
-    manual, merged = set(list_differences(applied, live)), keep_manual_changes(rendered, applied, live)
-    assert manual.isdisjoint(list_differences(merged, live))
-    assert manual.issuperset(list_differences(merged, rendered))
-    assert list(list_differences(keep_manual_changes(rendered, applied, live, manual), rendered)) == []
-    assert list(list_differences(apply_changes(applied, applied, live, lambda *_: True), live)) == []
+    manual, merged = set(list_differing_paths(applied, live)), keep_manual_changes(rendered, applied, live)
+    assert manual.isdisjoint(list_differing_paths(merged, live))
+    assert manual.issuperset(list_differing_paths(merged, rendered))
+    assert list(list_differing_paths(keep_manual_changes(rendered, applied, live, manual), rendered)) == []
+    assert list(list_differing_paths(merge_three_way(applied, applied, live, lambda *_: True), live)) == []
 
 
 def test_a_digest_is_kept_only_if_it_has_changed_since_the_last_render():

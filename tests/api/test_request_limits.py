@@ -15,7 +15,7 @@ from api.catalog import all_routes
 from api.dispatch import batch
 from api.http.body import decode
 from api.http.errors import InvalidRequest
-from consensus.model import expansion
+from consensus.model import expansion_limits
 from tests.api.conftest import Client, World
 
 DEEP = json.loads("[" * 300 + "]" * 300)
@@ -60,7 +60,7 @@ def test_every_expansion_is_refused_under_a_memory_cap() -> None:
 
 
 async def test_the_stages_of_a_request_share_its_budget(admin: Client, monkeypatch) -> None:
-    monkeypatch.setattr(expansion, "MAX_REQUEST_BYTES", 50_000)
+    monkeypatch.setattr(expansion_limits, "MAX_REQUEST_BYTES", 50_000)
     file = f"services: {{web: {{image: i, command: [{'x' * 10_000}]}}}}"
     for _ in range(3):
         assert (await admin.send("POST", "/stacks/s/compose", {"file": file}))[0] == 200

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from consensus.model.clone import Clone
-from consensus.model.stack_contents import StackContents
+from consensus.model.stack_backup_contents import StackContents
 from consensus.store.tables import TABLES
-from hivemind.backups.verify_run import RestoreTestRun
+from hivemind.backups.restore_test_run import RestoreTestRun
 from tests.api.conftest import Client
 from tests.api.populated_world import PopulatedWorld
 from tests.api.test_scopes import scoped

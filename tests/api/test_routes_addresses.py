@@ -9,10 +9,10 @@ import trio
 from msgspec.structs import replace
 
 from api.deps import MemberView
-from api.interfaces.cloud_instance import CloudAway, CloudRefusal
+from api.interfaces.cloud_types import CloudAway, CloudRefusal
 from consensus import commands
 from consensus.model.cloud_provider import CloudProvider
-from runtime.addresses.services import AddressStatus, ProbeRequest, ProbeResult
+from runtime.addresses.rpcs import AddressStatus, ProbeRequest, ProbeResult
 from tests.api.conftest import Client, World
 
 ADDRESS = "10.0.0.50"

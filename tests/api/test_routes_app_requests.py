@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from runtime.proxy.handled_request import HandledRequest, RequestQuery
+from runtime.proxy.access_log_types import HandledRequest, RequestQuery
 from tests.api.conftest import World
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from consensus import commands
 from consensus.model.backup import S3Target
-from runtime.volumes.backups.names import compute_schedule_hash
+from runtime.volumes.backups.naming_and_retention import compute_schedule_hash
 from runtime.volumes.results import BackupStoreFailed
 
 S3 = {"type": "s3", "bucket": "backups", "access_key_id": "id", "secret_access_key": "very secret"}

@@ -14,9 +14,9 @@ import trio
 
 from consensus.commands import AdvanceDeployment, CreateClone
 from consensus.model.clone import Clone
-from consensus.model.deployment import Move
+from consensus.model.deployment import DeploymentAction
 from consensus.replica.snapshot import KEYED_TABLES
-from runtime.user_urls import UserUrls
+from runtime.ssrf_protection import UserUrlGuard
 from scripts.plan_templates import plan_template
 from tests.api import conftest
 from tests.api.catalog_cluster import start_world
@@ -44,7 +44,7 @@ class Shop:
         status, answer = await self.admin.send(method, path, body)
         assert status < 300, answer
         # As the leader does when the new replicas are healthy.
-        for move in (Move.PROMOTE, Move.COMPLETE):
+        for move in (DeploymentAction.PROMOTE, DeploymentAction.COMPLETE):
             for id_ in [app.rollout for app in self.world.fsm.state.apps.values() if app.rollout]:
                 await self.world.propose(AdvanceDeployment(id_, self.world.fsm.state.deployments[id_].version, move))
         return answer
@@ -274,7 +274,7 @@ async def test_a_broken_template_hides_no_other_and_texts_are_plain() -> None:
 def trusting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Lets the nodes fetch from a `GitServer` in the test's folder."""
     monkeypatch.setenv("GIT_SSL_CAINFO", str(tmp_path / GitServer.CERTIFICATE))
-    monkeypatch.setattr(conftest, "UserUrls", lambda: UserUrls([ip_network("127.0.0.0/8")]))
+    monkeypatch.setattr(conftest, "UserUrlGuard", lambda: UserUrlGuard([ip_network("127.0.0.0/8")]))
 
 
 @pytest.mark.slow

@@ -12,9 +12,9 @@ from consensus import commands as c
 from consensus.encoding.timestamp import format_utc
 from consensus.model.certificate import CertificateOrder
 from consensus.queries.network.certificates import CertificateIndex
-from consensus.replica.acme_challenges import AcmeChallenges
-from hivemind.certificates.responder import ChallengeResponder
-from hivemind.certificates.store import ServedCertificates
+from consensus.replica.acme_challenges import AcmeChallengeResponder
+from hivemind.certificates.challenge_responder import ChallengeResponder
+from hivemind.certificates.decrypted_cache import DecryptedCertificateCache
 from tests.api.conftest import NOW_S, World
 from tests.hivemind.certificates.making import Made, made
 
@@ -31,11 +31,11 @@ def body(certificate: Made, **more: str) -> dict[str, str]:
 
 async def test_a_certificate_is_uploaded_replaced_and_deleted(world: World, admin: Any) -> None:
     first, second = own("shop.example.com"), own("shop.example.com", "www.example.com")
-    served = ServedCertificates(world.fsm, world.data_keys)
+    served = DecryptedCertificateCache(world.fsm, world.data_keys)
     assert await served.current() == {}
     assert (await admin.send("POST", PATH, body(first, name="shop")))[0] == 201
     with trio.fail_after(5):
-        await served.changed()
+        await served.wait_for_change()
     bundle = (await served.current())["shop"]
     assert (bundle.chain, bundle.key) == (first.pem, first.key_pem())
     assert "PRIVATE" not in repr(bundle)
@@ -82,12 +82,12 @@ async def test_which_certificate_serves_a_domain(world: World, admin: Any) -> No
         ("other", "shop.example.org", "auto"): "other/wild",
         ("other", "shop.example.org", "new"): None,
     }
-    assert {given: choice.find_key(*given) for given in expected} == expected
+    assert {given: choice.find_route_certificate(*given) for given in expected} == expected
 
 
 async def test_any_node_answers_acme_servers_also_for_orders_that_it_gets_late(world: World) -> None:
     client, path = world.app.test_client(), "/.well-known/acme-challenge/the-token"
-    responder = ChallengeResponder(AcmeChallenges(world.fsm), "127.0.0.1")
+    responder = ChallengeResponder(AcmeChallengeResponder(world.fsm), "127.0.0.1")
 
     async def order() -> None:
         await trio.sleep(0.1)

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import trio
 
-from api.interfaces.cloud_instance import CloudAway, CloudRefusal, Instance, InstanceType
+from api.interfaces.cloud_types import CloudAway, CloudRefusal, Instance, InstanceType
 from consensus import commands
 from consensus.model.cloud_machine import MachinePhase
 from tests.api.conftest import World
@@ -27,7 +27,7 @@ MACHINE = {
 async def _lead(world: World, phase: MachinePhase, message: str = "") -> None:
     """What the leader does once there is a pending machine."""
     while not (rows := world.fsm.state.cloud_machines):
-        await world.fsm.watch.wait_past(world.fsm.watch.index)
+        await world.fsm.watch.wait_past_index(world.fsm.watch.index)
     (row,) = rows.values()
     report = commands.ReportCloudMachine(
         name=row.name, operation=row.operation, phase=phase, instance_id="i-12345", message=message
@@ -200,7 +200,7 @@ async def test_invalid_node_pools_are_refused(
 async def test_a_machine_that_the_provider_breaks_is_an_error(world: Any, admin: Any) -> None:
     async def lead() -> None:
         while not world.fsm.state.cloud_machines:
-            await world.fsm.watch.wait_past(world.fsm.watch.index)
+            await world.fsm.watch.wait_past_index(world.fsm.watch.index)
         await world.propose(commands.DeleteCloudMachine(name="web-server", reason="start_server failed", failed=True))
 
     await admin.send("POST", "/cloud/providers", AWS)

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from consensus import commands
-from consensus.log.features import LEVEL, VOLUME_COPIES
+from consensus.log.feature_levels import LEVEL, VOLUME_COPIES
 from consensus.model.alert import Alert, Severity
 
 GIB = 1 << 30

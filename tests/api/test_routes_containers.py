@@ -9,11 +9,11 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from api.containers.log_stream import EVENTS, FRAMES, LogBody, LogFormat
-from api.http.closing import ShutdownSignal
+from api.containers.log_stream import EVENTS, FRAMES, LogFormat, LogStreamBody
+from api.http.shutdown_signal import ShutdownSignal
 from consensus.commands import AdvanceDeployment, CreateDeployment, RaiseFeatureLevel
-from consensus.log.features import LEVEL
-from consensus.model.deployment import Change, FailedReplica, Move
+from consensus.log.feature_levels import LEVEL
+from consensus.model.deployment import Change, DeploymentAction, FailedReplica
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.container_access import LogLine
 
@@ -114,7 +114,7 @@ async def test_logs_of_a_replica_removed_by_a_failed_deployment(world: Any, admi
     version = world.fsm.state.deployments[made.deployment_id].version
     failed = FailedReplica(container_id="web.1.gone", node_id="node-1", message="exited", last_lines=["no", "table"])
     await world.propose(
-        AdvanceDeployment(made.deployment_id, version, Move.FAIL, "1 of 1 fail", failed_replicas=(failed,))
+        AdvanceDeployment(made.deployment_id, version, DeploymentAction.FAIL, "1 of 1 fail", failed_replicas=(failed,))
     )
     for path in (f"/deployments/{made.deployment_id}", f"/deployments/{made.deployment_id}/status"):
         assert (await admin.get(path))["failed_replicas"] == [
@@ -150,7 +150,9 @@ async def test_a_silent_log_sends_heartbeats(
     (task_id,) = await world.deploy(replicas=1)
     lines = world.containers.logs(world.fsm.state.tasks[task_id], follow=True)
     allowed = True
-    async with LogBody(lines, form, ShutdownSignal(), world.cluster, check_s=15, still_allowed=lambda: allowed) as body:
+    async with LogStreamBody(
+        lines, form, ShutdownSignal(), world.cluster, check_s=15, still_allowed=lambda: allowed
+    ) as body:
         assert [await anext(body) for _ in range(2)] == [heartbeat] * 2
         assert trio.current_time() == 30
         await world.containers.live_send.send(LogLine("stdout", 0.0, b"news"))

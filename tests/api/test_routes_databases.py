@@ -10,7 +10,7 @@ from consensus import commands
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupSpec, S3Target
 from consensus.model.database import DataFacts, ServerImage
-from runtime.databases.services import ArchiveStatus, ServerStatus, TimeRange
+from runtime.databases.peer_calls import ArchiveStatus, ServerStatus, TimeRange
 from runtime.volumes.results import BackupMissing, VolumeUnreachable
 from tests.api.conftest import NOW_S, Client
 from tests.api.copied_volumes import CopyWorld, mount

@@ -138,7 +138,7 @@ async def test_a_route_to_the_ninth_closed_port_has_no_replica_that_serves(admin
     routes = [{"domain": f"p{port}.test", "port": port} for port in (80, *shut)]
     (task_id,) = await world.deploy(replicas=1, ports=[{"container_port": port} for port in (80, *shut)], routes=routes)
     ports = AwaitedPorts(replica="web-1", tcp=frozenset(shut), is_routed=True)
-    verdict = PortEvaluator(PortTarget(ports, "10.244.1.2", {}), serves=True, age_s=60, now_s=0).judge(0)
+    verdict = PortEvaluator(PortTarget(ports, "10.244.1.2", {}), serves=True, age_s=60, now_s=0).compute_verdict(0)
     assert "9016" not in verdict.message
     await world.report(task_id, replace(world.fsm.state.tasks[task_id].status, **asdict(verdict)))
     domains = [await admin.get(f"/domains/{route['domain']}") for route in routes]

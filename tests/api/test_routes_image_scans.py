@@ -10,13 +10,13 @@ import trio
 from api.admission import image_checks
 from consensus.commands import Batch, DeployApp
 from consensus.model.app_spec import AppSpec
-from consensus.model.image_scan import Severity, Vulnerability, summarize_unidentified
+from consensus.model.image_scan import PackageVulnerability, Severity, summarize_unidentified_archives
 from runtime.scanning.messages import ImageNotScanned, ScannerMissing, ScanReport
 from tests.api.conftest import Client, World
 from tests.api.test_scopes import OURS, scoped
 
 DIGEST = "sha256:" + "a" * 64
-VULNERABILITY = Vulnerability(
+VULNERABILITY = PackageVulnerability(
     id="CVE-2023-1234",
     title="Sample Vulnerability",
     description="This is a sample vulnerability",
@@ -117,7 +117,7 @@ async def test_an_image_that_cannot_be_scanned_is_refused_with_the_reason(
 async def test_unidentified_archives_are_never_passed_in_silence(
     vulnerable: World, admin: Any, policy: dict[str, Any], looked_up: bool
 ) -> None:
-    vulnerable.scans.unidentified = summarize_unidentified(["spring.jar"], looked_up=looked_up)
+    vulnerable.scans.unidentified = summarize_unidentified_archives(["spring.jar"], looked_up=looked_up)
     await admin.send("POST", "/security/policies", {**POLICY, **policy})
     _, scanned = await admin.send("POST", "/security/scan", {"image": "shop:1"})
     assert scanned["compliant"] == (looked_up or "unscanned" in policy)
@@ -127,7 +127,7 @@ async def test_unidentified_archives_are_never_passed_in_silence(
     assert ["spring.jar was not identified for lack of" in text for text in said] == ([] if looked_up else [True])
     if status == 409:
         # The database has arrived, and the same command succeeds.
-        vulnerable.scans.unidentified = summarize_unidentified(["spring.jar"], looked_up=True)
+        vulnerable.scans.unidentified = summarize_unidentified_archives(["spring.jar"], looked_up=True)
         assert (await admin.send("POST", "/deploy", {"name": "web", "image": "shop:1"}))[0] == 201
     (shown,) = (await admin.get("/apps/web"))["image_scans"]
     assert shown["warnings"][0].startswith("the Java archive spring.jar was not identified")

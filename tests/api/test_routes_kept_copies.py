@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from consensus import commands
-from consensus.model.copy_record import CopyName, CopySize, FoundCopy, copy_id
 from consensus.model.node import NodeStatus
+from consensus.model.volume_copies import CopyName, CopySize, FoundCopy, copy_id
 from tests.api.conftest import World
 from tests.api.test_routes_volume_data import put
 from tests.api.test_scopes import scoped

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import yaml
 
-from consensus.apply.stack_rollouts import find_target_spec
+from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.model.namespace import make_valid_name
 from tests.api.test_routes_stacks import put
 

@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.commands import Placement, PlaceTasks, ReportConditions, StartNode
-from consensus.model.network import OverlayMode
 from consensus.model.node import ConditionKind, NodeCondition
+from consensus.model.overlay_network import OverlayMode
 from tests.api.conftest import World
 
 PATH = "/security/network-policies"

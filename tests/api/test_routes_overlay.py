@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus import commands
-from consensus.model.network import Capability, OverlayMode, OverlayReport, OverlayStatus
+from consensus.model.overlay_network import Capability, OverlayMode, OverlayReport, OverlayStatus
 
 _CANNOT = Capability("wireguard", False, "missing: wg")
 

@@ -7,12 +7,12 @@ import pytest
 
 from api.http.errors import PermissionDenied
 from consensus.commands import ChangeSettings, DeployApp
-from consensus.log.features import compute_required_level
+from consensus.log.feature_levels import compute_required_feature_level
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import HttpRoute
 from consensus.model.route_login import RouteLogin
-from runtime.proxy.login import collect_logins
-from runtime.proxy.login_tokens import compute_route_id, derive_key, make_session_subject, sign
+from runtime.proxy.login_rules import collect_logins
+from runtime.proxy.login_tokens import compute_route_id, derive_login_signing_key, make_session_subject, sign
 from tests.api.conftest import NOW_S, Client, World
 from tests.api.test_delegation import make_key
 
@@ -44,7 +44,7 @@ def make_ticket(world, url="https://www.wiki.test/admin?a=1", *, left_s=60, path
     fields = (
         f"{int(NOW_S + left_s)}.{'A' * 64}.{route_id}.{base64.urlsafe_b64encode(url.encode()).decode().rstrip('=')}"
     )
-    return {"ticket": sign(derive_key(world.deps.token_key()), kind, "", fields)}
+    return {"ticket": sign(derive_login_signing_key(world.deps.token_key()), kind, "", fields)}
 
 
 async def test_a_member_gets_a_code_without_the_token(world, vera):
@@ -113,7 +113,7 @@ async def test_a_login_needs_the_domain_of_the_dashboard(admin):
 
 def test_older_nodes_never_get_a_route_whose_login_they_would_drop():
     def find_level(app):
-        return compute_required_level(DeployApp(spec=msgspec.convert(app, AppSpec)))
+        return compute_required_feature_level(DeployApp(spec=msgspec.convert(app, AppSpec)))
 
     assert (find_level(make_app(login=None)), find_level(make_app())) == (3, 4)
 

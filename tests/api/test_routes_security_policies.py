@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 
 PATH = "/security/policies"
 REFERENCE = {

@@ -9,16 +9,16 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from api.resources.mirror_probes import LIST_TIMEOUT_S
+from api.resources.mirror_status import LIST_TIMEOUT_S
 from consensus import commands
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup import BackupResult, BackupSpec, Dump, S3Target
 from consensus.model.volume import Volume
 from consensus.model.volume_group import StoragePoolReport
-from consensus.queries.alerts import raise_alert
-from consensus.queries.backups.recovery import describe_missing_data
-from consensus.queries.nodes.stranded import describe_stranded
-from hivemind.recovery.missing_resources import list_lost_with_nodes
+from consensus.queries.alert_reconciliation import raise_alert
+from consensus.queries.backups.recovery_options import describe_missing_data
+from consensus.queries.nodes.stranded_tasks import explain_stranded_task
+from hivemind.recovery.missing_resources import list_resources_lost_with_nodes
 from runtime.volumes.mirrors.lag_clock import UNKNOWN_AGE_S
 from tests.api.conftest import NOW_S, Client
 from tests.api.copied_volumes import CopyWorld, mount
@@ -409,7 +409,7 @@ async def test_a_waiting_app_names_the_promotion_only_when_a_person_is_needed(ad
 
     async def read_advice() -> list[str]:
         state = world.fsm.state
-        return [describe_stranded(state, state.tasks[task_id]), (await admin.get("/volumes/data"))["message"]]
+        return [explain_stranded_task(state, state.tasks[task_id]), (await admin.get("/volumes/data"))["message"]]
 
     await world.lose("node-1")
     assert all("is about to take over" in text and "promote" not in text for text in await read_advice())
@@ -458,7 +458,7 @@ async def test_a_drained_node_names_one_move_for_volumes_in_the_pool(world: Any)
     (task_id,) = await world.deploy("db", replicas=1, volumes=mount("data", "wal"))
     state = world.fsm.state
     state = replace(state, nodes=state.nodes.set("node-1", replace(state.nodes["node-1"], maintenance=True)))
-    commands_named = describe_stranded(state, state.tasks[task_id]).split("`")[1::2]
+    commands_named = explain_stranded_task(state, state.tasks[task_id]).split("`")[1::2]
     assert commands_named == ["hivemind node activate node-1", "hivemind volume move data NODE -n default"]
 
 
@@ -478,11 +478,11 @@ async def test_all_advice_on_lost_data_fits_the_kind_of_its_backups(world: Any, 
     def list_verbs(text: str) -> list[str]:
         return re.findall(r"hivemind (?:volume )?(?:backup-schedule )?(stop|start|reset|restore)", text)
 
-    (lack,) = (each.command for each in list_lost_with_nodes(state, []) if "volume data" in each.what)
+    (lack,) = (each.command for each in list_resources_lost_with_nodes(state, []) if "volume data" in each.what)
     restore = ["reset", "restore"] if is_dump else ["restore"]
     assert list_verbs(lack) == restore
     assert list_verbs(describe_missing_data(state, state.volumes["data"], "node-1")) == [*restore, "reset"]
-    stranded = describe_stranded(state, state.tasks[task_id])
+    stranded = explain_stranded_task(state, state.tasks[task_id])
     assert list_verbs(stranded) == (restore if is_dump else ["stop", "restore", "start"])
 
 

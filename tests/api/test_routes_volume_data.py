@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from consensus import commands
-from consensus.log.features import VOLUME_COPIES
+from consensus.log.feature_levels import VOLUME_COPIES
 from consensus.model.node import NodeStatus
 from runtime.volumes.results import ArchiveRefused, VolumeBusy, VolumeNotHere, VolumeStorageFull, VolumeUnreachable
 

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from consensus import commands
-from consensus.model.copy_record import make_unique_engine_name
+from consensus.model.volume_copies import make_unique_engine_name
 from consensus.model.volume_group import StoragePoolReport
 from tests.api.copied_volumes import CopyWorld, mount
 
@@ -35,7 +35,7 @@ async def moving(admin, world, node="node-2"):
         nursery.start_soon(send)
         with trio.fail_after(10):
             while not any(group.handover for group in world.fsm.state.volume_groups.values()):
-                await world.fsm.watch.wait_past(world.fsm.watch.index)
+                await world.fsm.watch.wait_past_index(world.fsm.watch.index)
         await trio.testing.wait_all_tasks_blocked()
         assert not result
         yield result

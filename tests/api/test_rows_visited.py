@@ -1,7 +1,7 @@
 """No request and no command visits more rows in a cluster that stores ten times as much.
 
 The objects of the requests share their namespaces with the stored ones. A failure names the function that scans; a
-lookup in consensus/store/lookups.py usually replaces the scan.
+lookup in consensus/store/secondary_indexes.py usually replaces the scan.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from consensus import commands
 from consensus.apply import app as apply_app
 from consensus.model.tenant import Defaults, Quotas, Tenant
 from consensus.replica.state_machine import StateMachine
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from tests.api.conftest import Client, World
 from tests.api.conftest import user as make_user
 from tests.api.seeding import Seeded
@@ -79,7 +79,7 @@ def _no_tracebacks():
 @pytest.fixture(autouse=True)
 def _no_tuples(monkeypatch):
     """Lookups keep few keys in a tuple, in which visits are not counted."""
-    monkeypatch.setattr(lookups, "_MAX_TUPLE_MEMBERS", 0)
+    monkeypatch.setattr(secondary_indexes, "_MAX_TUPLE_MEMBERS", 0)
 
 
 async def make_snapshots():

@@ -11,14 +11,14 @@ import msgspec
 import pytest
 import trio
 
-from api.admission.pipeline_runs import _ALLOWED_REQUESTS
-from api.auth import run_tokens
+from api.admission.pipeline_run_limits import _ALLOWED_REQUESTS
+from api.auth import pipeline_run_tokens
 from api.catalog import all_routes
 from api.serve import serve
 from consensus import commands as c
 from consensus.authorization.access import Access
 from consensus.model.app_spec import AppSpec
-from consensus.model.origin import Origin
+from consensus.model.request_origin import Origin
 from consensus.outcomes import Refusal
 from tests.api.conftest import Client, World
 from tests.api.test_delegation import make_key
@@ -34,7 +34,9 @@ async def begin_run(world, owner):
     _, begun = await owner.send("POST", "/cicd/pipelines/shop/trigger")
     await world.propose(c.AssignPipelineRun(run_id=begun["run_id"], node_id="node-1"))
     (pipeline,) = world.fsm.state.pipelines.values()
-    token = run_tokens.issue(run_tokens.RunClaims(begun["run_id"], 1, pipeline.owner), world.deps.run_key)
+    token = pipeline_run_tokens.issue(
+        pipeline_run_tokens.RunClaims(begun["run_id"], 1, pipeline.owner), world.deps.run_key
+    )
     return begun["run_id"], Client(world, {"Authorization": f"Bearer {token}"})
 
 
@@ -77,7 +79,7 @@ async def test_no_volume_goes_with_what_left_the_files(world, admin):
     assert set(world.fsm.state.volumes) == before != set()
     identity = world.app.dispatcher.services.authenticator.identify_token(run.headers["Authorization"].split()[1])
     (deletion,) = (route for route in all_routes() if route.name == "DELETE /volumes/{volume_name}")
-    assert identity.reach(deletion.need).nowhere
+    assert identity.reach(deletion.required_permission).nowhere
 
 
 @pytest.mark.parametrize(("owner", "status"), [("admin", 200), ("olga", 403)])
@@ -137,7 +139,7 @@ async def test_an_attempt_that_has_ended_changes_nothing_even_if_its_node_has_no
 async def test_a_token_of_another_daemon_or_with_other_claims_is_refused(world, admin):
     _, run = await begin_run(world, admin)
     token = run.headers["Authorization"].split()[1]
-    foreign = run_tokens.issue(run_tokens.verify(token, world.deps.run_key), b"another daemon")
+    foreign = pipeline_run_tokens.issue(pipeline_run_tokens.verify(token, world.deps.run_key), b"another daemon")
     assert world.app.is_run_token(f"Bearer {token}")
     for bad in (foreign, token.replace("hmr_", "hmr_00"), token[:-1], "hmr_", "hmr_é_é"):
         assert (await put(Client(world, {"Authorization": f"Bearer {bad}"}), PROJECT))[0] == 401

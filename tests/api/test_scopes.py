@@ -17,14 +17,14 @@ from api.resources.route import Route, RouteTableError, check
 from api.routes.resource_types import RESOURCE_TYPES
 from consensus import commands
 from consensus.authorization.access import NAMESPACED
-from consensus.log.features import LEVEL, NAMES_PER_NAMESPACE
+from consensus.log.feature_levels import LEVEL, NAMES_PER_NAMESPACE
 from consensus.store.tables import NAMESPACED_TABLES
 from tests.api.conftest import Client, World
 from tests.api.seeding import Seeded
 from tests.api.websocket_end import WebsocketDisconnectError
 
 ROUTES = all_routes()
-SCOPED = [route for route in ROUTES if route.need.resource in NAMESPACED]
+SCOPED = [route for route in ROUTES if route.required_permission.resource in NAMESPACED]
 OF_BACKUPS = [route for route in SCOPED if route.path.startswith("/backups/")]
 """They need a repository, so test_backup_scopes.py tests them."""
 STREAMS = ("GET /stream/events",)

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from api.deps import ImageUnresolved
-from consensus.apply.stack_rollouts import find_target_spec
+from consensus.apply.stack_change_blockers import find_target_spec
 from tests.api.test_routes_stacks import of, put
 
 OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")

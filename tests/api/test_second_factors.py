@@ -14,12 +14,12 @@ from quart.testing.connections import WebsocketResponseError
 
 import api
 from api.app import create_app
-from api.auth import tokens
+from api.auth import login_tokens
 from api.auth.identity import ENROLMENT_OPERATIONS
 from api.catalog import all_routes, list_websocket_routes
 from consensus import commands
 from consensus.authorization.access import Access
-from consensus.queries.security import sealed
+from consensus.queries.security import encrypted_values
 from tests.api.conftest import Client, World
 from tests.api.test_access import basic, concrete
 from tests.api.test_delegation import STRONG, make_key
@@ -238,7 +238,7 @@ async def test_who_must_enrol_can_do_nothing_else(world: World, admin: Client) -
 
 async def test_the_secret_is_sealed_and_recovery_codes_outlast_its_key(world: World, olga: Person) -> None:
     state = world.fsm.state
-    assert state.second_factors["olga"] in sealed.list_rows_with_encryption(state)
+    assert state.second_factors["olga"] in encrypted_values.list_rows_with_encryption(state)
     assert not re.search("|".join([olga.secret, *olga.recovery_codes]), repr((state.second_factors, state.audit)))
 
     def fail(value: bytes) -> bytes:
@@ -270,6 +270,8 @@ async def test_a_lagging_node_learns_of_an_enrolment_before_it_refuses(world: Wo
     olga = await Person(world, "olga").begin()
     token = olga.client.headers["Authorization"].removeprefix("Bearer ")
     proof = commands.second_factor.Proof(factor_id=world.fsm.state.second_factors["olga"].id, step=1)
-    confirm = commands.ConfirmSecondFactor("olga", proof, (), tokens.verify(token, world.deps.token_keys()).token_id)
+    confirm = commands.ConfirmSecondFactor(
+        "olga", proof, (), login_tokens.verify(token, world.deps.token_keys()).token_id
+    )
     world.cluster.lag(lambda: world.propose(confirm))
     assert (await olga.client.send("GET", "/apps"))[0] == 200

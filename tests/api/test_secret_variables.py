@@ -11,10 +11,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.substitutions import hide_secret_values
+from api.deploy_engine.secret_substitution import replace_and_mount_secret_values
 from api.formats.helm.charts.model import RenderedChart
 from consensus.model.app_spec import AppSpec
-from consensus.model.secret_references import expand
+from consensus.model.secret_references import expand_references
 from consensus.store.tables import TABLES
 from tests.api.conftest import Client, World
 from tests.api.test_marked_secrets import find, read_everything
@@ -141,10 +141,10 @@ _WORDS = st.lists(st.sampled_from(["HIVE", "SECRET", "$(", ")", "abcd", "abcde",
 def test_a_container_gets_the_text_of_the_files(values: list[str], word: str) -> None:
     apps = {"web": AppSpec(name="web", image="x", command=["run", word])}
     wanted = DesiredObjects(apps=apps, volumes={}, secrets={}, configs={}, unsized=frozenset(), notes=())
-    concealed = hide_secret_values(wanted, list(zip("ABC", values, strict=False)))
+    concealed = replace_and_mount_secret_values(wanted, list(zip("ABC", values, strict=False)))
     spec = concealed.apps["web"]
     variables = {mount.env: concealed.secrets[mount.name].content for mount in spec.secrets}
-    assert expand(spec.command[1], variables) == word
+    assert expand_references(spec.command[1], variables) == word
 
 
 @pytest.mark.parametrize("way", ["compose", "manifests"])

@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from api.deploy_engine.free_ports import FREE_PORTS
 from consensus import commands
-from consensus.apply.stack_rollouts import find_target_spec
-from consensus.log.features import LEVEL
-from consensus.model.network import OverlayMode
+from consensus.apply.stack_change_blockers import find_target_spec
+from consensus.log.feature_levels import LEVEL
+from consensus.model.overlay_network import OverlayMode
 from runtime.tasks.container_spec import ReplicaSettings, container_spec
-from runtime.tasks.service_links import make_service_links
+from runtime.tasks.service_links import make_service_env_vars
 
 MANIFESTS = """
 kind: Deployment
@@ -158,7 +158,9 @@ async def test_workloads_of_an_earlier_version_neither_restart_nor_run_again(wor
     assert list_changes(await apply(admin)) == [("cache", "update"), ("fill", "update")]
     state = world.fsm.state
     assert (state.apps["cache"].revision, len(state.list_runs("fill"))) == (revision, 1)
-    assert state.resolve_spec(state.list_app_tasks("cache")[0]).service_links, "for containers that are created later"
+    assert state.resolve_task_spec(state.list_app_tasks("cache")[0]).service_links, (
+        "for containers that are created later"
+    )
     assert state.jobs["fill"].spec.service_links
 
 
@@ -167,7 +169,7 @@ async def test_containers_get_the_variables_of_services_that_are_not_headless(wo
     await apply(admin)
     state = world.fsm.state
     host = state.services["redis-primary"].virtual_ip
-    links = make_service_links(state, "default")
+    links = make_service_env_vars(state, "default")
     assert {name.removeprefix("REDIS_PRIMARY_"): value for name, value in links.items()} == {
         "SERVICE_HOST": host,
         "SERVICE_PORT": "6379",
@@ -182,7 +184,7 @@ async def test_containers_get_the_variables_of_services_that_are_not_headless(wo
         "PORT_53_UDP_PORT": "53",
         "PORT_53_UDP_ADDR": host,
     }
-    assert make_service_links(state, "other") == {}
+    assert make_service_env_vars(state, "other") == {}
     (task,), spec = state.list_app_tasks("cache"), state.apps["cache"].spec
     made = container_spec(ReplicaSettings(task=task, spec=spec, cluster_id="c", node_id="n", service_links=links), spec)
     assert made.args == (f"--peer={host}:6379", "$(date)")
@@ -192,7 +194,7 @@ async def test_containers_get_the_variables_of_services_that_are_not_headless(wo
 async def test_a_service_that_an_update_adds_is_announced_to_its_new_replicas(world, admin):
     await apply(admin, MANIFESTS.partition("---")[0])
     await apply(admin)
-    assert make_service_links(world.fsm.state, "default")["REDIS_PRIMARY_SERVICE_HOST"] == "redis-primary"
+    assert make_service_env_vars(world.fsm.state, "default")["REDIS_PRIMARY_SERVICE_HOST"] == "redis-primary"
 
 
 async def test_a_pod_may_do_without_the_variables(world, admin):

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from api.app import create_app
 from api.auth.authenticator import Authenticator
-from api.auth.run_identity import find_owner_identity
-from api.catch_up import CatchUp
+from api.auth.pipeline_run_identity import find_owner_identity
 from api.http.errors import AuthenticationFailed
+from api.state_catch_up import StateCatchUp
 from consensus import commands
-from runtime.user_urls import UserUrls
+from runtime.ssrf_protection import UserUrlGuard
 from tests.api.conftest import NOW_S, Client, World
 from tests.api.test_access import basic
 from tests.api.test_scopes import scoped
@@ -92,7 +92,7 @@ async def world(monkeypatch: pytest.MonkeyPatch) -> World:
     # Reading the machine's certificates for each request would take most of the time.
     monkeypatch.setattr(ssl, "create_default_context", lambda: ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
     made = World()
-    made.app = create_app(replace(made.deps, urls=UserUrls([ipaddress.ip_network("127.0.0.1/32")])))
+    made.app = create_app(replace(made.deps, urls=UserUrlGuard([ipaddress.ip_network("127.0.0.1/32")])))
     await made.found()
     return made
 
@@ -469,7 +469,7 @@ async def test_a_lagging_node_learns_of_new_groups_before_it_refuses(site: Site)
 async def test_a_suspension_ends_what_an_api_key_has_begun(site: Site) -> None:
     """Transfers ask `is_revoked` for each piece, and the state machine asks again for the final command."""
     world, key = site.world, await site.create_key(await site.log_in())
-    authenticator = Authenticator(world.deps, world.app.journal, CatchUp(world.deps))
+    authenticator = Authenticator(world.deps, world.app.journal, StateCatchUp(world.deps))
     identity = await authenticator.identify(key.headers["Authorization"], "127.0.0.1")
     assert not identity.is_revoked(world.fsm.state)
     await site.change(mappings=MAPPINGS[1:])

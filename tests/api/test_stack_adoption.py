@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from api.stacks import deploy_steps
 from consensus import commands
-from consensus.log.features import ADOPTIONS
-from consensus.model.copy_record import is_pooled
-from consensus.queries.apps.hostnames import find_hostname
+from consensus.log.feature_levels import ADOPTIONS
+from consensus.model.volume_copies import is_pooled
+from consensus.queries.apps.hostnames import find_stable_hostname
 from consensus.queries.volumes.volume_groups import awaits_pool_move, belongs_in_pool, is_in_pool
 from hivemind.orchestrator.stacks.stack_deploys import DeployStep, decide_deploy_step
 from runtime.adoption.inventory import FIND_PROJECT, SURVEY_PROJECT, ProjectContainer, ProjectSurvey
-from runtime.engine.base import Inspection, Mount
+from runtime.engine.base import ContainerInspection, Mount
 from tests.api.conftest import NOW_S, Client, World
 from tests.api.copied_volumes import CopyWorld
 
@@ -50,7 +50,7 @@ async def adopt(world, containers, services, volumes, *, more={}, nodes=("node-1
         return containers if node in nodes else []
 
     async def survey(node, project):
-        inspections = {each.engine_id: Inspection({}, {"RepoTags": ["app"]}) for each in containers}
+        inspections = {each.engine_id: ContainerInspection({}, {"RepoTags": ["app"]}) for each in containers}
         return ProjectSurvey(containers=containers, volumes=directories, writers={}, images={}, inspections=inspections)
 
     world.deps.nodes.handlers |= {FIND_PROJECT: find, SURVEY_PROJECT: survey}
@@ -147,9 +147,9 @@ async def test_copies_are_made_in_their_final_place(service, settings, pooled):
     await world.do(commands.BindAdoptedVolumes("shop/1"))
     row = world.fsm.state.stack_deploys["shop/1"]
     assert decide_deploy_step(world.fsm.state, row, NOW_S, 0.0) is DeployStep.START
-    await deploy_steps.start(world.app.dispatcher.services, row)
+    await deploy_steps.start_queued_deploy(world.app.dispatcher.services, row)
     state = world.fsm.state
-    assert len(state.resolve_spec(next(iter(state.tasks.values()))).all_volumes) == 3
-    assert [find_hostname(state, task) for task in state.tasks.values()] == [containers[0].engine_id[:12]]
+    assert len(state.resolve_task_spec(next(iter(state.tasks.values()))).all_volume_mounts) == 3
+    assert [find_stable_hostname(state, task) for task in state.tasks.values()] == [containers[0].engine_id[:12]]
     for name in state.volumes:
         assert (is_in_pool(state, name), awaits_pool_move(state, name)) == (belongs_in_pool(state, name), False)

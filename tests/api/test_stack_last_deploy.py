@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from api.views.stack import StackView, apps_by_stack
+from api.views.stack import LazyStackView, apps_by_stack
 from consensus.commands import AdvanceDeployment, PushImage
 from consensus.model.cluster_image import ImageVersion
-from consensus.model.deployment import Move
+from consensus.model.deployment import DeploymentAction
 
 
 async def deploy(admin: Any, world: Any, image: str, comment: str = "", restart: str = "always") -> Any:
@@ -22,7 +22,7 @@ async def deploy(admin: Any, world: Any, image: str, comment: str = "", restart:
     return next(each["deployment_id"] for each in answer["objects"] if each["name"] == "cache")
 
 
-async def advance(world: Any, deployment_id: str, *moves: Move) -> None:
+async def advance(world: Any, deployment_id: str, *moves: DeploymentAction) -> None:
     for move in moves:
         await world.propose(AdvanceDeployment(deployment_id, world.fsm.state.deployments[deployment_id].version, move))
 
@@ -40,7 +40,7 @@ async def test_a_failure_stays_until_the_file_is_deployed_again_or_taken_back(ad
     for _ in range(2):
         attempt = await deploy(admin, world, "redsi")
         assert await read_result(admin) == ([attempt], [])
-        await advance(world, attempt, Move.FAIL, Move.ROLLED_BACK)
+        await advance(world, attempt, DeploymentAction.FAIL, DeploymentAction.ROLLED_BACK)
         assert await read_result(admin) == ([attempt], ["cache"])
         times.append((await admin.get("/stacks/shop"))["deployed_at"])
     assert await deploy(admin, world, "redis") is None
@@ -53,7 +53,7 @@ async def test_a_deployment_that_newer_files_leave_alone_still_counts(admin: Any
     attempt = await deploy(admin, world, "redsi")
     assert await deploy(admin, world, "redsi", " # again") == attempt
     assert await read_result(admin) == ([attempt], [])
-    await advance(world, attempt, Move.FAIL, Move.ROLLED_BACK)
+    await advance(world, attempt, DeploymentAction.FAIL, DeploymentAction.ROLLED_BACK)
     assert await read_result(admin) == ([attempt], ["cache"])
 
 
@@ -67,7 +67,7 @@ async def test_a_deployment_that_newer_files_cancel_is_no_failure(admin: Any, wo
 async def test_a_failed_one_shot_that_is_started_again_has_not_failed_yet(admin: Any, world: Any) -> None:
     await deploy(admin, world, "migrate:1", restart="no")
     attempt = await deploy(admin, world, "migrate:2", restart="no")
-    await advance(world, attempt, Move.FAIL)
+    await advance(world, attempt, DeploymentAction.FAIL)
     assert await read_result(admin) == ([attempt], ["cache"])
     await deploy(admin, world, "migrate:2", restart="no")
     assert await read_result(admin) == ([], [])
@@ -79,7 +79,7 @@ async def test_new_apps_are_watched_until_they_have_run_for_a_while(admin: Any, 
     await world.run([task.id for task in world.fsm.state.list_app_tasks(key)])
     state, now_s = world.fsm.state, world.clock.now_s
     apps = apps_by_stack(state)["shop"]
-    watched = [StackView(state, "shop", apps, now_s + later_s, 10.0).watched_apps for later_s in (1, 11)]
+    watched = [LazyStackView(state, "shop", apps, now_s + later_s, 10.0).watched_apps for later_s in (1, 11)]
     assert watched == [["cache"], []]
 
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from consensus import commands as c
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from tests.api.test_routes_stacks import PROJECT, put
 
 ALL = "/stacks/shop?volumes=true&secrets=true"
@@ -15,7 +15,11 @@ MOUNT = {"type": "volume", "source": "media", "target": "/media"}
 
 
 def list_left(world: Any) -> set[str]:
-    return {short(key) for table in ("secrets", "config_files", "volumes") for key in getattr(world.fsm.state, table)}
+    return {
+        strip_namespace(key)
+        for table in ("secrets", "config_files", "volumes")
+        for key in getattr(world.fsm.state, table)
+    }
 
 
 async def succeed(admin: Any, method: str, path: str, body: Any = None) -> Any:

@@ -9,13 +9,13 @@ from typing import Any
 import msgspec
 import pytest
 
-from api.formats.compose.loader.canonical import canonicalise
-from api.formats.compose.loader.documents import parse_documents
+from api.formats.compose.loader.normalisation import normalise_compose_document
+from api.formats.compose.loader.yaml_parsing import parse_documents
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import NO_TIMEOUT, HttpRoute, Redirect
-from hivemind.cli.specs.app_spec import read_file_spec
+from hivemind.cli.specs.app_spec import read_named_app_spec
 from tests.api.conftest import World
 
 RULE = "traefik.http.routers.web.rule"
@@ -293,10 +293,10 @@ def test_own_routes_are_read_like_those_of_app_files(name: str, tmp_path: Path) 
     for value in _WRITTEN[name]:
         route = ", ".join(f"{key}: {text}" for key, text in {"domain": "a.example", name: value}.items())
         (tmp_path / "app.yaml").write_text(f"{{name: web, image: web, routes: [{{{route}}}]}}")
-        expected = msgspec.convert(read_file_spec(tmp_path / "app.yaml", "web"), AppSpec).routes
+        expected = msgspec.convert(read_named_app_spec(tmp_path / "app.yaml", "web"), AppSpec).routes
         service = f"{{image: web, expose: [8000], x-hivemind: {{routes: [{{{route}}}]}}}}"
         (document,) = parse_documents(f"services: {{web: {service}}}".encode())
-        apps, _ = deployed(canonicalise(document, tmp_path)["services"])
+        apps, _ = deployed(normalise_compose_document(document, tmp_path)["services"])
         assert apps["web"].routes == expected, value
 
 

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.app_spec import STACK_LABEL, Port
 from consensus.model.deployment import Change
 from consensus.model.http_route import HttpRoute

@@ -33,7 +33,7 @@ from api.formats.compose.traefik.labels import group_options_by_name
 from consensus.model.http_route import OFF
 from consensus.model.service import Strategy
 from runtime.network.routes import Backend
-from runtime.proxy.config import Access
+from runtime.proxy.config import BasicAuthAccess
 from runtime.proxy.htpasswd import parse_users
 from runtime.proxy.route_targets import Replica, RouteTarget
 from tests.api.traefik_files import (
@@ -200,7 +200,7 @@ def run_haproxy(result, backends, folder):
         for route in app.routes
     ]
     access = {
-        each.name: Access(parse_users(result.secrets[each.route.basic_auth].content.encode()))
+        each.name: BasicAuthAccess(parse_users(result.secrets[each.route.basic_auth].content.encode()))
         for each in targets
         if each.route.basic_auth
     }

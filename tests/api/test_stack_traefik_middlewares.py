@@ -5,13 +5,13 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from api.deploy_engine.substitutions import hide_secret_values, warn_of_exposed_secrets
+from api.deploy_engine.secret_substitution import replace_and_mount_secret_values, warn_of_exposed_secrets
 from api.formats.compose.loader.loading import Project
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
-from consensus.log.features import ROUTE_RULES
+from consensus.log.feature_levels import ROUTE_RULES
 from consensus.model.rate_limit import RateLimit
-from hivemind.deploying.services import select_services
+from hivemind.deploying.service_selection import select_services
 from tests.api.conftest import Client
 from tests.api.traefik_files import CASES, MIDDLEWARES, OFFICE, PORT, compose, define, describe, secure, translate
 
@@ -108,7 +108,7 @@ async def test_during_an_upgrade_new_settings_are_ignored_or_withhold_their_rout
 def test_a_decrypted_value_in_a_header_is_reported_and_stays_hidden_elsewhere():
     services = compose(secure("r", middlewares="m") | define(headers_customrequestheaders_X__Key="long-token"))
     services["one"]["environment"] = {"KEY": "long-token"}
-    result = hide_secret_values(translate(services), [("DECRYPTED_KEY", "long-token")])
+    result = replace_and_mount_secret_values(translate(services), [("DECRYPTED_KEY", "long-token")])
     assert result.apps["one"].env == {"KEY": "$(HIVEMIND_SECRET_DECRYPTED_KEY)"}
     (note,) = warn_of_exposed_secrets(result.apps["one"], {"HIVEMIND_SECRET_DECRYPTED_KEY": "long-token"})
     assert "one: routes: shows the secret variable DECRYPTED_KEY" in str(note)
@@ -116,7 +116,7 @@ def test_a_decrypted_value_in_a_header_is_reported_and_stays_hidden_elsewhere():
 
 def select(services, name):
     project = Project(name="s", document={"services": services})
-    return select_services(project, [name], with_needed=False).deployed_document
+    return select_services(project, [name], with_needed=False).document_for_deploy
 
 
 @pytest.mark.parametrize("name", CASES)

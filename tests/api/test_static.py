@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from api.app import create_app
 from api.deps import StaticFile
 from consensus.commands import CreateAddress
-from consensus.model.address import FloatingAddress
+from consensus.model.floating_address import FloatingAddress
 
 
 async def test_static_files_need_no_login_and_do_not_count_against_the_rate_limit(make_world: Any) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.log.features import ENDING_APPS, LEVEL
+from consensus.log.feature_levels import ENDING_APPS, LEVEL
 
 
 @pytest.fixture(params=[ENDING_APPS - 1, LEVEL], ids=["by events", "by the state"])

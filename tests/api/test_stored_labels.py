@@ -8,7 +8,7 @@ import pytest
 
 from api.catalog import all_routes
 from consensus import commands
-from consensus.model.versions import HELM_KIND
+from consensus.model.secret_and_config_versions import HELM_KIND
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
 from tests.api.conftest import Client, World

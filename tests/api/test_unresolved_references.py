@@ -15,18 +15,18 @@ import trio.testing
 from msgspec import inspect
 
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.substitutions import hide_secret_values
+from api.deploy_engine.secret_substitution import replace_and_mount_secret_values
 from api.formats.helm.charts.model import RenderedChart
 from consensus import commands
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.app_spec import AppSpec
-from consensus.model.deployment import Change, Move
-from consensus.model.hook import Hook
+from consensus.model.deployment import Change, DeploymentAction
+from consensus.model.deployment_hook import Hook
 from consensus.model.job import JobSpec
 from consensus.model.mounts import DataMount
 from consensus.model.secret import SecretUnavailable
-from consensus.queries.apps.unresolved_references import find_in_fields
-from hivemind.orchestrator.alerts.reference_alerts import ReferenceWatcher
+from consensus.queries.apps.unresolved_secret_references import find_unresolved_in_fields
+from hivemind.orchestrator.alerts.secret_reference_alerts import SecretReferenceWatcher
 from tests.api.conftest import Client, World
 from tests.api.test_owners import must
 from tests.api.test_previews import Shop, github
@@ -64,7 +64,7 @@ async def store(admin: Client, name: str, value: str, namespace: str = "default"
 
 
 async def complete_rollouts(world: World) -> None:
-    for move in (Move.PROMOTE, Move.COMPLETE):
+    for move in (DeploymentAction.PROMOTE, DeploymentAction.COMPLETE):
         for key in [app.rollout for app in world.fsm.state.apps.values() if app.rollout]:
             await world.propose(commands.AdvanceDeployment(key, world.fsm.state.deployments[key].version, move))
 
@@ -98,10 +98,10 @@ def test_a_reference_is_found_in_every_field_and_a_value_resolves_it_where_the_a
             # A domain is stored in lowercase, and is invalid with a reference.
             assert "routes[0].domain" in dict(spec.problems())
             continue
-        (found,) = find_in_fields(spec)
+        (found,) = find_unresolved_in_fields(spec)
         assert found.variable == "KEY"
         wanted = DesiredObjects(apps={"x": spec}, volumes={}, secrets={}, configs={}, unsized=frozenset(), notes=())
-        left = list(find_in_fields(hide_secret_values(wanted, [("KEY", "value")]).apps["x"]))
+        left = list(find_unresolved_in_fields(replace_and_mount_secret_values(wanted, [("KEY", "value")]).apps["x"]))
         assert left == ([] if found.is_expandable else [found])
         expandable.append(found.is_expandable)
     assert expandable.count(True) > 20
@@ -292,7 +292,7 @@ async def test_only_the_rollback_of_a_failed_deploy_brings_a_reference_back(worl
         await refuse(world, admin, "POST", path)
     await must(admin, "POST", "/stacks/shop/revert", {"failed": ["web"]})
     await complete_rollouts(world)
-    assert any(find_in_fields(world.fsm.state.apps["shop/web"].spec))
+    assert any(find_unresolved_in_fields(world.fsm.state.apps["shop/web"].spec))
 
 
 @pytest.mark.parametrize("level", [5, LEVEL])
@@ -303,8 +303,8 @@ async def test_the_alerts_of_a_stack_name_all_its_variables_also_during_an_upgra
     await world.found(feature_level=level)
     for name, text in (("web", REFERENCE), ("db", "$(HIVEMIND_SECRET_DB)"), ("cache", "$(OTHER)")):
         await world.deploy(name, namespace="shop", env={"A": text}, labels={"hivemind.stack": "shop"})
-    watcher = ReferenceWatcher(world.fsm, world.proposer, None, world.deps.secret_values.open, wall_s=world.clock)
-    nursery.start_soon(watcher._lead)
+    watcher = SecretReferenceWatcher(world.fsm, world.proposer, None, world.deps.secret_values.open, wall_s=world.clock)
+    nursery.start_soon(watcher._watch_as_leader)
     await trio.sleep(5)
     alerts = world.fsm.state.alerts
     assert {alert.resource for alert in alerts.values()} == {"app/shop/web", "app/shop/db"}
@@ -327,7 +327,9 @@ async def test_a_secret_is_checked_when_its_key_arrives(
     await store(admin, "key", REFERENCE)
     for name in "abc":
         await world.propose(commands.DeployApp(AppSpec(name=name, image="x", secrets=[DataMount(name="key")])))
-    nursery.start_soon(ReferenceWatcher(world.fsm, world.proposer, None, open_secret, wall_s=world.clock)._lead)
+    nursery.start_soon(
+        SecretReferenceWatcher(world.fsm, world.proposer, None, open_secret, wall_s=world.clock)._watch_as_leader
+    )
     await trio.sleep_until(99)
     assert not world.fsm.state.alerts
     await trio.sleep(40)

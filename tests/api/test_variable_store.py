@@ -8,13 +8,13 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from api.deploy_engine.settings_store import SettingsStore, read_settings
-from api.deploy_engine.substitutions import derive_secret_name
+from api.deploy_engine.secret_substitution import derive_secret_name
+from api.deploy_engine.settings_store import SettingsStore, read_settings_with_secret_values
 from consensus import commands as c
-from consensus.apply.stack_rollouts import find_target_spec
-from consensus.log.features import LEVEL
+from consensus.apply.stack_change_blockers import find_target_spec
+from consensus.log.feature_levels import LEVEL
+from consensus.model.secret_and_config_versions import make_version_row_key
 from consensus.model.stack_settings import SETTINGS_SECRET
-from consensus.model.versions import version_id
 from tests.api.conftest import Client, World
 from tests.api.test_owners import must
 
@@ -66,7 +66,7 @@ async def upgrade(world):
 
 
 def read(world):
-    return read_settings(world.fsm.state, world.deps.secret_values.open, "shop")
+    return read_settings_with_secret_values(world.fsm.state, world.deps.secret_values.open, "shop")
 
 
 def read_value(world):
@@ -292,7 +292,9 @@ async def test_a_change_of_settings_brings_all_variables_that_have_changed_witho
     state = world.fsm.state
     spec = find_target_spec(state, state.apps["shop/web"])
     values = {world.deps.secret_values.open(state, each.name, each.used_version) for each in spec.secrets}
-    values |= {state.config_versions[version_id(each.name, each.used_version)].content for each in spec.configs}
+    values |= {
+        state.config_versions[make_version_row_key(each.name, each.used_version)].content for each in spec.configs
+    }
     assert values == {b"value-of-two", b"key=value-of-two", b"new" if change == "flags" else b"old"}
 
 

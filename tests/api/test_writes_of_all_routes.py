@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 from msgspec.structs import force_setattr
 
-from api import repeatable
+from api import seeded_random
 from api.catalog import all_routes
-from api.catch_up import CatchUp
 from api.dispatch.leaderless import LEADERLESS_ROUTES
-from api.resources.effects import commits_once
 from api.resources.route import Route
-from consensus.apply.origin import OVERTAKEN
+from api.resources.route_side_effects import commits_once
+from api.state_catch_up import StateCatchUp
+from consensus.apply.request_checks import OVERTAKEN
 from consensus.log.errors import Unavailable
 from consensus.replica.proposer import CommittedCommand
 from consensus.store.state import State
@@ -41,7 +41,7 @@ def depose(world: World, patch: pytest.MonkeyPatch) -> None:
     patch.setattr(world.cluster, "catch_up", ask)
     patch.setattr(world.proposer, "propose", forward)
     patch.setattr(world.cluster, "voters", ("node-1", "node-2", "node-3"))
-    patch.setattr(CatchUp, "was_just_confirmed", True)
+    patch.setattr(StateCatchUp, "was_leader_just_confirmed", True)
     force_setattr(world.deps.settings, "leader_wait_s", 0.0)
 
 
@@ -91,7 +91,7 @@ async def test_a_write_at_a_deposed_leader(route: Route[Any], monkeypatch: pytes
 @pytest.mark.parametrize("route", [each for each in WRITES if commits_once(each)], ids=lambda route: route.name)
 async def test_a_later_write_does_not_change_the_response(route: Route[Any], monkeypatch: pytest.MonkeyPatch) -> None:
     """The later write commits before the handler resumes, and undoes the request's change."""
-    monkeypatch.setattr("secrets.token_bytes", lambda size: repeatable.RANDOM.randbytes(size or 32))
+    monkeypatch.setattr("secrets.token_bytes", lambda size: seeded_random.RANDOM.randbytes(size or 32))
     async with prepare_request(route) as request:
         world = request.world
         before, snapshot, proposer = world.fsm.state, world.fsm.freeze()(), copy.copy(world.proposer)
@@ -102,11 +102,11 @@ async def test_a_later_write_does_not_change_the_response(route: Route[Any], mon
                 world.fsm.state = before
             return committed
 
-        with repeatable.use_seed(b"seed"):
+        with seeded_random.use_seed(b"seed"):
             expected = await (await request.send()).get_json()
         world.fsm.restore(snapshot)
         world.proposer.propose = propose_and_undo
-        with repeatable.use_seed(b"seed"):
+        with seeded_random.use_seed(b"seed"):
             assert await (await request.send()).get_json() == expected
         assert expected["success"]
 

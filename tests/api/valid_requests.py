@@ -26,9 +26,9 @@ from api.interfaces.upgrade import UpgradeStatus
 from api.openapi.examples import make_example
 from api.resources.route import Route
 from consensus import commands
-from consensus.model.copy_record import Comparison, make_unique_engine_name
-from consensus.model.deployment import Move
-from runtime.user_urls import UserUrls
+from consensus.model.deployment import DeploymentAction
+from consensus.model.volume_copies import Comparison, make_unique_engine_name
+from runtime.ssrf_protection import UserUrlGuard
 from tests.api.conftest import NOW_S
 from tests.api.populated_world import (
     BACKUP,
@@ -131,7 +131,7 @@ def _make_default(route: Route[Any]) -> Case:
 
 async def _complete_update(world: PopulatedWorld) -> None:
     update = (await world.send("PUT", "/apps/web", {"name": "web", "image": "web:3"}))["deployment_id"]
-    for move in (Move.PROMOTE, Move.COMPLETE):
+    for move in (DeploymentAction.PROMOTE, DeploymentAction.COMPLETE):
         await world.propose(commands.AdvanceDeployment(update, world.fsm.state.deployments[update].version, move))
 
 
@@ -185,7 +185,7 @@ async def _serve_repository(world: PopulatedWorld) -> None:
     git = world.cleanup.enter_context(GitServer(Path(world.cleanup.enter_context(TemporaryDirectory()))))
     git.push("One", {"index.html": ""})
     world.cleanup.enter_context(pytest.MonkeyPatch.context()).setenv("GIT_SSL_CAINFO", str(git.certificate))
-    force_setattr(world.deps, "urls", UserUrls([ip_network("127.0.0.0/8")]))
+    force_setattr(world.deps, "urls", UserUrlGuard([ip_network("127.0.0.0/8")]))
     world.values["git"] = git.url
     await trio.lowlevel.checkpoint()
 

@@ -11,9 +11,9 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec, Port
+from consensus.model.container_resources import Resources
 from consensus.model.job import JobSpec
 from consensus.model.mounts import VolumeMount
-from consensus.model.resources import Resources
 from hivemind.client import ApiError, Basic, Client, ClientEvent, SyncClient, Token
 from tests.support.cluster import Cluster
 from tests.support.waiting import wait_until

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ed25519
 from msgspec import Struct
 
-from consensus.model.architecture import architecture
+from consensus.model.architecture import normalize_architecture
 from tests.support.images import BUSYBOX_IMAGE
 
 KEYS = frozenset({
@@ -19,7 +19,7 @@ KEYS = frozenset({
     "privileged", "provenance", "pull", "sbom", "secrets", "shm_size", "ssh", "tags", "target", "ulimits",
 })  # fmt: skip
 """Source: the specification's JSON schema, and compose-go for `no_cache_filter`."""
-OWN_PLATFORM = f"linux/{architecture(platform.machine())}"
+OWN_PLATFORM = f"linux/{normalize_architecture(platform.machine())}"
 FROM = f"FROM {BUSYBOX_IMAGE}"
 FILES = {
     ".env": "TOKEN=from-variable\nPASSED=on\n",

@@ -19,7 +19,7 @@ import pytest
 from hivemind.deploying.build_context import read_build_context
 from hivemind.deploying.errors import InvalidInput
 from runtime.builds.added_dockerfile import is_added_dockerfile
-from runtime.pipelines import workspace
+from runtime.pipelines import workspace_archives
 from tests.support import buildx
 from tests.support.unprivileged import UNPRIVILEGED, call_unprivileged
 
@@ -118,8 +118,10 @@ def pack_folder(folder: Path, dockerfile: str) -> Entries | None:
 def pack_pipeline(folder: Path, dockerfile: str) -> Entries:
     # A pipeline leaves out the repository's own directory, and gets the others as its steps have left them.
     with tarfile.open(folder.with_name("files.tar"), "w", format=tarfile.PAX_FORMAT) as tar:
-        tar.add(folder, workspace.ROOT)
-    context = workspace.build_context(folder.with_name("files.tar"), dockerfile, folder.with_name("context.tar"))
+        tar.add(folder, workspace_archives.ROOT)
+    context = workspace_archives.build_context(
+        folder.with_name("files.tar"), dockerfile, folder.with_name("context.tar")
+    )
     assert context is not None
     assert context.dockerfile == DOCKERFILE
     return list_entries(context.path.read_bytes())

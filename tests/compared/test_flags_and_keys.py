@@ -15,7 +15,7 @@ import pytest
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
-from api.formats.compose.reading import read_project
+from api.formats.compose.server_side_parsing import read_project
 from api.http.errors import InvalidRequest
 from hivemind.cli.compat.compose import REDUNDANT_FLAGS, translate_compose
 from hivemind.cli.main import cli
@@ -122,7 +122,7 @@ NO_EFFECT = {
     "name": "the name of the stack, which the caller gives here",
     "version": "obsolete",
     "networks.a.attachable": "any app can join a network",
-    "volumes.a.name": "applied with the cluster's state, by apply_volume_names",
+    "volumes.a.name": "applied with the cluster's state, by resolve_cluster_volume_names",
     "services.a.environment.0": "a name without a value, which the shell does not have",
     "services.a.ports.0.name": "only describes the port",
     "services.a.ports.0.app_protocol": "likewise",

@@ -70,7 +70,7 @@ def test_each_error_code_has_its_status(world: World) -> None:
     _assert_none(refused(world.ask("GET", "/apps/nope"), 404, "resource_not_found", "nope", "no app"))
     again = {"name": APP, "image": "busybox"}
     _assert_none(refused(world.ask("POST", "/deploy", body=again), 409, "resource_conflict", APP, "twice"))
-    unforeseen = errors.translate(RuntimeError("secret"))
+    unforeseen = errors.to_api_error(RuntimeError("secret"))
     assert (unforeseen.status, unforeseen.code) == (500, "internal_error")
     assert "secret" not in unforeseen.message
 

@@ -4,10 +4,10 @@
 
 prints problems, or with --accept adds unlisted fields to the list of the newest level.
 
-Fields added after level 1 must be in FIELDS_SINCE, or their commands in COMMANDS_SINCE (consensus/log/features.py), so
-that older nodes never receive them. There are two exceptions: fields marked `kept` in the list, which older nodes may
-drop because applying an entry does not depend on them, and fields of a new struct, which are covered by the field that
-holds the struct.
+Fields added after level 1 must be in FIELDS_SINCE, or their commands in COMMANDS_SINCE
+(consensus/log/feature_levels.py), so that older nodes never receive them. There are two exceptions: fields marked
+`kept` in the list, which older nodes may drop because applying an entry does not depend on them, and fields of a new
+struct, which are covered by the field that holds the struct.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from pathlib import Path
 import msgspec
 
 from consensus.commands.base import Command
-from consensus.log import features
+from consensus.log import feature_levels
 from consensus.log.entry import Entry
 
 FOLDER = Path(__file__).with_name("entry_field_lists")
@@ -68,7 +68,7 @@ class Listed(msgspec.Struct, frozen=True):
 def listed() -> dict[str, Listed]:
     """The entry of each field in the lists."""
     entries = {}
-    for level in range(1, features.LEVEL + 1):
+    for level in range(1, feature_levels.LEVEL + 1):
         lines = _path(level).read_text().splitlines() if _path(level).exists() else []
         for name, *kept in map(str.split, lines):
             entries[name] = Listed(level, kept == ["kept"])
@@ -76,8 +76,10 @@ def listed() -> dict[str, Listed]:
 
 
 def level_of(field: Field) -> int:
-    """The feature level of a field according to consensus/log/features.py."""
-    return max(features.get_introducing_level(field.kind), features.FIELDS_SINCE.get((field.kind, field.name), 1))
+    """The feature level of a field according to consensus/log/feature_levels.py."""
+    return max(
+        feature_levels.get_introducing_level(field.kind), feature_levels.FIELDS_SINCE.get((field.kind, field.name), 1)
+    )
 
 
 def problems(current: list[Field], known: dict[str, Listed]) -> Iterator[str]:
@@ -88,16 +90,16 @@ def problems(current: list[Field], known: dict[str, Listed]) -> Iterator[str]:
         if entry is None:
             yield (
                 f"{name} is in no list of fields: enter it in FIELDS_SINCE or COMMANDS_SINCE "
-                "(consensus/log/features.py) at a level that no cluster has yet, then "
+                "(consensus/log/feature_levels.py) at a level that no cluster has yet, then "
                 "`python -m tests.consensus.entry_fields --accept`"
             )
         elif entry.level != level_of(field) and not entry.kept and field.kind not in new_structs:
             yield (
                 f"{name} came with level {entry.level} by the list, with {level_of(field)} by "
-                "consensus/log/features.py; if nothing that is applied depends on it, write `kept` after it in the list"
+                "consensus/log/feature_levels.py; if nothing that is applied depends on it, write `kept` after it in the list"
             )
         elif (
-            entry.level > max(1, features.get_introducing_level(field.kind))
+            entry.level > max(1, feature_levels.get_introducing_level(field.kind))
             and not field.has_default
             and field.kind not in new_structs
         ):
@@ -118,7 +120,7 @@ def _path(level: int) -> Path:
 
 def accept() -> list[str]:
     """Add the unlisted fields to the list of the newest level, and return them."""
-    path, known = _path(features.LEVEL), listed()
+    path, known = _path(feature_levels.LEVEL), listed()
     fresh = [str(field) for field in fields() if str(field) not in known]
     lines = path.read_text().splitlines() if path.exists() else []
     path.write_text("".join(f"{line}\n" for line in sorted([*lines, *fresh])))

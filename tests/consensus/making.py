@@ -8,12 +8,12 @@ from msgspec.structs import replace
 
 from consensus.commands import AddNode, AnyCommand, FoundCluster, ReportTasks, StartNode, TaskReport
 from consensus.log.entry import CommandId, Entry, encode
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster import Cluster
+from consensus.model.container_resources import Resources
 from consensus.model.node import NodeFacts
-from consensus.model.origin import Origin
-from consensus.model.resources import Resources
+from consensus.model.request_origin import Origin
 from consensus.model.task import Health, Task, TaskState, TaskStatus
 from consensus.model.user import Role, User
 from consensus.outcomes import AnyOutcome, Refusal

@@ -17,45 +17,37 @@ from consensus.model.catalog_source import CatalogSource
 from consensus.model.certificate import AcmeAccount, Certificate, CertificateOrder, IssuedCertificate
 from consensus.model.cluster import CaRotation
 from consensus.model.config_file import ConfigFile
-from consensus.model.copy_record import CopyName, DumpLoad, FoundCopy, copy_id
 from consensus.model.database import DataFacts, ServerImage
 from consensus.model.dependency import Dependency
-from consensus.model.deployment import Change, DeploymentStatus, Move
+from consensus.model.deployment import Change, DeploymentAction, DeploymentStatus
+from consensus.model.deployment_hook import Hook, Hooks
 from consensus.model.domain_health import DomainReport, Trouble
-from consensus.model.hook import Hook, Hooks
 from consensus.model.http_route import HttpRoute
 from consensus.model.job import JobSpec, KeptRuns
+from consensus.model.job_run import JobRunStatus
 from consensus.model.join_token import JoinToken
 from consensus.model.login_provider import GroupMapping, LoginProvider
 from consensus.model.mounts import DataMount, VolumeMount
-from consensus.model.network import Encryption, OverlayMode, OverlayReport, OverlayStatus
 from consensus.model.node import NodeStatus, Taint
-from consensus.model.origin import StoredResponse
+from consensus.model.overlay_network import Encryption, OverlayMode, OverlayReport, OverlayStatus
 from consensus.model.ownership import Ownership, Person
 from consensus.model.pipeline import Pipeline, PipelineDeployment, PipelineSpec
 from consensus.model.pipeline_run import BuiltImage, Commit, PipelineRunStatus
 from consensus.model.pipeline_stack import IgnoredFile, PipelineStack
 from consensus.model.preview import PreviewSettings, PullRequest
+from consensus.model.request_origin import StoredResponse
 from consensus.model.restore import Restore, RestoreSource, RestoreStatus, VolumeRestore
-from consensus.model.run import JobRunStatus
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.service import GivenEndpoint, ServiceChange, ServicePort
 from consensus.model.ssh import PinnedHostKey
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import DeployAuthor, ObjectChange, StackDeploy, StackDeployStatus
-from consensus.model.strategy import (
-    ABTesting,
-    BlueGreen,
-    Canary,
-    RollingUpdate,
-    Simple,
-    Strategy,
-    Variant,
-)
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Defaults, Quotas, Tenant
+from consensus.model.update_strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy, Variant
 from consensus.model.user import ApiKey, Role, User
 from consensus.model.volume import Volume
+from consensus.model.volume_copies import CopyName, DumpLoad, FoundCopy, copy_id
 from consensus.queries.backups.restores import find_newest_restore
 from consensus.queries.stacks.stack_deploys import find_newest_deploy
 from consensus.store.state import State
@@ -297,15 +289,21 @@ def _advance(rng: random.Random, state: State) -> c.AnyCommand:
     deployment = rng.choice(sorted(active, key=lambda d: d.id))
     forward = deployment.status is DeploymentStatus.IN_PROGRESS
     if not forward:
-        return c.AdvanceDeployment(deployment.id, deployment.version, rng.choice([Move.FORCE, Move.ROLLED_BACK]))
+        return c.AdvanceDeployment(
+            deployment.id, deployment.version, rng.choice([DeploymentAction.FORCE, DeploymentAction.ROLLED_BACK])
+        )
     if deployment.step == 0:
-        move = rng.choice([Move.START, Move.FAIL])
+        move = rng.choice([DeploymentAction.START, DeploymentAction.FAIL])
         return c.AdvanceDeployment(deployment.id, deployment.version, move)
     if deployment.promoted:
-        return c.AdvanceDeployment(deployment.id, deployment.version, Move.COMPLETE)
-    moves = [Move.STEP, Move.FAIL] if deployment.step < deployment.total_steps else [Move.PROMOTE, Move.FAIL]
+        return c.AdvanceDeployment(deployment.id, deployment.version, DeploymentAction.COMPLETE)
+    moves = (
+        [DeploymentAction.STEP, DeploymentAction.FAIL]
+        if deployment.step < deployment.total_steps
+        else [DeploymentAction.PROMOTE, DeploymentAction.FAIL]
+    )
     move = rng.choice(moves)
-    winner = deployment.new_revisions[0] if len(deployment.new_revisions) > 1 and move is Move.STEP else 0
+    winner = deployment.new_revisions[0] if len(deployment.new_revisions) > 1 and move is DeploymentAction.STEP else 0
     return c.AdvanceDeployment(deployment.id, deployment.version, move, "m", winner)
 
 
@@ -607,8 +605,8 @@ _SELDOM: list[_Maker] = [
     lambda rng, state: c.EndRun(_some_run(rng, state), rng.choice([JobRunStatus.FAILED, JobRunStatus.STOPPED]), "m"),
     lambda rng, state: c.ForgetRuns([_some_run(rng, state)]),
     lambda rng, _: c.CreateVolume(Volume(name=rng.choice(_VOLUMES), created_at_s=1.0)),
-    lambda rng, _: c.CreateService(name=rng.choice(_SERVICES), **_service(rng).given()),
-    lambda rng, _: c.UpdateService(name=rng.choice([*_SERVICES, *_APPS]), **_service(rng).given()),
+    lambda rng, _: c.CreateService(name=rng.choice(_SERVICES), **_service(rng).get_changed_settings()),
+    lambda rng, _: c.UpdateService(name=rng.choice([*_SERVICES, *_APPS]), **_service(rng).get_changed_settings()),
     lambda rng, _: c.DeleteService(rng.choice(_SERVICES)),
     lambda rng, _: c.CreateBackupSchedule(_backup(rng)),
     lambda rng, _: c.UpdateBackupSchedule(_backup(rng)),

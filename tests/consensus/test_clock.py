@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.clock import LEAP_S, SETTLED_S, Clock, Reading, StoredClockState
+from consensus.clock import LEAP_S, SETTLED_S, Clock, ClockReading, StoredClockState
 from consensus.clock_steps import TOLERANCE_S
 
 ERRORS_S = (3600, -3600, 365 * 86400, -365 * 86400)
@@ -113,16 +113,16 @@ def test_a_clock_that_drifts_is_left_behind():
 ROOT = Path(__file__).parents[2]
 OWN_CLOCK = {
     "consensus/clock.py": "the clock itself",
-    "hivemind/certificates/lego/relay.py": "for a program on this machine",
+    "hivemind/certificates/lego/fake_acme_server.py": "for a program on this machine",
     "hivemind/cloud/": "signs requests, and reads the providers' answers",
     "hivemind/installation/watcher.py": "runs beside the daemon",
-    "hivemind/lifecycle/bootstrap.py": "before there is a cluster",
+    "hivemind/lifecycle/bootstrap_discovery.py": "before there is a cluster",
     "hivemind/lifecycle/node_identity.py": "likewise",
-    "hivemind/peer/join.py": "checks a certificate as TLS does",
+    "hivemind/peer/join_client.py": "checks a certificate as TLS does",
     "hivemind/machine/doctor.py": "examines the machine's clock",
-    "hivemind/node/host/predecessors.py": "compares with the time of a file",
-    "hivemind/observability/logs.py": "stamps the lines of this machine",
-    "hivemind/recovery/restoring.py": "runs without a daemon",
+    "hivemind/node/host/leftover_processes.py": "compares with the time of a file",
+    "hivemind/observability/logging_setup.py": "stamps the lines of this machine",
+    "hivemind/recovery/restore_from_state_backup.py": "runs without a daemon",
     **dict.fromkeys(("hivemind/cli/", "hivemind/progress/", "hivemind/terminal/"), "a client"),
     **dict.fromkeys(
         ("runtime/engine/", "runtime/container_gateway/", "runtime/agent.py"), "compares with the engine's times"
@@ -134,9 +134,11 @@ OWN_CLOCK = {
     **dict.fromkeys(
         ("runtime/volumes/sizes.py", "runtime/volumes/copying/tree_copy.py"), "compares with the times of files"
     ),
-    "runtime/volumes/backups/increments.py": "compares with the times of files",
-    **dict.fromkeys(("runtime/backups/repository/files.py", "runtime/backups/capture/session.py"), "likewise"),
-    "runtime/backups/capture/scan.py": "likewise",
+    "runtime/volumes/backups/incremental_store.py": "compares with the times of files",
+    **dict.fromkeys(
+        ("runtime/backups/repository/legacy_file_backups.py", "runtime/backups/capture/session.py"), "likewise"
+    ),
+    "runtime/backups/capture/directory_scan.py": "likewise",
     "runtime/backups/repository/restic/backup.py": "likewise",
     "runtime/volumes/pool/volumes.py": "stamps a file, as the engine does",
     "runtime/volumes/mirrors/lag_clock.py": "takes the larger of two clocks' ages",
@@ -198,7 +200,7 @@ def test_a_restart_changes_no_verdict(count, error_s, off_s):
 
 def test_an_upgraded_node_keeps_its_time_although_an_older_daemon_has_run_longer():
     machines, clock = boot(0, off_s=20)
-    clock.compare([Reading(machines.true_s + 864_000, machines.true_s + 864_000, 1000.0, False)])
+    clock.compare([ClockReading(machines.true_s + 864_000, machines.true_s + 864_000, 1000.0, False)])
     assert machines.list_errors() == [0]
 
 

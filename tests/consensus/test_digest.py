@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from consensus.encoding.digest import digest_row
+from consensus.encoding.row_digest import digest_row
 
 
 class Row(Struct, frozen=True):

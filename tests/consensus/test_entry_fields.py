@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from consensus.log import features
+from consensus.log import feature_levels
 from tests.consensus.entry_fields import Listed, fields, listed, problems
 
 
@@ -47,7 +47,7 @@ def test_a_removed_field_is_reported():
 def test_the_list_and_the_features_module_must_agree(monkeypatch: pytest.MonkeyPatch):
     (problem,) = problems(fields(Outer), _known(2))
     assert "Outer.later came with level 2 by the list, with 1" in problem
-    monkeypatch.setattr(features, "FIELDS_SINCE", {(Outer, "later"): 2})
+    monkeypatch.setattr(feature_levels, "FIELDS_SINCE", {(Outer, "later"): 2})
     assert list(problems(fields(Outer), _known(2))) == []
 
 
@@ -58,14 +58,14 @@ def test_a_field_marked_kept_needs_no_level():
 
 
 def test_a_new_struct_is_covered_by_the_field_that_holds_it(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(features, "FIELDS_SINCE", {(Outer, "inner"): 2})
+    monkeypatch.setattr(feature_levels, "FIELDS_SINCE", {(Outer, "inner"): 2})
     known = {str(field): Listed(1 if field.name == "later" else 2) for field in fields(Outer)}
     (problem,) = problems(fields(Outer), known)
     assert "Outer.inner has no default" in problem, "no problem is reported for Inner"
 
 
 def test_a_field_added_later_needs_a_default(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(features, "FIELDS_SINCE", {(Outer, "inner"): 2})
+    monkeypatch.setattr(feature_levels, "FIELDS_SINCE", {(Outer, "inner"): 2})
     known = _known(1) | {str(field): Listed(2) for field in fields(Outer) if field.name == "inner"}
     (problem,) = problems(fields(Outer), known)
     assert "Outer.inner has no default: entries of before level 2 could not be read" in problem

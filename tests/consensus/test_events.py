@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.event import Event, EventId, EventPosition, EventType
 from consensus.model.node import NodeStatus
 from consensus.model.task import Health, TaskState, TaskStatus
-from consensus.replica.events import EventGap, EventHistory, EventLog
-from consensus.replica.follow import find_resume_position, follow, format_event_id
+from consensus.replica.event_history import EventGap, EventLog, EventLogSnapshot
+from consensus.replica.event_stream import find_resume_position, follow_events, format_event_id
 from consensus.replica.state_machine import StateMachine
 from tests.consensus.making import Feed, running, spec
 
@@ -64,7 +64,7 @@ def test_a_snapshot_keeps_the_newest_events_and_the_end_of_the_gap() -> None:
     restored = EventLog(history, remembered=10)
     assert restored.read_after(EventPosition(3, 0)) == EventGap(EventPosition(3, 0), EventPosition(5, 0))
     assert restored.read_after(EventPosition(5, 0)) == list(history.events)
-    assert EventLog(EventHistory(), remembered=10).newest == EventPosition(0, 0)
+    assert EventLog(EventLogSnapshot(), remembered=10).newest == EventPosition(0, 0)
 
 
 def test_ids_name_epoch_index_and_number() -> None:
@@ -93,7 +93,7 @@ async def test_following_yields_past_and_new_events_exactly_once() -> None:
     feed.add_nodes(2)
     got: list[EventPosition] = []
     with trio.fail_after(5):
-        async with aclosing(follow(feed.fsm, EventPosition(0, 0))) as events:
+        async with aclosing(follow_events(feed.fsm, EventPosition(0, 0))) as events:
             async for item in events:
                 assert isinstance(item, Event)
                 got.append(item.position)

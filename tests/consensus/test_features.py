@@ -10,21 +10,21 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.commands.base import Command
-from consensus.log import features
+from consensus.log import feature_levels
 from consensus.log.entry import CommandId, Entry, encode
 from consensus.model.deployment import Change
+from consensus.model.deployment_hook import Hook, Hooks
 from consensus.model.health_check import HealthCheck
-from consensus.model.hook import Hook, Hooks
 from consensus.model.http_route import HttpRoute
 from consensus.model.job import JobSpec
-from consensus.model.network import Network
+from consensus.model.overlay_network import Network
 from consensus.model.service import ServicePort
-from consensus.model.strategy import ABTesting, Variant
 from consensus.model.task import TaskStatus
+from consensus.model.update_strategy import ABTesting, Variant
 from consensus.outcomes import Done, Refusal
 from consensus.replica.proposer import ClusterProposer, NotAccepted
 from consensus.replica.state_machine import StateMachine
-from hivemind.orchestrator.nodes.features import plan
+from hivemind.orchestrator.nodes.feature_level import plan_feature_level_raise
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts, spec
 
 ROTATE = c.RotateTokenKey(b"key", 0.0)
@@ -33,10 +33,12 @@ ROTATE = c.RotateTokenKey(b"key", 0.0)
 @pytest.fixture
 def newer(monkeypatch: pytest.MonkeyPatch) -> None:
     """Simulate a version that adds `RotateTokenKey` and the `message` of task statuses at level 2."""
-    monkeypatch.setattr(features, "LEVEL", 2)
-    monkeypatch.setattr(features, "COMMANDS_SINCE", {c.RotateTokenKey: 2})
-    monkeypatch.setattr(features, "FIELDS_SINCE", {(TaskStatus, "message"): 2})
-    monkeypatch.setattr(features, "_describe_struct", cache(features._describe_struct.__wrapped__))
+    monkeypatch.setattr(feature_levels, "LEVEL", 2)
+    monkeypatch.setattr(feature_levels, "COMMANDS_SINCE", {c.RotateTokenKey: 2})
+    monkeypatch.setattr(feature_levels, "FIELDS_SINCE", {(TaskStatus, "message"): 2})
+    monkeypatch.setattr(
+        feature_levels, "_find_level_relevant_fields", cache(feature_levels._find_level_relevant_fields.__wrapped__)
+    )
 
 
 def node(feed: Feed, number: int, level: int) -> object:
@@ -54,12 +56,12 @@ def founded() -> Feed:
 
 @pytest.mark.usefixtures("newer")
 def test_a_command_needs_the_level_of_its_newest_part() -> None:
-    assert features.compute_required_level(c.DeployApp(spec("web"))) == 1
-    assert features.compute_required_level(ROTATE) == 2
-    assert features.compute_required_level(c.Batch([c.DeployApp(spec("web")), ROTATE])) == 2
+    assert feature_levels.compute_required_feature_level(c.DeployApp(spec("web"))) == 1
+    assert feature_levels.compute_required_feature_level(ROTATE) == 2
+    assert feature_levels.compute_required_feature_level(c.Batch([c.DeployApp(spec("web")), ROTATE])) == 2
     for message, level in (("", 1), ("died", 2)):
         report = c.TaskReport("web.1.a", TaskStatus(message=message))
-        assert features.compute_required_level(c.ReportTasks("n1", [report], [])) == level
+        assert feature_levels.compute_required_feature_level(c.ReportTasks("n1", [report], [])) == level
 
 
 def test_fields_with_default_values_need_no_level() -> None:
@@ -68,29 +70,34 @@ def test_fields_with_default_values_need_no_level() -> None:
     test = ABTesting(variants=[Variant(image="web:2", percentage=50)], hooks=hooks)
     plain = [c.DeployApp(spec("web")), c.CreateJob(JobSpec(name="job", image="job:1"))]
     plain.append(c.CreateDeployment("web", Change(image="web:2"), test))
-    assert [features.compute_required_level(command) for command in plain] == [1, 1, 1]
-    assert features.compute_required_level(c.DeployApp(spec("web", image_architectures=["amd64"]))) == 2
+    assert [feature_levels.compute_required_feature_level(command) for command in plain] == [1, 1, 1]
+    assert feature_levels.compute_required_feature_level(c.DeployApp(spec("web", image_architectures=["amd64"]))) == 2
 
 
 def test_a_value_needs_the_level_since_which_the_field_may_have_its_type() -> None:
     for command, level in (("true", 1), (["true"], 3)):
         assert (
-            features.compute_required_level(c.DeployApp(spec("web", health_check=HealthCheck(command=command))))
+            feature_levels.compute_required_feature_level(
+                c.DeployApp(spec("web", health_check=HealthCheck(command=command)))
+            )
             == level
         )
     for port, level in ((80, 1), ("http", 3)):
-        assert features.compute_required_level(c.UpdateService(name="web", ports=[ServicePort(80, port)])) == level
+        assert (
+            feature_levels.compute_required_feature_level(c.UpdateService(name="web", ports=[ServicePort(80, port)]))
+            == level
+        )
 
 
 def test_the_level_is_raised_once_all_nodes_support_it_and_never_lowered() -> None:
     feed = founded()
     node(feed, 1, 2)
     node(feed, 2, 1)
-    assert plan(feed.state) == []
+    assert plan_feature_level_raise(feed.state) == []
     assert isinstance(feed(c.RaiseFeatureLevel(2)), Refusal)
     node(feed, 2, 2)
-    feed.accepted(*plan(feed.state))
-    assert (feed.state.feature_level, plan(feed.state)) == (2, [])
+    feed.accepted(*plan_feature_level_raise(feed.state))
+    assert (feed.state.feature_level, plan_feature_level_raise(feed.state)) == (2, [])
     assert feed(c.RaiseFeatureLevel(1)) == Done()
     assert feed.state.feature_level == 2
 
@@ -145,7 +152,7 @@ def test_an_entry_of_a_newer_version_stops_the_state_machine_with_instructions()
     fsm = StateMachine()
     fsm.apply(1, entry(1, Teleport("mars"), 99))
     assert fsm.fault is not None
-    assert f"needs feature level 99, and this version knows {features.LEVEL}: upgrade this node" in fsm.fault
+    assert f"needs feature level 99, and this version knows {feature_levels.LEVEL}: upgrade this node" in fsm.fault
     assert fsm.index == 0
 
 
@@ -166,7 +173,7 @@ async def test_a_snapshot_of_a_newer_level_is_refused(monkeypatch: pytest.Monkey
     node(feed, 1, 2)
     feed.accepted(c.RaiseFeatureLevel(2))
     data = feed.fsm.freeze()()
-    monkeypatch.setattr(features, "LEVEL", 1)
+    monkeypatch.setattr(feature_levels, "LEVEL", 1)
     with pytest.raises(ValueError, match="the snapshot needs feature level 2, and this version knows 1: upgrade"):
         StateMachine().restore(data)
     monkeypatch.undo()
@@ -182,7 +189,7 @@ def test_entries_of_level_one_are_encoded_without_a_level() -> None:
 def test_the_first_command_may_use_the_level_that_it_sets() -> None:
     """FoundCluster sets the cluster's feature level, so no level exists before it."""
     founding = c.FoundCluster(replace(CLUSTER, network=Network(service_range="10.9.0.0/16")), ADMIN)
-    assert features.compute_required_level(founding) == 1
+    assert feature_levels.compute_required_feature_level(founding) == 1
     feed = Feed(StateMachine())
     feed.accepted(founding, c.CreateService(name="web"))
     assert feed.state.services["web"].virtual_ip.startswith("10.9.")
@@ -190,6 +197,6 @@ def test_the_first_command_may_use_the_level_that_it_sets() -> None:
 
 def test_older_nodes_get_no_new_field_of_a_route_that_spells_out_its_defaults() -> None:
     plain = HttpRoute(domain="shop.example.com")
-    new = [name for (kind, name), level in features.FIELDS_SINCE.items() if kind is HttpRoute and level >= 6]
+    new = [name for (kind, name), level in feature_levels.FIELDS_SINCE.items() if kind is HttpRoute and level >= 6]
     text = msgspec.json.encode({name: getattr(plain, name) for name in ("domain", *new)})
     assert msgspec.msgpack.encode(msgspec.json.decode(text, type=HttpRoute)) == msgspec.msgpack.encode(plain)

@@ -5,10 +5,10 @@ import re
 import pytest
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.mounts import BindMount, VolumeMount
 from consensus.model.task import NETWORK_HOLDER, Health, TaskState, TaskStatus
-from consensus.queries.apps.hostnames import find_hostname
+from consensus.queries.apps.hostnames import find_stable_hostname
 from tests.consensus.making import Feed, spec
 
 DATA = {"volumes": [VolumeMount("data", "/data")]}
@@ -35,7 +35,9 @@ def replace_replicas(feed):
 
 
 def list_hostnames(feed):
-    return [find_hostname(feed.state, task) for task in sorted(feed.state.tasks.values(), key=lambda task: task.slot)]
+    return [
+        find_stable_hostname(feed.state, task) for task in sorted(feed.state.tasks.values(), key=lambda task: task.slot)
+    ]
 
 
 @pytest.mark.parametrize(

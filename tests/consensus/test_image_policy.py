@@ -8,26 +8,29 @@ import pytest
 
 from consensus import commands as c
 from consensus.model.cluster_image import ImageVersion
-from consensus.model.deployment import Change, Move
-from consensus.model.hook import Hook, Hooks
-from consensus.model.image_scan import Finding, ImageScan, Severity, compress_findings, registry_of, scan_key
+from consensus.model.deployment import Change, DeploymentAction
+from consensus.model.deployment_hook import Hook, Hooks
+from consensus.model.image_scan import ImageScan, ImageVulnerability, Severity, compress_findings, registry_of, scan_key
 from consensus.model.job import JobSpec
 from consensus.model.security_policy import SecurityPolicy, VulnerabilityException
-from consensus.model.strategy import ABTesting, Simple, Variant
+from consensus.model.update_strategy import ABTesting, Simple, Variant
 from consensus.outcomes import Refusal
-from consensus.queries.apps.image_policy import evaluate_images
+from consensus.queries.apps.image_policy import list_image_policy_violations
 from tests.consensus.apply.test_deployment import begin, move
 from tests.consensus.making import Feed, spec
 
 CLEAN, MEDIUM, HIGH = ("sha256:" + digit * 64 for digit in "123")
 FINDINGS = {
     CLEAN: [],
-    MEDIUM: [Finding("CVE-2024-2", Severity.MEDIUM, True)],
-    HIGH: [Finding("CVE-2024-3", Severity.HIGH, False), Finding("CVE-2024-1", Severity.LOW, True)],
+    MEDIUM: [ImageVulnerability("CVE-2024-2", Severity.MEDIUM, True)],
+    HIGH: [
+        ImageVulnerability("CVE-2024-3", Severity.HIGH, False),
+        ImageVulnerability("CVE-2024-1", Severity.LOW, True),
+    ],
 }
 
 
-def scan(key: str, findings: list[Finding], *, data_s: float = 100.0) -> ImageScan:
+def scan(key: str, findings: list[ImageVulnerability], *, data_s: float = 100.0) -> ImageScan:
     return ImageScan(
         key=key,
         image="busybox",
@@ -69,14 +72,14 @@ def test_what_ran_may_run_again(feed: Feed) -> None:
     """After a deploy, the policy becomes stricter: nothing that keeps the app alive is refused."""
     feed.accepted(c.DeployApp(spec(replicas=2, image_digest=MEDIUM)))
     rollout = begin(feed, Simple(), image="busybox", image_digest=CLEAN)
-    move(feed, rollout, Move.STEP, Move.PROMOTE, Move.COMPLETE)
+    move(feed, rollout, DeploymentAction.STEP, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     feed.accepted(c.UpdateSecurityPolicy(SecurityPolicy(id="strict", max_severity="Low", block_on_severity="medium")))
     refused(feed(c.DeployApp(spec("other", image_digest=MEDIUM))))
     feed.accepted(c.ScaleApp("web", 5))
     feed.accepted(c.RestartApp("web"))
     feed.accepted(c.RollbackDeployment(rollout))
     again = Change(spec=spec(image_digest=MEDIUM))
-    move(feed, rollout, Move.ROLLED_BACK)
+    move(feed, rollout, DeploymentAction.ROLLED_BACK)
     feed.accepted(c.CreateDeployment("web", again, Simple(), execute=True))
     feed.accepted(c.DeleteApp("web"))
 
@@ -93,7 +96,7 @@ def test_a_policy_holds_in_its_namespaces_and_default_where_no_other_does(feed: 
     high = f"busybox@{HIGH}"
 
     def policies(namespace: str) -> list[tuple[str, bool]]:
-        return [(one.policy, one.blocks) for _, one in evaluate_images(feed.state, [high], namespace, 0.0)]
+        return [(one.policy, one.blocks) for _, one in list_image_policy_violations(feed.state, [high], namespace, 0.0)]
 
     assert policies("shop") == [("strict", True)]
     assert policies("other") == [("default", False)]
@@ -121,7 +124,9 @@ def test_a_policy_holds_in_its_namespaces_and_default_where_no_other_does(feed: 
 def test_what_makes_an_image_compliant(feed: Feed, fields: dict[str, Any], compliant: bool) -> None:
     """`now` is the second day of 1970."""
     feed.accepted(c.UpdateSecurityPolicy(SecurityPolicy(id="strict", **fields)))
-    assert (not list(evaluate_images(feed.state, [f"busybox@{HIGH}"], "default", 86400.0 * 1.5))) is compliant
+    assert (
+        not list(list_image_policy_violations(feed.state, [f"busybox@{HIGH}"], "default", 86400.0 * 1.5))
+    ) is compliant
 
 
 def test_the_registry_is_that_of_the_resolved_image() -> None:
@@ -143,7 +148,7 @@ def test_an_image_that_the_cluster_holds_is_local(feed: Feed) -> None:
 
 
 def test_findings_of_newer_databases_are_remembered_as_later_ones(feed: Feed) -> None:
-    new = Finding("CVE-2025-1", Severity.CRITICAL, True)
+    new = ImageVulnerability("CVE-2025-1", Severity.CRITICAL, True)
     feed.accepted(c.RecordImageScan(scan(CLEAN, [new], data_s=200.0)))
     assert feed.state.image_scans[CLEAN].later == ["CVE-2025-1"]
     feed.accepted(c.RecordImageScan(scan(CLEAN, [], data_s=100.0)))

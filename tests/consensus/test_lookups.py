@@ -10,15 +10,15 @@ from consensus import commands as c
 from consensus.model.dependency import Dependency
 from consensus.model.mounts import VolumeMount
 from consensus.queries.apps.stop_order import has_dependents
-from consensus.queries.namespaces import NAMED_TABLES
+from consensus.queries.namespace_authorization import NAMED_TABLES
 from consensus.queries.volumes.volume_groups import (
     list_connected_volume_sets,
     list_mounted_volume_sets,
     map_comounted_volumes,
 )
 from consensus.replica.state_machine import StateMachine
-from consensus.store import lookups
-from consensus.store.indexes import rebuild_indexes
+from consensus.store import secondary_indexes
+from consensus.store.index_rebuild import rebuild_indexes
 from consensus.store.persistent_map import Map
 from consensus.store.tables import find_namespace, list_keys
 from tests.consensus.making import Feed, spec
@@ -59,8 +59,12 @@ def test_queries_equal_scans_after_any_commands(seed):
     companions = map_comounted_volumes(list_mounted_volume_sets(state))
     for name in (*state.volumes, "v1-1", "a-b-2"):
         assert map_comounted_volumes(list_connected_volume_sets(state, [name])).get(name) == companions.get(name)
-        users = {t.id for t in state.tasks.values() if any(m.name == name for m in state.resolve_spec(t).all_volumes)}
-        assert {task.id for task in state.list_volume_users(name)} == users
+        users = {
+            t.id
+            for t in state.tasks.values()
+            if any(m.name == name for m in state.resolve_task_spec(t).all_volume_mounts)
+        }
+        assert {task.id for task in state.list_tasks_mounting_volume(name)} == users
     for app in state.apps.values():
         others = [each.spec for each in state.apps.values() if each.spec.namespace == app.spec.namespace]
         assert has_dependents(state, app.spec) == any(d.app == app.name for each in others for d in each.depends_on)
@@ -73,13 +77,13 @@ def test_many_rows_of_one_term_come_and_go():
         feed.accepted(c.DeleteJob(f"job-{number}"))
         assert feed.state.found_by == rebuild_indexes(feed.state).found_by
         assert list_keys(feed.state, "jobs", "default") == sorted(f"job-{n}" for n in range(number + 2, 24, 2))
-    assert "default" not in feed.state.list_terms(lookups.IN_NAMESPACE["jobs"])
+    assert "default" not in feed.state.list_terms(secondary_indexes.IN_NAMESPACE["jobs"])
 
 
 def test_nothing_stays_of_deleted_rows():
     feed = found()
     before = feed.state.found_by
     feed.accepted(c.DeployApp(spec("web", 0, namespace="shop", labels={"hivemind.stack": "shop"})))
-    assert feed.state.find(lookups.BY_LABEL["apps"], ("shop", "hivemind.stack", "shop")) == ["shop/web"]
+    assert feed.state.find(secondary_indexes.BY_LABEL["apps"], ("shop", "hivemind.stack", "shop")) == ["shop/web"]
     feed.accepted(c.DeleteApp("shop/web"))
     assert feed.state.found_by == before != Map()

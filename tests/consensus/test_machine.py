@@ -14,17 +14,17 @@ from msgspec.structs import asdict
 from consensus import commands as c
 from consensus.apply import _APPLY, apply_command, get_handler
 from consensus.apply.draft import Draft
+from consensus.cooperative_steps import run_steps_to_completion
 from consensus.log.entry import MAX_ENTRY_BYTES, CommandId, Entry, encode
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.config_file import ConfigFile
-from consensus.model.origin import Origin
-from consensus.model.versions import MAX_BYTES
+from consensus.model.request_origin import Origin
+from consensus.model.secret_and_config_versions import MAX_BYTES
 from consensus.outcomes import Deployed, Done, Refusal
 from consensus.replica.state_machine import SESSION_TTL_S, StateMachine
-from consensus.steps import run_steps
-from consensus.store.indexes import rebuild_indexes
+from consensus.store.index_rebuild import rebuild_indexes
 from consensus.store.persistent_map import Map
-from consensus.store.state import State, free_in_chunks
+from consensus.store.state import State, free_state_in_chunks
 from tests.consensus.making import Feed, facts, spec
 from tests.consensus.random_commands import random_command
 
@@ -87,7 +87,7 @@ def assert_sound(state: State) -> None:
         assert (task.run in state.runs if task.run else task.app in state.apps) or not task.wanted
     referenced = {(app.name, entry.revision) for app in state.apps.values() for entry in app.history}
     for app in state.apps.values():
-        deployment = state.find_deployment(app)
+        deployment = state.find_active_deployment(app)
         revisions = () if deployment is None else (deployment.old_revision, *deployment.new_revisions)
         referenced |= {(app.name, revision) for revision in revisions}
         referenced |= {(app.name, app.standby.revision)} if app.standby else set()
@@ -273,7 +273,7 @@ class TestParts:
         next(steps)
         restored.restore(fsm.freeze()())
         assert not fsm.state.apps
-        assert run_steps(steps) == restored.apply(9, last)
+        assert run_steps_to_completion(steps) == restored.apply(9, last)
         assert restored.freeze()() == fsm.freeze()()
 
     def test_a_stray_part_leaves_nothing_behind(self) -> None:
@@ -353,7 +353,7 @@ def test_a_replaced_state_is_freed_a_hundred_rows_at_a_time() -> None:
             freed += 1
 
     holder = [State(apps=Map((str(number), Row()) for number in range(250)))]  # type: ignore[misc]
-    steps = [freed for _ in free_in_chunks(holder)]
+    steps = [freed for _ in free_state_in_chunks(holder)]
     assert steps[0] == 0
     assert max(b - a for a, b in itertools.pairwise(steps)) == 100
     assert freed == 250

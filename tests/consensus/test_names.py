@@ -6,12 +6,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.model.namespace import domain, flatten_reference, format_for_url, qualified, short, split
-from consensus.store.names import (
+from consensus.model.namespace import domain, flatten_reference, format_for_url, qualify_name, split, strip_namespace
+from consensus.store.name_resolution import (
     AmbiguousName,
-    find_key,
-    find_or_make_key,
-    make_key,
+    find_or_make_row_key,
+    find_row_key,
+    make_row_key,
     make_shortest_reference,
     resolve_reference,
     resolve_user_given_name,
@@ -32,7 +32,7 @@ class Rows:
         self.keys = {(namespace, name): name for name, namespace in legacy.items()}
         for namespace, name in new:
             if (namespace, name) not in self.keys:
-                key = make_key(self.homes.get, namespace, name)
+                key = make_row_key(self.homes.get, namespace, name)
                 assert key not in self.homes
                 self.homes[key] = namespace
                 self.keys[namespace, name] = key
@@ -45,8 +45,12 @@ def test_every_row_has_a_unique_key_that_its_namespace_and_name_resolve_to(
     rows = Rows(legacy, new)
     assert len(set(rows.keys.values())) == len(rows.keys) == len(rows.homes)
     for (namespace, name), key in rows.keys.items():
-        assert find_key(rows.homes.get, namespace, name) == find_or_make_key(rows.homes.get, namespace, name) == key
-        assert short(key) == name
+        assert (
+            find_row_key(rows.homes.get, namespace, name)
+            == find_or_make_row_key(rows.homes.get, namespace, name)
+            == key
+        )
+        assert strip_namespace(key) == name
         assert split(key)[0] in (None, namespace)
 
 
@@ -57,8 +61,8 @@ def test_a_missing_row_has_no_key_and_a_new_row_gets_an_unused_one(
 ) -> None:
     rows = Rows(legacy, new)
     if (namespace, name) not in rows.keys:
-        assert find_key(rows.homes.get, namespace, name) is None
-        assert find_or_make_key(rows.homes.get, namespace, name) not in rows.homes
+        assert find_row_key(rows.homes.get, namespace, name) is None
+        assert find_or_make_row_key(rows.homes.get, namespace, name) not in rows.homes
 
 
 @pytest.mark.slow
@@ -81,11 +85,11 @@ def test_an_unqualified_name_means_the_row_in_default_or_the_only_visible_one(
     elif visible:
         with pytest.raises(AmbiguousName) as caught:
             typed(name)
-        assert caught.value.candidates == sorted(qualified(namespace, name) for namespace in visible)
+        assert caught.value.candidates == sorted(qualify_name(namespace, name) for namespace in visible)
     for namespace in ("default", "shop", "dev", "web"):
-        expected = find_or_make_key(rows.homes.get, namespace, name)
-        assert typed(name, namespace) == typed(qualified(namespace, name)) == expected
-        assert typed(qualified(namespace, name), "elsewhere") == expected
+        expected = find_or_make_row_key(rows.homes.get, namespace, name)
+        assert typed(name, namespace) == typed(qualify_name(namespace, name)) == expected
+        assert typed(qualify_name(namespace, name), "elsewhere") == expected
 
 
 @given(LEGACY, ROWS, NAMESPACES)
@@ -109,7 +113,7 @@ def test_an_unqualified_reference_resolves_to_another_namespace_only_if_the_clie
 @given(NAMESPACES, NAMES, NAMESPACES, NAMES)
 def test_references_without_a_slash_are_unambiguous(one: str, name: str, other: str, other_name: str) -> None:
     """The cases include `web-db` in `shop` and `db` in `shop-web`."""
-    references = {qualified(one, name), qualified(other, other_name), name, other_name}
+    references = {qualify_name(one, name), qualify_name(other, other_name), name, other_name}
     assert len({flatten_reference(reference) for reference in references}) == len(references)
     assert not any("/" in flatten_reference(reference) for reference in references)
 

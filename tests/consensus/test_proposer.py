@@ -10,11 +10,11 @@ import trio
 import trio.testing
 
 from consensus import commands as c
-from consensus.apply.origin import OVERTAKEN
+from consensus.apply.request_checks import OVERTAKEN
 from consensus.commands import SetSetting
 from consensus.log.errors import OutcomeUnknown, Unavailable
 from consensus.outcomes import Deployed, Refusal
-from consensus.replica.proposer import MAX_OUTSTANDING, ClusterProposer, LocalProposer, NotAccepted
+from consensus.replica.proposer import MAX_OUTSTANDING, ClusterProposer, NotAccepted, RaftlessTestProposer
 from consensus.replica.state_machine import StateMachine
 from tests.consensus.making import Feed, spec
 
@@ -213,7 +213,7 @@ async def test_proposals_beyond_the_limit_wait_for_a_slot(autojump_clock: trio.t
 
 async def test_the_local_proposer_has_the_same_interface() -> None:
     fsm = StateMachine()
-    local = LocalProposer(fsm, now_s=lambda: 5.0)
+    local = RaftlessTestProposer(fsm, now_s=lambda: 5.0)
     env = {f"K{i}": "x" * 1000 for i in range(300)}
     committed = await local.propose(c.DeployApp(spec("web", 1, env=env)))
     assert isinstance(committed.outcome, Deployed)
@@ -223,7 +223,7 @@ async def test_the_local_proposer_has_the_same_interface() -> None:
 
 async def test_watchers_wake_when_their_index_is_applied() -> None:
     fsm = StateMachine()
-    local = LocalProposer(fsm, now_s=lambda: 5.0)
+    local = RaftlessTestProposer(fsm, now_s=lambda: 5.0)
     reached: list[int] = []
     async with trio.open_nursery() as nursery:
 
@@ -239,7 +239,7 @@ async def test_watchers_wake_when_their_index_is_applied() -> None:
             await local.propose(c.DeployApp(spec(name)))
             await trio.testing.wait_all_tasks_blocked()
     assert reached == [1, 2, 3]
-    assert await fsm.watch.wait_past(2) == 3
+    assert await fsm.watch.wait_past_index(2) == 3
 
 
 @pytest.mark.parametrize("commits", ["first", "late"])

@@ -14,11 +14,11 @@ from pathlib import Path
 import pytest
 
 from consensus.log.entry import decode
-from consensus.log.features import compute_required_level
-from consensus.raft import offline
+from consensus.log.feature_levels import compute_required_feature_level
+from consensus.raft import offline_tools
 from consensus.replica import snapshot
 from consensus.store.tables import TABLES
-from hivemind.recovery.offline import replay, replay_entries
+from hivemind.recovery.offline import replay, replay_entries_skipping_failures
 from tests import stored
 from tests.consensus.making import Feed
 from tests.consensus.random_commands import random_command
@@ -36,7 +36,9 @@ each_release = pytest.mark.parametrize("release", stored.RELEASES, ids=lambda pa
 
 @pytest.mark.parametrize("release", [*stored.RELEASES, *stored.SITES], ids=stored.name_folder)
 def test_a_released_log_gives_the_same_fingerprint(tmp_path: Path, release: Path) -> None:
-    replayed = replay_entries(*offline.read(stored.unpack_data_dir(release, tmp_path) / "raft"))
+    replayed = replay_entries_skipping_failures(
+        *offline_tools.read_snapshot_and_entries(stored.unpack_data_dir(release, tmp_path) / "raft")
+    )
     assert replayed.failed == []
     found = {"index": replayed.fsm.index, "chain": replayed.fsm.fingerprint.chain.hex()}
     assert found == json.loads((release / "fingerprint.json").read_text())
@@ -63,7 +65,7 @@ def test_a_release_gets_the_same_from_random_commands(released_consensus: Path, 
     """While a cluster is upgraded, nodes of both versions apply the same entries."""
     rng, feed = random.Random(seed), Feed(level=released_level)
     for _ in range(3000):
-        if compute_required_level(command := random_command(rng, feed.state)) <= released_level:
+        if compute_required_feature_level(command := random_command(rng, feed.state)) <= released_level:
             feed(command)
     assert feed.state.feature_level == released_level
     there = replay_in_process(feed.entries, PYTHONPATH=str(released_consensus))

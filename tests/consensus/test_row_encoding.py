@@ -2,6 +2,7 @@
 
 import enum
 import random
+import sys
 import types
 import typing
 from collections.abc import Callable, Iterator, Mapping
@@ -10,6 +11,7 @@ from functools import cache
 from importlib import import_module
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -17,9 +19,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec import Struct, field
 
-from consensus.log.struct_fields import find_structs
+from consensus.log.struct_fields import find_struct_types
 from consensus.replica.fingerprint import encode_row
-from consensus.replica.row_encoding import encode_stored
+from consensus.replica.row_encoding import encode_with_stable_headers
 from tests.support.released import import_released
 
 _LIKE_A_HEADER = b"\xde\x00\x01"
@@ -34,11 +36,47 @@ _LEAVES: Mapping[Any, list[Any]] = {
     Any: [None, "a", {"a": [1]}],
 }
 RENAMED = {
-    "consensus.model.volume_copy": "consensus.model.copy_record",
+    "consensus.model.address": "consensus.model.floating_address",
+    "consensus.model.adoption": "consensus.model.compose_adoption",
+    "consensus.model.copy_record": "consensus.model.volume_copies",
+    "consensus.model.findings": "consensus.model.container_findings",
+    "consensus.model.hook": "consensus.model.deployment_hook",
+    "consensus.model.move": "consensus.model.replica_move",
+    "consensus.model.network": "consensus.model.overlay_network",
+    "consensus.model.origin": "consensus.model.request_origin",
+    "consensus.model.reboot": "consensus.model.rolling_reboot",
+    "consensus.model.resources": "consensus.model.container_resources",
+    "consensus.model.restart": "consensus.model.restart_policy",
+    "consensus.model.run": "consensus.model.job_run",
+    "consensus.model.stack_contents": "consensus.model.stack_backup_contents",
+    "consensus.model.strategy": "consensus.model.update_strategy",
+    "consensus.model.update_snapshot": "consensus.model.pre_update_snapshot",
+    "consensus.model.upgrade": "consensus.model.feature_level_upgrade",
+    "consensus.model.wait": "consensus.model.task_wait_reasons",
+    "consensus.model.volume_copy": "consensus.model.volume_copies",
     "PoolReport": "StoragePoolReport",
     "PipelineOwner": "Person",
     "RunState": "PipelineRunStatus",
     "RunStatus": "JobRunStatus",
+    "consensus.model.app.Standby": "BlueGreenStandby",
+    "consensus.model.autoscale.Autoscaled": "LastAutoscaleChange",
+    "consensus.model.backup.BackupRun": "RunningBackup",
+    "consensus.model.backup_policy.PointResult": "FinishedStackBackup",
+    "consensus.model.backup_policy.PointRun": "RunningStackBackup",
+    "consensus.model.backup_policy.StateUploads": "ClusterStateUploadStatus",
+    "consensus.model.clone.RestoreTests": "StackRestoreTestState",
+    "consensus.model.cloud_machine.MachineStage": "MachineJoinStage",
+    "consensus.model.copy_record.FailoverBase": "FailoverBaseline",
+    "consensus.model.database.FirstStart": "PostUpgradeStartInfo",
+    "consensus.model.deployment.Share": "RevisionReplicaCount",
+    "consensus.model.devices.Holding": "DeviceAllocation",
+    "consensus.model.operation.Activity": "OperationStage",
+    "consensus.model.operation.Step": "OperationStep",
+    "consensus.model.pipeline_run.Deployed": "DeployedImage",
+    "consensus.model.pipeline_run.ReachedStep": "StartedStep",
+    "consensus.model.reboot.RebootStep": "NodeRebootProgress",
+    "consensus.model.volume_group.InSync": "InSyncMirrors",
+    "consensus.model.volume_group.Setback": "HandoverFailure",
 }
 """Today's names of released modules and types."""
 MOVED = {"Person": "consensus.model.ownership"}
@@ -69,14 +107,21 @@ def release(released_consensus: Path) -> Release:
         outcomes = typing.get_args(snapshot.AnyOutcome)
         # Annotations are resolved by the names of modules, so that must happen while these are the release's.
         assert len(set(walk_structs(*rows.values(), *outcomes))) > len(rows)
-        return Release(rows, outcomes, snapshot.encode_row)
+        modules = {name: module for name, module in sys.modules.items() if name.partition(".")[0] == "consensus"}
+
+    def encode_as_released(table: str, key: Any, row: Struct) -> bytes:
+        # The release's encoder resolves annotations too, when it first meets a type.
+        with patch.dict(sys.modules, modules):
+            return snapshot.encode_row(table, key, row)
+
+    return Release(rows, outcomes, encode_as_released)
 
 
 def walk_structs(*kinds: type[Struct]) -> Iterator[type[Struct]]:
     seen, waiting = set(kinds), list(kinds)
     while waiting:
         yield (kind := waiting.pop())
-        new = {inner for each in list_fields(kind) for inner in find_structs(each.type)} - seen
+        new = {inner for each in list_fields(kind) for inner in find_struct_types(each.type)} - seen
         seen |= new
         waiting += new
 
@@ -114,6 +159,7 @@ def make_twins(kind: Any, rng: random.Random) -> tuple[Any, Any]:
 
 def find_todays(kind: type) -> Any:
     module, name = (RENAMED.get(each, each) for each in (kind.__module__, kind.__name__))
+    name = RENAMED.get(f"{kind.__module__}.{kind.__name__}", name)
     return getattr(import_module(MOVED.get(name, module)), name)
 
 
@@ -127,7 +173,7 @@ def test_rows_and_outcomes_have_the_bytes_of_a_release(release: Release, seed: i
         assert encode_row(table, ("web", 1), new) == release.encode_row(table, ("web", 1), old), new
     for kind in release.outcomes:
         old, new = make_twins(kind, rng)
-        assert encode_stored((b"", new)) == msgspec.msgpack.encode((b"", old)), new
+        assert encode_with_stable_headers((b"", new)) == msgspec.msgpack.encode((b"", old)), new
 
 
 def define_holder(width: int, *, tag: bool) -> tuple[type[Struct], type[Struct]]:
@@ -157,12 +203,12 @@ def test_a_struct_that_grows_keeps_its_bytes(tag: bool, numbers: dict[str, int],
         held = {"one": value, "maybe": value, "row": (value, value), "by_name": {"a": [value]}}
         return holder(**{way: held[way] for way in ways})
 
-    assert encode_stored(make(width)) == msgspec.msgpack.encode(make(14))
+    assert encode_with_stable_headers(make(width)) == msgspec.msgpack.encode(make(14))
 
 
 @pytest.mark.parametrize("count", [15, 16, 17])
 def test_a_row_with_many_fields_comes_back_whole(count: int):
     inner, holder = define_holder(17, tag=False)
     row = holder(one=inner(*range(1, count + 1)))
-    assert msgspec.msgpack.decode(encode_stored(row), type=holder) == row
+    assert msgspec.msgpack.decode(encode_with_stable_headers(row), type=holder) == row
     assert isinstance(row.one, inner), "the row itself is unchanged"

@@ -9,9 +9,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from consensus import commands as c
-from consensus.model.http_route import ascii_domain, validate_domain
-from consensus.model.scheduling import SchedulerSettings
-from consensus.model.setting import Setting, kinds, read_settings_section
+from consensus.model.http_route import normalize_domain_to_ascii, validate_domain
+from consensus.model.scheduler_settings import SchedulerSettings
+from consensus.model.setting import Setting, get_setting_definitions, read_settings_section
 from consensus.outcomes import Refusal, RefusalCode
 from consensus.replica.state_machine import StateMachine
 from consensus.store.persistent_map import Map
@@ -19,9 +19,9 @@ from tests.consensus.making import Feed, facts
 
 
 def test_every_setting_has_a_description_and_a_valid_default() -> None:
-    for key, kind in kinds().items():
+    for key, kind in get_setting_definitions().items():
         assert kind.description, key
-        assert kind.parsed(kind.default) == kind.default
+        assert kind.parse_value(kind.default) == kind.default
 
 
 def test_a_setting_applies_until_it_is_unset_and_survives_a_snapshot() -> None:
@@ -69,22 +69,25 @@ def test_a_setting_is_unknown_until_all_nodes_support_it() -> None:
 
 @pytest.mark.slow
 @given(
-    st.sampled_from(sorted(kinds())), st.booleans() | st.integers(-5, 500) | st.floats(-2, 200) | st.text(max_size=3)
+    st.sampled_from(sorted(get_setting_definitions())),
+    st.booleans() | st.integers(-5, 500) | st.floats(-2, 200) | st.text(max_size=3),
 )
 @example("domains.api", "A.B")
 def test_values_stored_by_other_versions_are_valid_or_replaced_by_the_default(key: str, value: Any) -> None:
-    section = read_settings_section(Map({key: Setting(key=key, value=value, set_at_s=1.0)}), kinds()[key].section)
+    section = read_settings_section(
+        Map({key: Setting(key=key, value=value, set_at_s=1.0)}), get_setting_definitions()[key].section
+    )
     found = getattr(section, key.partition(".")[2])
     if key == "domains.api" and found:
-        assert found == validate_domain(ascii_domain(value))
+        assert found == validate_domain(normalize_domain_to_ascii(value))
     else:
-        assert found in (value, kinds()[key].default)
+        assert found in (value, get_setting_definitions()[key].default)
 
 
 @pytest.mark.parametrize(("field", "value"), [("trusted_proxies", "10.0.0.0/99"), ("email", "a b"), ("http_port", 0)])
 def test_settings_of_domains_name_what_is_expected(field: str, value: str | int) -> None:
     with pytest.raises(ValueError, match=rf"^domains\.{field}: expected .*, got {value!r}"):
-        kinds()[f"domains.{field}"].parsed(value)
+        get_setting_definitions()[f"domains.{field}"].parse_value(value)
 
 
 def test_domains_have_two_ports() -> None:

@@ -11,10 +11,10 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.job import JobSpec
 from consensus.model.mounts import ScratchMount, VolumeMount
 from consensus.model.side_container import SideContainer
-from consensus.model.spec_merge import list_differences
+from consensus.model.spec_merge import list_differing_paths
 from consensus.model.spec_patch import (
-    FieldValue,
     InvalidPatch,
+    PatchEntry,
     apply_patch,
     combine_patches,
     format_patch,
@@ -40,18 +40,18 @@ SPECS = st.builds(
 
 def compare(old, new):
     """Return the patch from `old` to `new`, after it has been sent and stored."""
-    sent = format_patch(FieldValue(path, get_value_at_path(new, path)) for path in list_differences(old, new))
+    sent = format_patch(PatchEntry(path, get_value_at_path(new, path)) for path in list_differing_paths(old, new))
     entries = combine_patches((), parse_patch(msgspec.json.decode(msgspec.json.encode(sent))))
-    return msgspec.json.decode(msgspec.json.encode(entries), type=tuple[FieldValue, ...])
+    return msgspec.json.decode(msgspec.json.encode(entries), type=tuple[PatchEntry, ...])
 
 
 @settings(max_examples=60, deadline=None)
 @given(SPECS, SPECS, SPECS)
 def test_the_patches_between_specs_lead_to_them_alone_and_combined(first, second, third):
     patched, unused = apply_patch(first, compare(first, second))
-    assert (list(list_differences(patched, second)), unused) == ([], [])
+    assert (list(list_differing_paths(patched, second)), unused) == ([], [])
     combined = combine_patches(compare(first, second), compare(second, third))
-    assert list(list_differences(apply_patch(first, combined)[0], third)) == []
+    assert list(list_differing_paths(apply_patch(first, combined)[0], third)) == []
 
 
 def test_a_mount_replaces_any_other_kind_at_its_path_and_an_image_drops_the_digest():

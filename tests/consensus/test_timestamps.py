@@ -14,7 +14,7 @@ from consensus import commands as c
 from consensus.model.cluster import Cluster
 from consensus.model.second_factor import MAX_LOCKOUT_S, SecondFactor
 from consensus.model.user import ApiKey, Role
-from consensus.queries.future_times import list_row_future_timestamps, reset_future_waits
+from consensus.queries.future_timestamps import list_row_future_timestamps, reset_future_waits
 from consensus.store.tables import TABLES
 from consensus.store.timestamps import (
     USES,
@@ -41,27 +41,27 @@ NOT_SECONDS = {
 OUTSIDE_THE_STATE = {
     "hivemind/api_server/certificate.py": "the API's certificate is signed again unless it is valid now",
     "hivemind/cloud/addresses/local_addresses.py": "stores no time",
-    "hivemind/cluster/last_time.py": "has only the time that has certainly been reached",
+    "hivemind/cluster/stored_clock_state.py": "has only the time that has certainly been reached",
     "hivemind/installation/unpack.py": "copies the times of files",
-    "hivemind/node/monitors/crashes.py": "starts that are far away in either direction are dropped",
+    "hivemind/node/monitors/crash_loop.py": "starts that are far away in either direction are dropped",
     "hivemind/peer/identity.py": "renewed if it is early or old; by an unconfirmed clock, its validity only grows",
     "runtime/backups/clusters/saved_states.py": "the order is recorded, and retention does not read the clock",
     "runtime/backups/repository/repository.py": "points have sequence numbers, and retention does not read the clock",
     "runtime/backups/repository/restic/store.py": "snapshots repeat the times of points; locks expire as in restic",
-    "runtime/engine/process/task_files.py": "the engine's times, which `plausible_time_s` checks",
+    "runtime/engine/process/task_files.py": "the engine's times, which `sanitize_reported_time_s` checks",
     "runtime/engine/process/volumes.py": "only shown",
-    "runtime/engine/reserve.py": "stores no time",
+    "runtime/engine/system_reserve.py": "stores no time",
     "runtime/usage_history/sampler.py": "the usage history starts over if the clock is off by more than its length",
-    "runtime/images/records.py": "unused images are deleted by `expiry_s`, and can be pulled again",
+    "runtime/images/usage_records.py": "unused images are deleted by `expiry_s`, and can be pulled again",
     "runtime/logs/retained_logs.py": "deleted by `expiry_s`, or by number and size",
     "runtime/node/oom_kills.py": "the monotonic clock",
-    "runtime/scanning/packages.py": "compared with the dates of the vulnerability databases",
-    "runtime/volumes/backups/increments.py": "the times of files are compared for equality",
+    "runtime/scanning/package_list_cache.py": "compared with the dates of the vulnerability databases",
+    "runtime/volumes/backups/incremental_store.py": "the times of files are compared for equality",
     "runtime/volumes/backups/volume_backups.py": "names have sequence numbers, and ages count by `expiry_s`",
     "runtime/volumes/folders/copies.py": "stores no time",
     "runtime/volumes/folders/store.py": "stores no time",
-    "runtime/volumes/mirrors/continuity.py": "the boot clock",
-    "runtime/volumes/mirrors/health.py": "a scrub is due if the last one is old or in the future",
+    "runtime/volumes/mirrors/write_loss_tracker.py": "the boot clock",
+    "runtime/volumes/mirrors/pool_health.py": "a scrub is due if the last one is old or in the future",
     "runtime/volumes/mirrors/store.py": "a failover ignores the times of replicas if they contradict their ages",
     "runtime/volumes/pool/volumes.py": "only shown",
 }

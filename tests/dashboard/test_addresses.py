@@ -14,7 +14,7 @@ import pytest
 import trio
 from playwright.sync_api import WebSocketRoute, expect
 
-from runtime.addresses.services import AddressStatus
+from runtime.addresses.rpcs import AddressStatus
 from tests.api.conftest import Client, World
 from tests.dashboard.conftest import MARKUP
 from tests.dashboard.test_resources import act

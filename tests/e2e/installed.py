@@ -28,7 +28,7 @@ from tests.support.released import released_program
 PASSWORD = "the password of the lab"
 
 NEWER = {"hivemind/__init__.py": "\n# The next version.\n"}
-HIGHER_LEVEL = {"consensus/log/features.py": "\nLEVEL += 1\n"}
+HIGHER_LEVEL = {"consensus/log/feature_levels.py": "\nLEVEL += 1\n"}
 
 
 def break_on(machine: Machine, fault: str = 'raise RuntimeError("this version is broken")') -> dict[str, str]:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from runtime.volumes.pool import loop
+from runtime.volumes.pool import loop_device
 from tests.lab.debian import DebianLab, Machine, why_no_debian
 from tests.support.waiting import wait_until
 
@@ -34,7 +34,7 @@ def open_machine_with_disk(folder: Path) -> Iterator[tuple[Machine, Path]]:
         with (folder / "disk").open("wb") as file:
             file.truncate(1 << 30)
         stack.callback((folder / "disk").unlink)
-        device = stack.enter_context(loop.attach(folder / "disk"))
+        device = stack.enter_context(loop_device.attach(folder / "disk"))
         machine, number = stack.enter_context(DebianLab(1)).machine(1), device.stat().st_rdev
         machine.shell(f"mknod {device} b {os.major(number)} {os.minor(number)} && ln -s {device} /dev/disk0")
         yield machine, device

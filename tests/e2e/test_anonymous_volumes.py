@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from tests.e2e.clusters import Clusters
 from tests.e2e.lab_cluster import NOT_YET, LabCluster, changes_of_stored
 from tests.e2e.test_database import Servers

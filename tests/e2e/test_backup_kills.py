@@ -13,7 +13,7 @@ import pytest
 import trio
 import yaml
 
-from consensus.model.stack_contents import decode_contents
+from consensus.model.stack_backup_contents import decode_contents
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.location import DirectoryLocation
 from tests.e2e.lab_cluster import LabCluster

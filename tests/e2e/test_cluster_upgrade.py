@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from tests.e2e.installed import HIGHER_LEVEL, break_on, install, open_cluster, pack_checkout, vary
 from tests.e2e.installing import typed
 from tests.lab.debian import DebianLab, Machine

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 import pytest
 
 from runtime.engine.cgroups import Cgroups
-from runtime.volumes.pool import loop
+from runtime.volumes.pool import loop_device
 from tests.e2e.installing import ROOT, pinned
 from tests.e2e.machine_reader import MachineReader
 from tests.hivemind.manual.followed import pages
@@ -84,8 +84,8 @@ def open_machines(count, shared, *other_folders):
 
 def add_loop_devices(machine):
     """A real machine's kernel does that at each boot."""
-    number = loop.CONTROL.stat().st_rdev
-    machine.shell(f"mknod {loop.CONTROL} c {os.major(number)} {os.minor(number)}")
+    number = loop_device.CONTROL.stat().st_rdev
+    machine.shell(f"mknod {loop_device.CONTROL} c {os.major(number)} {os.minor(number)}")
 
 
 def load_images(machine, shared):

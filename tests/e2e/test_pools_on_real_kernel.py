@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.virtual, pytest.mark.timeout(3600)]
 TESTS = (
     "tests/runtime/volumes/fence/test_kernel.py",
     "tests/runtime/volumes/mirrors/test_consistent_snapshots.py",
-    "tests/runtime/volumes/mirrors/test_rounds.py",
+    "tests/runtime/volumes/mirrors/test_snapshot_rounds.py",
     "tests/runtime/volumes/pool/test_btrfs.py",
     "tests/runtime/volumes/pool/test_pool.py",
     "tests/runtime/volumes/pool/test_pooled_volumes.py",

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from consensus.model.copy_record import is_pooled
+from consensus.model.volume_copies import is_pooled
 from scripts.drill.database import ApiFailed
 from tests.e2e.copied_databases import WAIT_S, Site
 from tests.e2e.managed_postgres import Postgres, describe_s3, open_postgres_site, start_postgres

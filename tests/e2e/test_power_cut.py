@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from consensus.raft.commit_mark import read_commit_mark
+from consensus.raft.commit_index_file import read_commit_mark
 from tests.e2e.lab_cluster import LabCluster
 from tests.e2e.reached import answers_at
 from tests.e2e.test_load_balancing import answers_to

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from runtime.engine.cgroups import Cgroups
-from runtime.engine.reserve import GROUP
+from runtime.engine.system_reserve import GROUP
 from tests.e2e.lab_cluster import LabCluster
 from tests.lab.engines import RELEASES
 from tests.lab.lab import Lab

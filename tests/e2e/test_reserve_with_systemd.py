@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from runtime.engine.cgroups import Cgroups
-from runtime.engine.reserve import SLICE
+from runtime.engine.system_reserve import SLICE
 from tests.e2e.installing import build_package
 from tests.e2e.test_bare_machines import login
 from tests.e2e.test_reserve import HOG, HOST_BYTES, HOST_PIDS

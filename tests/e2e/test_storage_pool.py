@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from runtime import labels
-from runtime.volumes.pool import loop
+from runtime.volumes.pool import loop_device
 from tests.e2e.lab_cluster import NOT_YET, LabCluster
 from tests.lab.lab import Lab
 from tests.support.waiting import wait_until
@@ -42,7 +42,7 @@ def test_a_pooled_volume_has_its_limit_and_outlives_daemon_engine_and_power(tmp_
         node.kill9()
         assert shell("cat /data/part/rows").strip() == "row"
         host.kill_host()
-        wait_until(lambda: loop.find_device(file) is None, 60, "the release of the loop device")
+        wait_until(lambda: loop_device.find_device(file) is None, 60, "the release of the loop device")
         host.start_host()
         host.start_engine()
         (stopped,) = host.engine.containers({labels.APP: "db"})

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from hivemind.installation.method import FOLDER
 from hivemind.installation.services import BEGIN_SWAP, INSTALLATION
 from tests.e2e.installed import break_on, install, open_cluster, pack_checkout, pack_release, vary

@@ -2,7 +2,7 @@
 
 import pytest
 
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from tests.stored.docker_site import CACHED, LAST_ROW, POSTGRES_MAJOR, SECRETS, STACKS, open_stacks
 from tests.support.cluster import PROGRAM
 from tests.support.postgres_images import why_missing

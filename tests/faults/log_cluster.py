@@ -25,7 +25,7 @@ from typing import Any, Self
 
 import trio
 
-from hivemind.peer.ca import ClusterCA, make_csr, make_key
+from hivemind.peer.ca import ClusterCA, generate_private_key_pem, make_csr
 from hivemind.peer.identity import Identity
 from tests.faults.log_client import LogClient, Refused, Unknown
 from tests.support import forked
@@ -106,14 +106,16 @@ class LogCluster:
         folder.mkdir(parents=True, exist_ok=True)
         names = [f"n{number}" for number in range(1, size + 1)]
         addresses = addresses or _loopback_addresses(size)
-        self.ca = ca = ClusterCA.make("faults", now_s=time.time() - 100 * 86400)
+        self.ca = ca = ClusterCA.generate("faults", now_s=time.time() - 100 * 86400)
         peers = {name: [address, PEER_PORT] for name, address in zip(names, addresses, strict=True)}
         self.members: dict[str, Member] = {}
         for name, address in zip(names, addresses, strict=True):
             data_dir = (data_dirs or {}).get(name, folder / name)
             data_dir.mkdir(exist_ok=True)
-            key = make_key()
-            certificate = ca.sign(make_csr(key, name), name, now_s=time.time() - 50 * 86400, lifetime_s=400 * 86400)
+            key = generate_private_key_pem()
+            certificate = ca.sign_node_csr(
+                make_csr(key, name), name, now_s=time.time() - 50 * 86400, lifetime_s=400 * 86400
+            )
             Identity(name, "faults", key, certificate, (ca.certificate_pem,), bytes(32), b"keys").save(data_dir)
             about = {"data_dir": str(data_dir), "peers": peers, "client_host": address, "client_port": CLIENT_PORT}
             first = {"found": True} if name == "n1" else {"learn": ["n1"]}

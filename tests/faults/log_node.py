@@ -34,8 +34,8 @@ from consensus.outcomes import Refusal
 from consensus.raft import OutcomeUnknown, RaftConfig, RaftError, RaftNode
 from consensus.replica.proposer import ClusterProposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.cluster.forwarding import BATCH_SERVICE, SERVICE, ProposalForwarder
-from hivemind.node import heap
+from hivemind.cluster.proposal_forwarding import BATCH_SERVICE, SERVICE, ProposalForwarder
+from hivemind.node import memory_tuning
 from hivemind.observability.loop_lag import LoopLagMonitor
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
@@ -91,7 +91,7 @@ class LogNode:
             config=settings,
             rng=rng,
         )
-        if not self.raft.has_state:
+        if not self.raft.is_data_dir_initialised:
             if config.get("found"):
                 self.raft.found()
             else:
@@ -99,8 +99,8 @@ class LogNode:
         self.forwarding = ProposalForwarder(self.raft, self.channel)
         session = f"{identity.node_id}-{secrets.token_hex(4)}"
         self.proposer = ClusterProposer(self.fsm, self.forwarding.submit, session=session, leader_wait_s=3.0)
-        self.channel.serve(SERVICE, self.forwarding.serve)
-        self.channel.serve(BATCH_SERVICE, self.forwarding.serve_batch)
+        self.channel.serve(SERVICE, self.forwarding.serve_forwarded_proposal)
+        self.channel.serve(BATCH_SERVICE, self.forwarding.serve_forwarded_batch)
         self.channel.serve(_BARRIER, self._serve_barrier)
         self.channel.listen(self.raft)
 
@@ -108,8 +108,8 @@ class LogNode:
         async with trio.open_nursery() as nursery:
             await nursery.start(self.channel.run)
             await nursery.start(self.raft.run)
-            heap.tune_garbage_collector()
-            self.lag.begin()
+            memory_tuning.tune_garbage_collector()
+            self.lag.start_counting()
             host, port = self.config["client_host"], self.config["client_port"]
             await nursery.start(partial(trio.serve_tcp, self._serve, port, host=host))
             nursery.start_soon(self._watch_fault)
@@ -124,7 +124,7 @@ class LogNode:
 
     async def _watch_fault(self) -> None:
         while self.fsm.fault is None:
-            await self.fsm.watch.wait_past(self.fsm.watch.index)
+            await self.fsm.watch.wait_past_index(self.fsm.watch.index)
         raise RuntimeError(self.fsm.fault)
 
     async def _serve(self, stream: trio.SocketStream) -> None:
@@ -206,7 +206,7 @@ class LogNode:
         return {"index": self.fsm.index, "names": sorted(state.volumes), "values": values}
 
     async def do_status(self) -> dict[str, Any]:
-        raft, usage, lag = self.raft, resource.getrusage(resource.RUSAGE_SELF), self.lag.report()
+        raft, usage, lag = self.raft, resource.getrusage(resource.RUSAGE_SELF), self.lag.get_lag_report()
         return {
             "leader": raft.leader_id,
             "is_leader": raft.is_leader,
@@ -227,7 +227,7 @@ class LogNode:
 
     async def do_reset_lag(self) -> None:
         self.lag.__init__()  # type: ignore[misc]
-        self.lag.begin()
+        self.lag.start_counting()
 
     async def do_snapshot(self) -> None:
         core = self.raft._core

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from consensus.model.network import Encryption, OverlayMode
+from consensus.model.overlay_network import Encryption, OverlayMode
 from hivemind.config import SECRETS, ConfigError, DaemonConfig, list_unknown_env_variables, load
 from hivemind.settings import SETTINGS, RateLimits, Setting
 

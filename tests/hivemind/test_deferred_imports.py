@@ -16,7 +16,7 @@ from hivemind.deferred_imports import (
     LazyPackage,
     clean_docstring,
     make_lazy_function_module,
-    replace_modules,
+    temporarily_replace_modules,
 )
 
 LIBRARY = """
@@ -42,7 +42,7 @@ def modules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
 
 
 def test_modules_are_imported_at_their_first_use(modules) -> None:
-    with replace_modules(
+    with temporarily_replace_modules(
         LazyModule("slow_module"), make_lazy_function_module("slow_function", "double"), hidden=("slow_option",)
     ):
         import some_library
@@ -54,7 +54,7 @@ def test_modules_are_imported_at_their_first_use(modules) -> None:
 
 
 def test_a_library_that_needs_a_module_at_once_gets_it(modules) -> None:
-    with replace_modules(LazyModule("slow_function")):
+    with temporarily_replace_modules(LazyModule("slow_function")):
         import some_library
     assert some_library.double is sys.modules["slow_function"].double
 
@@ -63,7 +63,7 @@ def test_a_module_of_a_package_imports_the_package(modules, tmp_path: Path) -> N
     (tmp_path / "slow_package").mkdir()
     (tmp_path / "slow_package/__init__.py").write_text("VALUE = 7")
     (tmp_path / "slow_package/part.py").write_text("from . import VALUE")
-    with replace_modules(LazyPackage("slow_package")):
+    with temporarily_replace_modules(LazyPackage("slow_package")):
         import slow_package as first
 
         assert isinstance(first, LazyPackage)
@@ -72,7 +72,7 @@ def test_a_module_of_a_package_imports_the_package(modules, tmp_path: Path) -> N
 
 
 def test_imported_modules_stay() -> None:
-    with replace_modules(LazyModule("inspect"), hidden=("subprocess",)):
+    with temporarily_replace_modules(LazyModule("inspect"), hidden=("subprocess",)):
         assert (sys.modules["inspect"], sys.modules["subprocess"]) == (inspect, subprocess)
     assert (sys.modules["inspect"], sys.modules["subprocess"]) == (inspect, subprocess)
 

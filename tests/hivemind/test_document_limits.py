@@ -21,26 +21,26 @@ from hypothesis import strategies as st
 
 from api.formats import bounded_zstd, go_yaml
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.reading import read_project
-from api.formats.helm.charts.chart import read_archive
+from api.formats.compose.server_side_parsing import read_project
+from api.formats.helm.charts.chart_archive import read_archive
 from api.formats.helm.charts.child import render_in_child_process
-from api.formats.helm.charts.model import ChartError, ChartRequest
+from api.formats.helm.charts.model import ChartError, ChartRenderRequest
 from api.formats.kubernetes.manifests import translate_manifests
 from api.http.errors import InvalidRequest
-from api.stacks.catalog import folders
+from api.stacks.catalog import template_files
 from consensus.encoding import bounded_yaml
 from consensus.model import path_patterns
-from consensus.model.expansion import Allowance, TooLarge
+from consensus.model.expansion_limits import ExpansionBudget, TooLarge
 from consensus.model.path_patterns import PathPatterns
 from hivemind.cli.inputs import spec_file
-from hivemind.deploying.charts import load_values
 from hivemind.deploying.errors import InvalidInput
+from hivemind.deploying.helm_charts import load_values
 from hivemind.deploying.manifests import limit_total_document_size, read_documents
-from hivemind.git_deploy_worker.formats import substitute_variables
+from hivemind.git_deploy_worker.deploy_by_format import substitute_variables
 from runtime.engine.base import ContainerSpec
 from runtime.engine.env_file import with_env_file
 from runtime.engine.errors import InvalidSpec
-from runtime.tar_headers import SizeLimitedTarInfo
+from runtime.tar_header_limits import SizeLimitedTarInfo
 
 ROOT = Path(__file__).parents[2]
 LONG = "x" * 20_000
@@ -135,7 +135,7 @@ _TREES = st.recursive(
 @settings(deadline=None, max_examples=50)
 def test_a_text_is_measured_as_the_values_that_it_stands_for(tree: object) -> None:
     """PyYAML writes the items that a list has twice as aliases."""
-    of_text, of_tree = Allowance(), Allowance()
+    of_text, of_tree = ExpansionBudget(), ExpansionBudget()
     assert bounded_yaml.load(yaml.safe_dump([tree]), yaml.SafeLoader, of_text) == [tree]
     of_tree.spend_tree([[tree]])
     assert vars(of_text) == vars(of_tree)
@@ -280,11 +280,11 @@ def test_the_manifests_of_a_folder_and_their_variables_share_the_limit(tmp_path:
 
 
 def test_the_templates_of_a_source_share_the_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(folders, "MAX_SOURCE_BYTES", len(LONG))
+    monkeypatch.setattr(template_files, "MAX_SOURCE_BYTES", len(LONG))
     for name in "ab":
         (tmp_path / f"{name}.yaml").write_text(LONG)
     with pytest.raises(OSError, match="exceed the limit"):
-        folders.read_templates(tmp_path)
+        template_files.read_templates(tmp_path)
 
 
 def test_a_node_refuses_a_container_whose_secret_references_grow(tmp_path: Path) -> None:
@@ -307,7 +307,9 @@ def test_a_long_header_is_refused_before_it_is_read() -> None:
 async def test_what_templates_make_is_limited_before_the_daemon_gets_it() -> None:
     chart = archive({"templates/NOTES.txt": '{{ repeat 20000000 "x" }}'})
     with pytest.raises(ChartError, match="the rendered chart has more than 16 MiB"):
-        await render_in_child_process(ChartRequest(archive=chart, values={}, name="r", namespace="default", revision=1))
+        await render_in_child_process(
+            ChartRenderRequest(archive=chart, values={}, name="r", namespace="default", revision=1)
+        )
 
 
 @pytest.mark.slow

@@ -12,11 +12,11 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from api.formats import go_yaml
-from consensus.model import container_values
+from consensus.model import container_value_parsers
 from consensus.model.alert import Alert, Severity
 from consensus.model.alert_receiver import EmailTarget
-from hivemind.alerting import messages
-from hivemind.alerting.notice import AlertNotification
+from hivemind.alerting import message_formats
+from hivemind.alerting.pending_notifications import AlertNotification
 from hivemind.exports import log_formats
 from hivemind.exports.log_lines import LogChunk, LogOrigin, LogPosition
 from hivemind.terminal.printing import format_yaml
@@ -36,7 +36,7 @@ TEXT = st.lists(st.sampled_from(PIECES), max_size=8).map("".join)
 def test_an_alert_adds_no_header_to_its_mail(text):
     alert = Alert(id="a", severity=Severity.WARNING, resource="app/web", message=text, created_at_s=1.0)
     target = EmailTarget(server="mail.test", to=["ops@own.test"], sender="hivemind@own.test")
-    message = messages.format_email(AlertNotification([alert], [], []), target, 1.0)
+    message = message_formats.format_email(AlertNotification([alert], [], []), target, 1.0)
     received = email.message_from_bytes(message.as_bytes(), policy=email.policy.default)
     assert received.keys() == message.keys()
     assert str(received["Subject"]).isprintable()
@@ -73,7 +73,7 @@ def test_yaml_reads_back(value):
 @example("fe80::1%", "a\nnameserver 192.0.2.1")
 def test_values_for_hosts_and_resolv_conf_are_one_word(name, start, text):
     try:
-        getattr(container_values, name)(start + text)
+        getattr(container_value_parsers, name)(start + text)
     except ValueError:
         return
     assert re.fullmatch(r"[A-Za-z0-9_.:%-]+", start + text)

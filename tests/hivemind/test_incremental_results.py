@@ -24,14 +24,19 @@ from consensus.model.mounts import BindMount, DataMount, VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.service import Strategy
-from consensus.queries.apps.image_updates import list_due_images
+from consensus.queries.apps.image_updates import list_due_image_updates
 from consensus.queries.volumes.volume_groups import list_mounted_volume_sets, map_comounted_volumes
 from hivemind.certificates import renewal_schedule as certificates
 from hivemind.orchestrator.apps import image_updates
-from hivemind.orchestrator.apps.new_versions import NewVersionWatch
-from hivemind.orchestrator.scheduler import preempt, snapshot
-from hivemind.orchestrator.scheduler.capacity import NOMINAL_MILLIS, ReservedCache, ReservedResources, to_millicores
-from hivemind.orchestrator.volumes.groups import MountLayout
+from hivemind.orchestrator.apps.secret_config_redeploys import SecretConfigRedeployPlanner
+from hivemind.orchestrator.scheduler import cluster_snapshot, preempt
+from hivemind.orchestrator.scheduler.capacity import (
+    NOMINAL_MILLIS,
+    ReservedResources,
+    ReservedResourcesCache,
+    to_millicores,
+)
+from hivemind.orchestrator.volumes.group_planning import CoMountedVolumesCache
 from runtime.network.dns.clients import ClientIdentifier
 from runtime.network.route_table import RouteTable
 from runtime.proxy.route_targets import TargetTable
@@ -109,14 +114,14 @@ def make_history(seed):
 
 
 def follow_reservations(history):
-    kept = ReservedCache()
+    kept = ReservedResourcesCache()
     for state, _, _ in history:
         for node_id in state.nodes:
             tasks = map(state.tasks.get, state.task_ids_by_node.get(node_id, ()))
-            requests = [state.resolve_spec(task).all_resources for task in tasks]
+            requests = [state.resolve_task_spec(task).total_replica_resources for task in tasks]
             cpu, memory = [to_millicores(each.cpu) for each in requests], sum(each.memory_bytes for each in requests)
             nominal = sum(each or NOMINAL_MILLIS for each in cpu)
-            yield kept.of(state, node_id), ReservedResources(sum(cpu), memory, len(cpu), nominal)
+            yield kept.get_node_reservations(state, node_id), ReservedResources(sum(cpu), memory, len(cpu), nominal)
 
 
 def follow_routes(history):
@@ -139,10 +144,10 @@ def follow_proxy_targets(history):
 
 def follow_new_versions(history):
     """The commands are not applied here, so those of an earlier plan stay due."""
-    kept, earlier = NewVersionWatch(), {}
+    kept, earlier = SecretConfigRedeployPlanner(), {}
     for state, touched, wall_s in history:
         planned = {each.app: each for each in kept.plan(state, touched, wall_s)}
-        fresh = {each.app: each for each in NewVersionWatch().plan(state, state.apps, wall_s)}
+        fresh = {each.app: each for each in SecretConfigRedeployPlanner().plan(state, state.apps, wall_s)}
         yield {name: each for name, each in earlier.items() if fresh.get(name) == each} | planned, fresh
         earlier = fresh
 
@@ -153,12 +158,14 @@ def follow_image_updates(history):
 
         def has_work(name, state=state, wall_s=wall_s):
             app, check = state.apps.get(name), state.image_checks.get(name)
-            is_due = check is not None and (image_updates.is_due(app, check, wall_s) or list_due_images(state, app))
+            is_due = check is not None and (
+                image_updates.is_due(app, check, wall_s) or list_due_image_updates(state, app)
+            )
             return is_due or image_updates.plan_alerts(state, name, wall_s)
 
-        taken = kept.take(state, wall_s)
+        taken = kept.list_due_apps(state, wall_s)
         for name in taken:
-            kept.note(state, name, wall_s)
+            kept.schedule_next_check(state, name, wall_s)
         yield list(filter(has_work, taken)), sorted(filter(has_work, state.apps))
 
 
@@ -175,29 +182,33 @@ def follow_companions(history):
     for state, _, _ in history:
         groups = {}
         for app in state.apps.values():
-            local = {each.name for each in app.spec.all_volumes if state.volumes[each.name].is_bound}
+            local = {each.name for each in app.spec.all_volume_mounts if state.volumes[each.name].is_bound}
             if len(local) > 1:
                 group = frozenset(local).union(*(groups.get(name, ()) for name in local))
                 groups |= dict.fromkeys(group, group)
         for name in state.volumes:
-            yield snapshot._companions(state, frozenset({name})).get(name), groups.get(name)
+            yield cluster_snapshot._map_co_mounted_volumes(state, frozenset({name})).get(name), groups.get(name)
 
 
 def follow_layout(history):
     for state, _, _ in history:
-        layout, mounted = MountLayout(state), list(list_mounted_volume_sets(state))
+        layout, mounted = CoMountedVolumesCache(state), list(list_mounted_volume_sets(state))
         for name in sorted(state.volumes):
             specs = [each for each, names in mounted if name in names]
-            yield sorted(each.name for each in layout.list_specs([name])), sorted(each.name for each in specs)
+            yield sorted(each.name for each in layout.list_specs_mounting([name])), sorted(each.name for each in specs)
             yield layout._companions.get(name), map_comounted_volumes(mounted).get(name)
 
 
 def follow_volume_users(history):
     for state, _, _ in history:
         for name in state.volumes:
-            users = [t for t in state.tasks.values() if name in {m.name for m in state.resolve_spec(t).all_volumes}]
+            users = [
+                t
+                for t in state.tasks.values()
+                if name in {m.name for m in state.resolve_task_spec(t).all_volume_mounts}
+            ]
             yield (
-                {task.id for task in snapshot._map_mounting_tasks(state, {name}).get(name, ())},
+                {task.id for task in cluster_snapshot._map_tasks_by_mounted_volume(state, {name}).get(name, ())},
                 {task.id for task in users},
             )
 
@@ -206,9 +217,11 @@ def follow_bound_ports(history):
     for state, _, _ in history:
         placed = [task for task in state.tasks.values() if task.node_id is not None]
         found = {
-            (node_id, port) for node_id, ports in snapshot._map_host_network_ports(state).items() for port in ports
+            (node_id, port)
+            for node_id, ports in cluster_snapshot._map_host_network_ports(state).items()
+            for port in ports
         }
-        yield found, {(task.node_id, port) for task in placed for port in state.resolve_spec(task).bound_ports}
+        yield found, {(task.node_id, port) for task in placed for port in state.resolve_task_spec(task).bound_ports}
 
 
 def follow_least_priority(history):
@@ -236,9 +249,9 @@ def follow_dns_clients(history):
             not (differ or any(tenant.is_network_isolated for tenant in state.tenants.values())),
         )
         for task in state.tasks.values():
-            own = state.resolve_spec(task)
+            own = state.resolve_task_spec(task)
             near = {each.namespace for each in specs if set(each.networks) & set(own.networks)} - {own.namespace}
-            yield ClientIdentifier(state).describe(state, task).neighbours, tuple(sorted(near))
+            yield ClientIdentifier(state).make_client_for_task(state, task).neighbours, tuple(sorted(near))
 
 
 FOLLOWERS = [follower for name, follower in list(globals().items()) if name.startswith("follow_")]

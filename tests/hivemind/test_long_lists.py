@@ -14,12 +14,12 @@ from contextlib import AbstractContextManager, contextmanager
 import pytest
 from msgspec.structs import replace
 
-from consensus.model.network import OverlayMode
+from consensus.model.overlay_network import OverlayMode
 from consensus.store.state import State
 from hivemind.orchestrator.placing.dry_run import dry_run
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from hivemind.terminal.readable import format_ports
-from runtime.network.dns import names
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
+from hivemind.terminal.human_formats import with_formatted_ports
+from runtime.network.dns import name_resolution
 from runtime.network.nft.compiler import RulesetCompiler
 from runtime.proxy.route_targets import build_app_targets
 from runtime.tasks.container_spec import ReplicaSettings, container_spec
@@ -35,9 +35,9 @@ def work_on_a_node(state: State) -> None:
     node = replace(node, subnet="10.244.1.0/24", facts=replace(node.facts, overlay=OverlayMode.VXLAN))
     state = replace(state, nodes=state.nodes.set(node.id, node))
     assert RulesetCompiler(node.id).update(state, state.apps, {}) is not None
-    names.targets(state, frozenset(), "web")
+    name_resolution.resolve_name(state, frozenset(), "web")
     for task in state.tasks.values():
-        app, spec = state.apps[task.app], state.resolve_spec(task)
+        app, spec = state.apps[task.app], state.resolve_task_spec(task)
         build_app_targets(state, app)
         container_spec(
             ReplicaSettings(task=task, spec=spec, cluster_id="c", node_id=node.id, address="10.244.1.2"), spec
@@ -84,7 +84,7 @@ async def work_of_a_life(field: str, count: int, meter: Callable[[], AbstractCon
         assert status == 201 or (status == 400 and field in NEVER_LONG), str(answer)[:300]
         if status == 201:
             if noun == "app":
-                dry_run(world.fsm.state, world.fsm.state.apps["web"].spec, NodeMetrics(), 0.0, updates=True)
+                dry_run(world.fsm.state, world.fsm.state.apps["web"].spec, NodeLoadAndCoordinates(), 0.0, updates=True)
                 await world.run(answer["container_ids"])
             work_on_a_node(world.fsm.state)
             for path in (f"{rows}/web", rows, "/containers", "/services", "/domains", "/volumes"):
@@ -119,4 +119,9 @@ def test_lists_show_a_range_of_ports_as_one() -> None:
     ports = [{"container_port": 80, "host_port": 8080, "protocol": "tcp"}]
     ports += [{"container_port": n, "host_port": n + 5, "protocol": "udp"} for n in range(40_000, 50_001)]
     ports += [{"container_port": n, "host_port": None, "protocol": "tcp"} for n in (1, 2)]
-    assert format_ports({"ports": ports})["ports"] == ["8080->80/tcp", "40005-50005->40000-50000/udp", "1/tcp", "2/tcp"]
+    assert with_formatted_ports({"ports": ports})["ports"] == [
+        "8080->80/tcp",
+        "40005-50005->40000-50000/udp",
+        "1/tcp",
+        "2/tcp",
+    ]

@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from hivemind.observability import service_manager
+from hivemind.observability import systemd_notify
 
 
 @pytest.mark.parametrize(
@@ -17,9 +17,9 @@ async def test_only_the_state_stopping_is_a_shutdown(tmp_path, monkeypatch, scri
         (tmp_path / "systemctl").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
-    assert await service_manager.is_machine_stopping() is expected
+    assert await systemd_notify.is_machine_stopping() is expected
     monkeypatch.delenv("NOTIFY_SOCKET")
-    assert not await service_manager.is_machine_stopping()
+    assert not await systemd_notify.is_machine_stopping()
 
 
 def test_a_handover_extends_the_time_to_stop(tmp_path, monkeypatch):
@@ -27,7 +27,7 @@ def test_a_handover_extends_the_time_to_stop(tmp_path, monkeypatch):
     monkeypatch.setenv("NOTIFY_SOCKET", "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind("notify")
-        service_manager.extend_stop_timeout("moving", 150.0)
+        systemd_notify.extend_stop_timeout("moving", 150.0)
         assert manager.recv(200).split() == [b"STOPPING=1", b"STATUS=moving", b"EXTEND_TIMEOUT_USEC=150000000"]
 
 
@@ -38,4 +38,4 @@ async def test_a_daemon_follows_only_a_restart(tmp_path, monkeypatch, job, expec
     (tmp_path / "systemctl").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
-    assert await service_manager.is_stopping_without_restart() is expected
+    assert await systemd_notify.is_stopping_without_restart() is expected

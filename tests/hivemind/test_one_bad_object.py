@@ -12,17 +12,17 @@ from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.deployment import Change
 from consensus.model.http_route import HttpRoute
 from consensus.model.job import JobSpec
-from consensus.model.network import OverlayMode
+from consensus.model.overlay_network import OverlayMode
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.volume import Volume
 from hivemind.certificates.renewal_schedule import plan_certificates
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.nodes.observer import NodeObserver
-from hivemind.orchestrator.plans import ReconcilerStages
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.nodes.liveness_observer import NodeObserver
+from hivemind.orchestrator.reconciler_stages import ReconcilerStages
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from runtime.network.nft.compiler import RulesetCompiler
-from runtime.network.nft.isolation import IsolationMembers, Network
+from runtime.network.nft.isolation import IsolationRuleBuilder, OverlayAddressRanges
 from runtime.network.nft.ruleset import IPV4
 from runtime.network.route_table import RouteTable
 from runtime.proxy.route_targets import TargetTable
@@ -73,15 +73,17 @@ def list_bad_specs(state, kind):
 
 def serve_good(state):
     """Return what the leader and the nodes do for the good objects."""
-    plans = ReconcilerStages(NodeObserver("n1", OrchestratorConfig()), OrchestratorConfig(), NodeMetrics, state)
-    jobs = [job for stage in plans.stages() if (job := stage(state, 0.0, WALL_S)) is not None]
+    plans = ReconcilerStages(
+        NodeObserver("n1", OrchestratorConfig()), OrchestratorConfig(), NodeLoadAndCoordinates, state
+    )
+    jobs = [job for stage in plans.list_stages() if (job := stage(state, 0.0, WALL_S)) is not None]
     done = set()
     for command in [*(command for job in jobs for command in job.make()), *plan_certificates(state, WALL_S).commands]:
         if isinstance(command, c.PlaceTasks):
             done |= {f"placed {each.task_id}" for each in command.placements if each.node_id}
         else:
             done.add(repr(command))
-    plans.due_at_s, plans.deadlines_s(state, 0.0, WALL_S)
+    plans.due_at_s, plans.list_loop_deadlines_s(state, 0.0, WALL_S)
     routes, targets = RouteTable("n1"), TargetTable()
     routes.update(state, state.apps)
     done |= {f"{frontend} leads to {route}" for frontend, route in routes.routes.items()}
@@ -116,9 +118,13 @@ def test_containers_whose_networks_cannot_be_read_are_closed():
     for bad in list_bad_specs(state, AppSpec):
         force_setattr(bad, "networks", Poison())
         bad.__dict__.clear()
-    members = IsolationMembers()
+    members = IsolationRuleBuilder()
     with record_failures():
         members.update(state, state.apps, {})
-    rules = repr(members.rules(Network(IPV4, "10.244.0.0/24", frozenset(["10.244.0.1"]), ("10.244.0.0/16",))))
+    rules = repr(
+        members.build_ruleset(
+            OverlayAddressRanges(IPV4, "10.244.0.0/24", frozenset(["10.244.0.1"]), ("10.244.0.0/16",))
+        )
+    )
     assert "10.244.0.2" in rules
     assert "10.244.0.3" not in rules

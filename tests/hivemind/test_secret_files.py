@@ -13,7 +13,7 @@ from hivemind.cli.commands.volumes.files import _decrypt_backup, _find_passphras
 from hivemind.cli.inputs.password_input import read_password_from_stdin
 from hivemind.cli.main import cli
 from hivemind.secret_files import BadSecretFile, list_passphrase_candidates, read_passphrase
-from runtime.volumes.archives import sealing
+from runtime.volumes.archives import encryption
 
 SECRET = "correct horse battery staple, grün und lang"
 SAVED = [
@@ -52,12 +52,14 @@ def test_no_new_archive_gets_an_empty_passphrase(tmp_path, data):
 
 
 def test_archives_of_earlier_releases_open(tmp_path, monkeypatch):
-    monkeypatch.setattr(sealing.key_derivation, "derive", lambda text, *_: text[-31:].ljust(31) + bytes([len(text)]))
+    monkeypatch.setattr(
+        encryption.key_derivation, "derive_cached_key", lambda text, *_: text[-31:].ljust(31) + bytes([len(text)])
+    )
     file = tmp_path / "secret"
     same = [(data, data) for data in (*SAVED, b"", b"\n", b"\xff\x00random\x80")]
     for then, now in (*same, (SECRET.encode("utf-8-sig"), SECRET.encode())):
-        sealer = sealing.StreamEncryptor(then.strip())
-        archive = io.BytesIO(sealer.seal(b"rows") + sealer.finish())
+        sealer = encryption.StreamEncryptor(then.strip())
+        archive = io.BytesIO(sealer.encrypt(b"rows") + sealer.finish())
         file.write_bytes(now)
         assert list(
             _decrypt_backup(archive, _find_passphrase(archive, list_passphrase_candidates(file), file), file)

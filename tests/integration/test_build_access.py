@@ -17,7 +17,7 @@ pytestmark = pytest.mark.docker
 
 def test_images_of_others_are_refused(docker_host: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DOCKER_HOST", docker_host)
-    monkeypatch.delattr(registry_bridge, "open_bridge")
+    monkeypatch.delattr(registry_bridge, "open_registry_proxy")
     folder = tmp_path / "context"
     folder.mkdir()
     (folder / "m").write_text("private-" + "word\n")

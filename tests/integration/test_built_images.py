@@ -21,7 +21,7 @@ def test_bases_repositories_submodules_and_lfs(
 ) -> None:
     monkeypatch.setenv("DOCKER_HOST", docker_host)
     monkeypatch.setenv("GIT_SSL_CAINFO", str(tmp_path / GitServer.CERTIFICATE))
-    monkeypatch.delattr(registry_bridge, "open_bridge")
+    monkeypatch.delattr(registry_bridge, "open_registry_proxy")
     options = ("--allowed-targets", "127.0.0.0/8")
     with (
         GitServer(tmp_path) as site,

@@ -113,8 +113,8 @@ def test_the_ca_is_rotated_under_requests(cluster: Cluster, tmp_path: Path, figu
 
 
 def test_a_client_that_has_followed_refuses_the_earlier_ca(tmp_path: Path) -> None:
-    earlier, later = (ClusterCA.make("c1", now_s=time.time()) for _ in range(2))
-    chain = earlier.certify(later) + earlier.certificate_pem + later.certificate_pem
+    earlier, later = (ClusterCA.generate("c1", now_s=time.time()) for _ in range(2))
+    chain = earlier.cross_sign(later) + earlier.certificate_pem + later.certificate_pem
     context = pinned_context(earlier.certificate_pem)
 
     def is_accepted(ca: ClusterCA, chain_pem: str = "") -> bool:

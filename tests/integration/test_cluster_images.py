@@ -20,7 +20,7 @@ SLEEP = "CMD trap 'exit 0' TERM; sleep 600 & wait"
 def test_images_without_a_registry(docker_host: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DOCKER_HOST", docker_host)
     # The nodes are on this machine, so the engine pushes to them itself.
-    monkeypatch.delattr(registry_bridge, "open_bridge")
+    monkeypatch.delattr(registry_bridge, "open_registry_proxy")
     folder = tmp_path / "web"
     folder.mkdir()
     dockerfile = folder / "Dockerfile"

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from consensus.raft.segment import list_segment_numbers
-from consensus.raft.votes import load_votes
+from consensus.raft.vote_file import load_vote_file
 from tests.support.cluster import Cluster, Node
 from tests.support.damages import DAMAGES, REPAIRABLE
 from tests.support.leaders import NOT_YET, followers, leader, status, wait_all_voting
@@ -81,7 +81,7 @@ def test_a_node_with_damaged_files_recovers_or_refuses_to_start(filled: Cluster,
     victim.kill9()
     raft, kept = victim.data_dir / "raft", tmp_path / "kept"
     shutil.copytree(raft, kept)
-    term, chief = load_votes(raft / "votes").votes.term, next(n for n in filled.nodes if n is not victim)
+    term, chief = load_vote_file(raft / "votes").votes.term, next(n for n in filled.nodes if n is not victim)
     write(filled, chief.number, f"meanwhile-{kind.replace(' ', '-').replace(chr(39), '')}")
     names = volumes(filled, leader(filled, [n.number for n in filled.nodes if n is not victim]).number)
     DAMAGES[kind](raft)
@@ -100,4 +100,4 @@ def test_a_node_with_damaged_files_recovers_or_refuses_to_start(filled: Cluster,
         shutil.copytree(kept, raft)
         assert outcome(filled, victim) == "serves", victim.log_tail()
     wait_level(filled, victim, names)
-    assert load_votes(raft / "votes").votes.term >= term, "no vote is forgotten"
+    assert load_vote_file(raft / "votes").votes.term >= term, "no vote is forgotten"

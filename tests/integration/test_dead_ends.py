@@ -73,11 +73,11 @@ def test_a_cluster_that_was_off_beyond_its_certificates(cluster):
         node.sigterm()
     for node in cluster.nodes:
         identity, state = Identity.load(node.data_dir), offline.replay(node.data_dir / "raft").state
-        ca = ClusterCA.unseal(
+        ca = ClusterCA.load_with_encrypted_key(
             state.cluster.ca_certificate_pem.decode(), state.cluster.ca_key_sealed, *identity.member_keys
         )
         request = make_csr(identity.key_pem, identity.node_id)
-        expired = ca.sign(request, identity.node_id, now_s=time.time() - 100 * 86400)
+        expired = ca.sign_node_csr(request, identity.node_id, now_s=time.time() - 100 * 86400)
         replace(identity, certificate_pem=expired).save(node.data_dir)
         # Without these flags, as after an installation.
         node.argv = node.argv[: node.argv.index("--join")] if "--join" in node.argv else node.argv

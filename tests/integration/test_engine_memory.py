@@ -47,7 +47,7 @@ def test_a_node_waits_for_its_engine_also_with_an_old_data_dir(
         for forgotten in (False, True):
             assert node.sigterm() == 0
             if forgotten:
-                stored_engine.forget(node.data_dir)
+                stored_engine.delete_engine_file(node.data_dir)
             set_options(node, runtime="auto", docker_host=None)
             monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/none.sock")
             node.start()

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.conformance.cases import by_heading
 from tests.conformance.shapes import Allowed, differences
 from tests.hivemind.manual.followed import pages

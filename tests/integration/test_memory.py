@@ -24,7 +24,7 @@ from tests.support.waiting import wait_until
 
 OF_PROCESS_ENGINE = "UsageMeter._last"
 BOUNDED = {
-    "EventLog._events": "consensus.replica.events.MAX_RETAINED_EVENTS",
+    "EventLog._events": "consensus.replica.event_history.MAX_RETAINED_EVENTS",
     "State.audit": "consensus.model.audit.MAX_AUDIT_RECORDS",
     "State.deployments": "consensus.apply.draft.MAX_FINISHED_DEPLOYMENTS",
     "State.found_by": "the deployments; test_lookups.py shows that it has only keys of the tables",
@@ -51,7 +51,8 @@ SHORT_LIVED = (
     "decode_fields.",
 )
 """Reference cycles that are garbage within one step of the loop, by the beginning of a member's name. Any other cycle
-may be in use when the survivors of a collection are excluded (hivemind/node/heap.py), and then stays for good."""
+may be in use when the survivors of a collection are excluded (hivemind/node/memory_tuning.py), and then stays for good.
+"""
 COUNTED_BY_ROWS = "State.discarded_copies"
 """Idle parts keep the State of their last look, with the orders that were open then. How many of these States have an
 order is chance. The orders themselves are counted by their fields, such as `DiscardedCopy.id`."""

@@ -10,8 +10,8 @@ import httpx2
 import pytest
 from playwright.sync_api import expect
 
-from runtime.engine.docker.caches import CACHE_LABEL
-from runtime.engine.docker.workspaces import LABEL
+from runtime.engine.docker.pipeline_caches import CACHE_LABEL
+from runtime.engine.docker.pipeline_workspaces import LABEL
 from tests.conformance.cases import by_heading
 from tests.conformance.shapes import Allowed, differences
 from tests.support.browser import chromium, load, logged_in, why_no_browser

@@ -12,7 +12,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from consensus.raft.commit_mark import read_commit_mark
+from consensus.raft.commit_index_file import read_commit_mark
 from tests.support.apps import Sleeper, deploy, wait_running
 from tests.support.cluster import Cluster
 from tests.support.leaders import NOT_YET, catch_up, wait_all_voting

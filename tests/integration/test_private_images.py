@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from runtime.engine.docker_api import Docker
 from tests.support.apps import NOT_YET, containers
 from tests.support.cli import command_line

@@ -173,7 +173,7 @@ async def test_the_cache_shrinks_to_its_limit(site: Site, docker_host: str, tmp_
     assert measure_cache() >= 32 * _MIB
     async with Docker(docker_host) as docker:
         await docker.system.ping()
-        await DockerBuilds(docker).free_cache(20 * _MIB)
+        await DockerBuilds(docker).prune_build_cache(20 * _MIB)
     assert 8 * _MIB <= measure_cache() <= 20 * _MIB
 
 

@@ -7,7 +7,7 @@ import sys
 import pytest
 import yaml
 
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from tests.support.cluster import Cluster
 from tests.support.leaders import wait_all_voting
 from tests.support.released import RELEASES, released_program

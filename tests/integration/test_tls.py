@@ -20,8 +20,8 @@ import pytest
 from hivemind.api_server import certificate
 from hivemind.api_server.certificate import CertificateFiles
 from hivemind.client import SyncClient, fetch_ca
-from hivemind.peer.ca import ClusterCA, make_csr, make_key
-from hivemind.terminal.remarks import ExitCode
+from hivemind.peer.ca import ClusterCA, generate_private_key_pem, make_csr
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.reader import Reader
 from tests.support.addresses import free_addresses
@@ -43,7 +43,7 @@ def founder(tmp_path: Path) -> Iterator[Node]:
 
 def make(folder: Path, ca: ClusterCA, address: str) -> CertificateFiles:
     files = CertificateFiles(folder / "api.pem", folder / "api-key.pem")
-    names = certificate.list_certificate_names("node-1", [address])
+    names = certificate.list_subject_alt_names("node-1", [address])
     certificate.write(files, ca, names, now=certificate.get_certificate_time())
     return files
 
@@ -68,12 +68,12 @@ def refused(node: Node, context: ssl.SSLContext) -> bool:
 def test_replaced_files_apply_to_new_connections_and_invalid_ones_are_ignored(tmp_path: Path, founder: Node) -> None:
     """With a CA for clients, these need a certificate. Open connections are not affected by replaced files."""
     now_s = time.time()
-    first, second, clients = (ClusterCA.make(name, now_s=now_s) for name in ("c1", "c2", "clients"))
+    first, second, clients = (ClusterCA.generate(name, now_s=now_s) for name in ("c1", "c2", "clients"))
     files = make(tmp_path, first, founder.address)
     client_ca, pair = tmp_path / "clients.pem", tmp_path / "client.pem"
     client_ca.write_text(clients.certificate_pem)
-    key = make_key()
-    pair.write_text(clients.sign(make_csr(key, "somebody"), "somebody", now_s=now_s) + key)
+    key = generate_private_key_pem()
+    pair.write_text(clients.sign_node_csr(make_csr(key, "somebody"), "somebody", now_s=now_s) + key)
     founder.argv += ["--tls-cert", str(files.certificate), "--tls-key", str(files.key)]
     founder.argv += ["--tls-client-ca", str(client_ca)]
     founder.start()

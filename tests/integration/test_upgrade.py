@@ -11,7 +11,7 @@ from typing import Any
 import httpx2
 import pytest
 
-from consensus.log.features import FINDINGS, LEVEL
+from consensus.log.feature_levels import FINDINGS, LEVEL
 from consensus.raft.snapshot import read_snapshot
 from consensus.replica import snapshot
 from consensus.replica.fingerprint import Fingerprint

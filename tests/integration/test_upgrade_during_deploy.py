@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from tests.support.cluster import Cluster, clean_environment
 from tests.support.leaders import NOT_YET, wait_all_voting
 from tests.support.released import RELEASES, released_program

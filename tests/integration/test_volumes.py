@@ -22,9 +22,9 @@ from typing import Any
 
 import pytest
 
-from consensus.model.copy_record import copy_id
-from hivemind.terminal.remarks import ExitCode
-from runtime.volumes.archives.sealing import MAGIC
+from consensus.model.volume_copies import copy_id
+from hivemind.terminal.notes_and_exit_codes import ExitCode
+from runtime.volumes.archives.encryption import MAGIC
 from tests.support.apps import containers, deploy, wait_running
 from tests.support.cluster import API_PORT, Cluster, Node
 from tests.support.event_clients import basic

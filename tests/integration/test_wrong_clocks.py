@@ -13,7 +13,7 @@ import pytest
 
 from hivemind.peer.identity import Identity
 from hivemind.recovery import offline
-from runtime.volumes.backups.names import parse_name
+from runtime.volumes.backups.naming_and_retention import parse_backup_name
 from tests.support.cluster import PROGRAM, Cluster, Node
 from tests.support.leaders import NOT_YET, followers, leader, wait_all_voting
 from tests.support.released import RELEASES, released_program
@@ -118,7 +118,7 @@ def test_nothing_is_lost_and_all_works_again(site: Site, role: str, offset: str,
     for number in (1, 2, 3):
         newest = site.ask(number, "GET", f"/backup-schedules/v{number}/backups")["backups"][0]["name"]
         assert newest not in before
-    assert max(parse_name(name).began_s for name in site.list_backups()) < time.time() + 60
+    assert max(parse_backup_name(name).began_s for name in site.list_backups()) < time.time() + 60
 
 
 # CI has the boot and the recovery in tests/sim/cluster/test_wrong_clocks.py.

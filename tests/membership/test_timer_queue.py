@@ -94,7 +94,9 @@ async def test_an_ack_that_arrived_during_a_pause_counts(
         rng=random.Random(1),
     )
     await nursery.start(member.run)
-    member._handle(PacketReceived(("10.0.0.2", 7946), Packet(1, 1, "n1", (Alive("n1", "10.0.0.2", 7946, 1, b""),))))
+    member._feed_state_machine(
+        PacketReceived(("10.0.0.2", 7946), Packet(1, 1, "n1", (Alive("n1", "10.0.0.2", 7946, 1, b""),)))
+    )
     await packets.pinged.wait()
     autojump_clock.jump(20)
     await trio.sleep(0.01)

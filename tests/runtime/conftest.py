@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from consensus.commands import AddNode, StartNode
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.node import NodeFacts
 from runtime import labels
 from runtime.engine.docker.engine import DockerEngine
@@ -47,7 +47,7 @@ async def place(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator
     await place.cluster.do(AddNode(node_id=NODE, facts=_FACTS))
     await place.cluster.do(StartNode(node_id=NODE, boot_id="b", facts=_FACTS))
     yield place
-    own = labels.own_labels(place.cluster_id, NODE)
+    own = labels.make_node_ownership_labels(place.cluster_id, NODE)
     while containers := await place.engine.list(own):
         for container in containers:
             # The engine may still be removing it for the agent, which has just ended.

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from consensus.model.image import ImageFound
 from runtime.container_access import ContainerStats, ExecStream, LogLine, LogLines, LogStreamName
-from runtime.engine.access import Access
 from runtime.engine.base import (
     ContainerSpec,
     ContainerState,
@@ -30,8 +29,8 @@ from runtime.engine.base import (
     StoredImage,
     VolumeState,
 )
-from runtime.engine.docker.setups import make_policy_update
-from runtime.engine.docker.values import build_container_config
+from runtime.engine.docker.foreign_containers import make_restart_policy_update
+from runtime.engine.docker.json_conversion import build_container_config
 from runtime.engine.errors import (
     ContainerNotFound,
     ContainerNotRunning,
@@ -46,6 +45,7 @@ from runtime.engine.errors import (
     VolumeNotFound,
 )
 from runtime.engine.registry_login import RegistryLogin
+from runtime.engine.volume_permissions import DirectoryPermissions
 
 LINES_AT_ONCE = 100
 
@@ -156,7 +156,7 @@ class FakeEngine:
     async def ping(self) -> None:
         await self._call("ping", "")
 
-    def has_ended(self, running: ContainerState) -> bool:
+    def has_container_ended(self, running: ContainerState) -> bool:
         return self.containers[running.engine_id].status != "running"
 
     async def ensure_image(
@@ -287,7 +287,7 @@ class FakeEngine:
         ports = ((port.host_port, port.protocol) for port in spec.ports if is_running and port.host_port)
         policy, document = self.restart_policies.get(engine_id, "no"), build_container_config(spec)
         host, networks = document.pop("HostConfig"), {spec.network: {}} if spec.network else {}
-        host |= make_policy_update(policy)
+        host |= make_restart_policy_update(policy)
         host["PortBindings"] = {
             f"{each.container_port}/{each.protocol}": [{"HostPort": str(each.host_port)}]
             for each in spec.ports
@@ -437,7 +437,7 @@ class FakeEngine:
             name, VolumeState(name=name, driver=driver, labels=dict(labels), path="/", created_at_s=None)
         )
 
-    async def set_access(self, volume: VolumeState, access: Access, *, image: str) -> None:
+    async def set_access(self, volume: VolumeState, access: DirectoryPermissions, *, image: str) -> None:
         await self._call("set_access", volume.name)
 
     sub_paths_can_escape = False

@@ -15,12 +15,12 @@ from consensus.commands import (
     StartNode,
 )
 from consensus.log.errors import Unavailable
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.node import NodeFacts
 from consensus.model.task import Task, TaskState
 from consensus.outcomes import Deployed, Refusal
-from consensus.replica.proposer import CommittedCommand, LocalProposer
+from consensus.replica.proposer import CommittedCommand, RaftlessTestProposer
 from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
 from tests.consensus.making import founded_machine
@@ -38,7 +38,7 @@ class LocalCluster:
         self.fsm = founded_machine(level, id=CLUSTER)
         self.proposed: list[AnyCommand] = []
         self.unavailable = False
-        self._proposer = LocalProposer(self.fsm, now_s=trio.current_time, session=session)
+        self._proposer = RaftlessTestProposer(self.fsm, now_s=trio.current_time, session=session)
         self.caught_up_now = trio.Event()
         self.caught_up_now.set()
 
@@ -61,7 +61,7 @@ class LocalCluster:
     def learn_from(self, other: LocalCluster) -> None:
         """Install a snapshot of `other`, and continue its command numbers."""
         self.fsm.restore(other.fsm.freeze()())
-        self._proposer = LocalProposer(self.fsm, now_s=trio.current_time, session=other._proposer._session)
+        self._proposer = RaftlessTestProposer(self.fsm, now_s=trio.current_time, session=other._proposer._session)
         self._proposer._number = other._proposer._number
 
     async def add_node(self, node_id: str = NODE) -> None:

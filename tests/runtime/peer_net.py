@@ -9,9 +9,9 @@ from typing import Any
 import trio
 from trio.testing import memory_stream_pair
 
-from runtime.network.bulk import Steps
+from runtime.network.bulk_transfer import Steps
 from runtime.peers.errors import PeerError
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
 
 
 class FakeStream:
@@ -44,7 +44,7 @@ class FakeStream:
     async def left(self) -> None:
         await trio.sleep_forever()
 
-    def discard_unsent(self) -> None:
+    def discard_unsent_on_close(self) -> None:
         pass
 
     async def aclose(self) -> None:
@@ -84,7 +84,7 @@ class FakeChannel:
     def __init__(self, node_id: str, net: PeerNet) -> None:
         self._node_id = node_id
         self._net = net
-        self.nodes = Nodes(node_id, self, lambda: 0)
+        self.nodes = NodeRpc(node_id, self, lambda: 0)
         self._calls: dict[str, Callable[[str, Any], Awaitable[Any]]] = {}
         self._streams: dict[str, Callable[[str, Any, Any], Awaitable[None]]] = {}
 

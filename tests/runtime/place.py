@@ -11,7 +11,7 @@ import trio
 from consensus.model.app_spec import AppSpec
 from consensus.model.task import Task
 from runtime.agent import Agent
-from runtime.data_mounts.delivery import DataDelivery
+from runtime.data_mounts.delivery import SecretAndConfigDelivery
 from runtime.engine.base import Engine
 from runtime.logs.retained_logs import RetainedLogs
 from tests.runtime.local_cluster import NODE, LocalCluster
@@ -24,7 +24,7 @@ class Place:
         self.open_engine = open_engine
         self.cluster_id = f"test-{uuid.uuid4().hex[:12]}"
         self.cluster = LocalCluster(session=self.cluster_id)
-        self.data: DataDelivery | None = None
+        self.data: SecretAndConfigDelivery | None = None
         self.kept_logs: RetainedLogs | None = None
 
     def agent(self) -> Agent:
@@ -47,7 +47,7 @@ class Place:
                 tasks = list(self.cluster.fsm.state.tasks.values())
                 if condition(tasks):
                     return tasks
-                await watch.wait_past(watch.index)
+                await watch.wait_past_index(watch.index)
         raise AssertionError(f"it did not come; last: {[task.status for task in tasks]}")
 
 

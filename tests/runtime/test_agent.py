@@ -19,14 +19,14 @@ from consensus.commands import (
     SetNodeStatus,
     StartNode,
 )
-from consensus.log.features import LEVEL, MEASURED_STATES, VOLUME_COPIES
+from consensus.log.feature_levels import LEVEL, MEASURED_STATES, VOLUME_COPIES
 from consensus.model.app_spec import AppSpec
-from consensus.model.copy_record import make_legacy_engine_name
 from consensus.model.health_check import HealthCheck
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
-from consensus.model.restart import RestartPolicy
+from consensus.model.restart_policy import RestartPolicy
 from consensus.model.task import Health, TaskState
+from consensus.model.volume_copies import make_legacy_engine_name
 from runtime import labels
 from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
@@ -126,7 +126,7 @@ async def test_starts_are_bounded_and_side_by_side(
         await cluster.deploy(AppSpec(name="many", image="i", replicas=20))
         start_s = trio.current_time()
         while len(cluster.in_state(TaskState.RUNNING)) < 20:
-            await cluster.fsm.watch.wait_past(cluster.fsm.watch.index)
+            await cluster.fsm.watch.wait_past_index(cluster.fsm.watch.index)
         assert engine.busiest == 4
         assert trio.current_time() - start_s < 0.8
 
@@ -179,7 +179,9 @@ async def test_after_long_without_a_leader_known_tasks_start_but_nothing_is_remo
 ) -> None:
     await cluster.deploy(WEB)
     cluster.caught_up_now = trio.Event()
-    stray = ContainerSpec(name="stray", image="i", labels={**labels.own_labels(CLUSTER, NODE), labels.TASK: "x.1.y"})
+    stray = ContainerSpec(
+        name="stray", image="i", labels={**labels.make_node_ownership_labels(CLUSTER, NODE), labels.TASK: "x.1.y"}
+    )
     await engine.start(await engine.create(stray))
     async with running(cluster.agent(engine)):
         await trio.sleep(59)
@@ -195,7 +197,9 @@ async def test_after_long_without_a_leader_known_tasks_start_but_nothing_is_remo
 async def test_containers_of_other_nodes_are_not_touched(
     cluster: LocalCluster, engine: FakeEngine, autojump_clock: MockClock
 ) -> None:
-    for number, own in enumerate(({}, labels.own_labels(CLUSTER, "n2"), labels.own_labels("other", NODE))):
+    for number, own in enumerate(
+        ({}, labels.make_node_ownership_labels(CLUSTER, "n2"), labels.make_node_ownership_labels("other", NODE))
+    ):
         await engine.create(ContainerSpec(name=f"x{number}", image="i", labels={**own, labels.TASK: f"t{number}"}))
     async with running(cluster.agent(engine)):
         await trio.sleep(100)
@@ -272,7 +276,7 @@ async def test_a_dismissed_agent_removes_its_containers_without_a_leader(
     async with running(agent):
         await trio.sleep(70)
         assert len(cluster.in_state(TaskState.RUNNING)) == 3
-        agent.dismiss()
+        agent.remove_all_containers()
         await trio.sleep(30)
         assert not engine.containers
 

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from consensus.commands import DeleteApp
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.app_spec import Port
 from consensus.model.health_check import HealthCheck, HttpProbe
 from consensus.model.mounts import VolumeMount
@@ -34,7 +34,7 @@ async def test_the_life_of_an_app(place: Place) -> None:
             spec_of_web("sleep 1000", replicas=3, volumes=[VolumeMount(name="data", mount_path="/data")])
         )
         tasks = await place.until(all_serving(3))
-        assert len(await place.engine.list_volumes(labels.own_labels(place.cluster_id, NODE))) == 1
+        assert len(await place.engine.list_volumes(labels.make_node_ownership_labels(place.cluster_id, NODE))) == 1
         victim = tasks[0]
         assert victim.status.engine_id is not None
         await place.engine.kill(victim.status.engine_id, signal="SIGKILL")
@@ -49,7 +49,7 @@ async def test_the_life_of_an_app(place: Place) -> None:
         assert {task.id: task.status for task in place.cluster.fsm.state.tasks.values()} == before
         await place.cluster.do(DeleteApp(name="web"))
         await place.until(lambda tasks: not tasks)
-        assert not await place.engine.list(labels.own_labels(place.cluster_id, NODE))
+        assert not await place.engine.list(labels.make_node_ownership_labels(place.cluster_id, NODE))
 
 
 @pytest.mark.slow

@@ -9,7 +9,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.health_check import HealthCheck
 from consensus.model.task import Health, TaskState
 from runtime import agent as agent_module
-from runtime.health.probes import Probes
+from runtime.health.probes import ProbeRunner
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import LocalCluster
 from tests.support.contained import Poison, record_failures
@@ -74,7 +74,7 @@ async def test_a_probe_that_raises_does_not_count_as_passed(nursery, monkeypatch
     async def probe(*_, **__):
         raise UnicodeError
 
-    monkeypatch.setattr(Probes, "probe", probe)
+    monkeypatch.setattr(ProbeRunner, "probe", probe)
     with record_failures() as errors:
         cluster = await start(nursery, FakeEngine())
         await cluster.deploy(replace(BAD, health_check=HealthCheck(command="true", interval="1s")))

@@ -10,7 +10,7 @@ import trio
 
 from consensus.commands import DeleteApp
 from consensus.model.mounts import BindMount, ScratchMount, VolumeMount
-from consensus.model.restart import RestartPolicy
+from consensus.model.restart_policy import RestartPolicy
 from consensus.model.side_container import SideContainer
 from consensus.model.task import Task, TaskState
 from runtime import labels
@@ -26,7 +26,7 @@ async def output(place: Place, task: Task, script: str) -> str:
 
 
 async def scratch_left(place: Place) -> bool:
-    own = {**labels.own_labels(place.cluster_id, NODE), labels.SCRATCH: "yes"}
+    own = {**labels.make_node_ownership_labels(place.cluster_id, NODE), labels.SCRATCH: "yes"}
     return bool(await place.engine.list_volumes(own))
 
 

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from consensus import commands
-from runtime.container_gateway.local import NodeContainers
+from runtime.container_gateway.local_handlers import LocalContainerHandlers
 from runtime.container_gateway.logs import LogRequest
 from runtime.logs.retained_logs import RetainedLogs
 from runtime.usage_history.sampler import UsageSampler
@@ -55,7 +55,7 @@ async def test_a_container_leaves_its_figures_and_its_log(place: Place, tmp_path
         await place.until(lambda tasks: not tasks)
     former = await place.kept_logs.former(namespace="default", app="web")
     assert [each.task.id for each in former] == [task_id]
-    node = NodeContainers(agent, place.engine, list, place.kept_logs)
+    node = LocalContainerHandlers(agent, place.engine, list, place.kept_logs)
     async with node.logs(LogRequest(task_id=task_id)) as lines:
         assert {(line.stream, line.text) async for batch in lines for line in batch} == {
             ("stdout", b"out"),

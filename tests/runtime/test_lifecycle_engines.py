@@ -7,7 +7,7 @@ import trio
 
 from consensus.model.app_spec import Port
 from consensus.model.health_check import HealthCheck, HttpProbe, LifecycleAction
-from consensus.model.restart import RestartPolicy
+from consensus.model.restart_policy import RestartPolicy
 from consensus.model.task import Health, TaskState
 from runtime.agent import Agent
 from tests.runtime.place import Place, all_serving, running, spec_of_web

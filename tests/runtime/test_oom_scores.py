@@ -17,20 +17,20 @@ ROOT = Path(__file__).parents[2]
 STARTERS = {"run_process", "open_process", "subprocess.run", "subprocess.Popen", "subprocess.check_output"}
 WITHOUT_DAEMON = ("hivemind/cli/", "hivemind/machine/", "hivemind/installation/", "hivemind/client/")
 PROTECTED = {
-    "hivemind/observability/service_manager.py": "systemctl",
+    "hivemind/observability/systemd_notify.py": "systemctl",
     "runtime/addresses/keepalived.py": "keepalived holds the floating addresses",
-    "hivemind/reboots/machine.py": "the command that reboots a machine, which may be short of memory",
+    "hivemind/reboots/machine_rebooter.py": "the command that reboots a machine, which may be short of memory",
     "runtime/engine/process/engine.py": "the shim, which sets the score of its task",
     "runtime/engine/process/exec.py": "`_wrap_in_launcher` sets the score",
-    "runtime/engine/reserve.py": "systemctl",
+    "runtime/engine/system_reserve.py": "systemctl",
     "runtime/network/": "the helpers of the network, which carry traffic or configure the kernel",
     "runtime/proxy/haproxy.py": "HAProxy carries traffic",
-    "runtime/scanning/confinement.py": "runs `true`",
+    "runtime/scanning/sandbox.py": "runs `true`",
     "runtime/trees.py": "rm",
     "runtime/volumes/archives/key_derivation.py": "the child sets its own score",
     "runtime/volumes/mirrors/freezer.py": "the shell that thaws the containers must not be killed",
-    "runtime/volumes/mirrors/programs.py": "btrfs send and receive, which a machine in distress needs most",
-    "runtime/volumes/pool/image.py": "mkfs and mount",
+    "runtime/volumes/mirrors/btrfs_processes.py": "btrfs send and receive, which a machine in distress needs most",
+    "runtime/volumes/pool/image_file.py": "mkfs and mount",
 }
 """The sources whose child processes keep the daemon's score, and why."""
 
@@ -58,7 +58,7 @@ def test_a_helper_and_its_children_have_a_higher_score() -> None:
 
 
 async def test_tasks_and_their_commands_are_killed_before_the_daemon(tmp_path: Path) -> None:
-    engine, expected = ProcessEngine(tmp_path, address="127.0.0.1"), oom_scores.task_score()
+    engine, expected = ProcessEngine(tmp_path, address="127.0.0.1"), oom_scores.choose_task_process_oom_score()
     assert expected > oom_scores.read_score()
     engine_id = await engine.create(ContainerSpec(name="task", image="none", command=("sleep", "600")))
     await engine.start(engine_id)
@@ -92,6 +92,6 @@ def test_a_process_lowers_its_score_as_far_as_it_may() -> None:
 def test_with_the_capability(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before: int, after: int, of_tasks: int
 ) -> None:
-    monkeypatch.setattr(oom_scores, "_file", lambda pid: tmp_path / "score")
+    monkeypatch.setattr(oom_scores, "_get_score_path", lambda pid: tmp_path / "score")
     (tmp_path / "score").write_text(f"{before}\n")
-    assert (oom_scores.protect(), oom_scores.task_score()) == (after, of_tasks)
+    assert (oom_scores.protect(), oom_scores.choose_task_process_oom_score()) == (after, of_tasks)

@@ -9,7 +9,7 @@ from trio.testing import MockClock
 from consensus.commands import DeleteApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.health_check import LifecycleAction
-from runtime.tasks.driver import MIN_GRACE_S
+from runtime.tasks.task_driver import MIN_GRACE_S
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import LocalCluster
 from tests.runtime.test_agent import running

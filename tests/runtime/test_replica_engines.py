@@ -66,7 +66,7 @@ async def read_by_sidecar(place: Place, agent: Agent, task: Task) -> str:
     "victim", [pytest.param("", marks=pytest.mark.soak), pytest.param("reader", marks=pytest.mark.soak), NETWORK_HOLDER]
 )
 async def test_a_sidecar_reaches_the_main_container_after_each_was_killed(place: Place, victim: str) -> None:
-    own = labels.own_labels(place.cluster_id, NODE)
+    own = labels.make_node_ownership_labels(place.cluster_id, NODE)
     async with running(place) as agent:
         (task_id,) = await place.cluster.deploy(SPEC)
         (task,) = await place.until(lambda tasks: all(task.serving for task in tasks))

@@ -23,16 +23,16 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from trio.testing import wait_all_tasks_blocked
 
-from api import catch_up
+from api import state_catch_up
 from consensus import commands as c
 from consensus.model.cluster_image import ImageVersion, tagged
-from consensus.model.image import digest_in, pinned, repository
+from consensus.model.image import get_digest_from_reference, pinned, repository
 from consensus.model.task import TaskState
-from hivemind.node.data_values import DataValues
+from hivemind.node.secret_config_values import SecretAndConfigReader
 from runtime import labels
 from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
-from runtime.data_mounts.delivery import DataDelivery
+from runtime.data_mounts.delivery import SecretAndConfigDelivery
 from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.engine.base import HOLDER_IMAGE, ImageRef
 from runtime.engine.docker.engine import DockerEngine
@@ -40,12 +40,12 @@ from runtime.engine.docker_api import Docker
 from runtime.engine.errors import ImageNotFound, RegistryRefused
 from runtime.engine.image_build import BuildOptions
 from runtime.engine.registry_login import RegistryLogin
-from runtime.images.cleaner import ImageCleaner
-from runtime.registry.paths import parse_repository_path
-from runtime.registry.source import ClusterImageSource
-from runtime.tasks.image_pulls import ImagePulls, ImageRequest
+from runtime.images.garbage_collector import ImageCleaner
+from runtime.registry.pull_source import ClusterImageSource
+from runtime.registry.repository_paths import parse_repository_path
+from runtime.tasks.image_pulls import ImagePuller, ImageRequest
 from tests.api.conftest import Client, World
-from tests.runtime.builds.test_node import _LIMITS, _context
+from tests.runtime.builds.test_node_builder import _LIMITS, _context
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.network.test_two_tenants import SECRETS, at, features, fields, merged, write
 from tests.support.images import BUSYBOX_IMAGE
@@ -85,8 +85,8 @@ class Engine(FakeEngine):
             for each in self.ids.values()
             if each.removeprefix("sha256:").startswith(image.rpartition("sha256:")[2])
         )
-        if digest_in(image):
-            return self.ids.get(pinned(repository(image), digest_in(image)))
+        if get_digest_from_reference(image):
+            return self.ids.get(pinned(repository(image), get_digest_from_reference(image)))
         return self.ids.get(tagged(image)) or next(by_id, None)
 
     def pull(self, image, login):
@@ -95,10 +95,10 @@ class Engine(FakeEngine):
             if login != DOOR_LOGIN:
                 raise RegistryRefused("unauthorized")
             namespace, name = parse_repository_path(path)
-            return self.state().find_held_image(pinned(name, digest_in(image)), namespace).digest
+            return self.state().find_registry_image(pinned(name, get_digest_from_reference(image)), namespace).digest
         if host == SHOP_LOGIN.place and login != SHOP_LOGIN:
             raise RegistryRefused("unauthorized")
-        if digest_in(image) not in ("", digest(tagged(image))):
+        if get_digest_from_reference(image) not in ("", digest(tagged(image))):
             raise ImageNotFound("manifest unknown")
         return digest(tagged(image))
 
@@ -107,7 +107,7 @@ class Engine(FakeEngine):
         found = before = self.find(image)
         if policy == "always" or (policy == "missing" and before is None):
             found = self.ids[pinned(repository(image), self.pull(image, login))] = self.pull(image, login)
-            if not digest_in(image):
+            if not get_digest_from_reference(image):
                 self.ids[tagged(image)] = found
         if found is None:
             raise ImageNotFound(f"image {image} is not on this node")
@@ -164,15 +164,15 @@ class Node:
         source = ClusterImageSource(
             lambda: self.state, SimpleNamespace(address=DOOR, problem="", login=DOOR_LOGIN), obstacle=""
         )
-        self.pulls = ImagePulls(engine, logins, self.keeper, source, parallel_pulls=3)
-        values = DataValues(fsm, world.deps.secret_values)
+        self.pulls = ImagePuller(engine, logins, self.keeper, source, parallel_pulls=3)
+        values = SecretAndConfigReader(fsm, world.deps.secret_values)
         agent = Agent(
             cluster_id=self.cluster_id,
             fsm=fsm,
             proposer=world.proposer,
             engine=engine,
             config=AgentConfig(report_batch_s=0.0, progress_batch_s=0.0),
-            data=DataDelivery(fsm, engine, PlainFolder(self.folder / "run" / "tasks"), values),
+            data=SecretAndConfigDelivery(fsm, engine, PlainFolder(self.folder / "run" / "tasks"), values),
             images=self.pulls,
             **node,
         )
@@ -209,12 +209,14 @@ class Node:
         watch = self.world.fsm.watch
         with trio.move_on_after(120):
             while not all(map(is_settled, self.state.tasks.values())):
-                await watch.wait_past(watch.index)
+                await watch.wait_past_index(watch.index)
             return
         raise AssertionError([task for task in self.state.tasks.values() if not is_settled(task)])
 
     def tasks(self, *namespaces):
-        return [task for task in self.state.tasks.values() if self.state.resolve_spec(task).namespace in namespaces]
+        return [
+            task for task in self.state.tasks.values() if self.state.resolve_task_spec(task).namespace in namespaces
+        ]
 
     async def replace_others(self):
         """Give the other namespaces new containers, which the node prepares after all that the blog has done."""
@@ -364,7 +366,7 @@ def deploy(name, image="postgres:16", **spec):
 
 @pytest.fixture(autouse=True)
 def _no_pause_between_questions(monkeypatch):
-    monkeypatch.setattr(catch_up, "CHECK_INTERVAL_S", 0.0)
+    monkeypatch.setattr(state_catch_up, "CHECK_INTERVAL_S", 0.0)
 
 
 @pytest.mark.slow
@@ -455,7 +457,7 @@ async def test_two_tenants_with_the_same_names_on_docker(docker_host, tmp_path):
         return (await engine.exec(task.status.engine_id, ["sh", "-c", script], timeout_s=60)).output.decode()
 
     async with Docker(docker_host) as docker:
-        engine, own = DockerEngine(docker), labels.own_labels(node.cluster_id, "node-1")
+        engine, own = DockerEngine(docker), labels.make_node_ownership_labels(node.cluster_id, "node-1")
         steps = _context(f"FROM {BUSYBOX_IMAGE}\nLABEL of={private}\n")
         built = await engine.builds.build(steps, BuildOptions(), private, _LIMITS, ignore)
         try:

@@ -169,8 +169,8 @@ class DataWorld(World):
             if len(state.list_app_tasks(app.name)) != app.spec.replicas:
                 wrong.append(f"{app.name} has {[task.id for task in state.list_app_tasks(app.name)]}")
         for task in state.tasks.values():
-            if not task.is_ended_attempt and (
+            if not task.is_finished_job_attempt and (
                 not task.serving or state.is_outdated(task) or task.status.state != TaskState.RUNNING
             ):
-                wrong.append(f"{task.id}: {task.status.state.word}, {task.placement_message}{task.message}")
+                wrong.append(f"{task.id}: {task.status.state.api_name}, {task.placement_message}{task.message}")
         return wrong

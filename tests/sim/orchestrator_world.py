@@ -12,18 +12,18 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import AddNode, AnyCommand, ReportTasks, StartNode, TaskReport
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.node import NodeStatus
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
-from consensus.model.wait import AwaitsWriter, format_wait_reason
+from consensus.model.task_wait_reasons import AwaitsWriter, format_wait_reason
 from consensus.outcomes import AnyOutcome
-from consensus.queries.volumes.writers import find_contested_volume
-from consensus.replica.proposer import LocalProposer
+from consensus.queries.volumes.single_writer_rule import find_contested_volume
+from consensus.replica.proposer import RaftlessTestProposer
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import OrchestratorDeps
 from hivemind.orchestrator.loop import Orchestrator
-from hivemind.orchestrator.members import MemberState, MemberView
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.membership_view import MemberState, MemberView
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from runtime.engine.base import CpuTime
 from runtime.peers.errors import PeerUnreachable
 from tests.consensus.making import facts, founded_machine
@@ -39,11 +39,11 @@ class Gossip:
         self._views: dict[str, MemberView] = {}
         self._changed = trio.Event()
 
-    def views(self) -> Mapping[str, MemberView]:
+    def get_member_views(self) -> Mapping[str, MemberView]:
         return dict(self._views)
 
-    def node_metrics(self) -> NodeMetrics:
-        return NodeMetrics()
+    def node_metrics(self) -> NodeLoadAndCoordinates:
+        return NodeLoadAndCoordinates()
 
     async def changed(self) -> None:
         await self._changed.wait()
@@ -63,7 +63,7 @@ class Leadership:
         self.changes: list[str] = []
         self._deposed = trio.Event()
 
-    async def leads(self) -> int:
+    async def wait_until_leader(self) -> int:
         await trio.lowlevel.checkpoint()
         return self.term
 
@@ -192,7 +192,7 @@ class Machinery:
         for task in share.values():
             if (
                 task.wanted
-                and not task.is_ended_attempt
+                and not task.is_finished_job_attempt
                 and task.id not in self.containers
                 and task.id not in self._busy
             ):
@@ -203,7 +203,7 @@ class Machinery:
                     # Before the start runs, because the next round may come first.
                     self._busy.add(task.id)
                     nursery.start_soon(self._start, task.id)
-            never_began = task.desired_state is DesiredState.STOPPED and not task.is_ended_attempt
+            never_began = task.desired_state is DesiredState.STOPPED and not task.is_finished_job_attempt
             if never_began and task.id not in self.containers and task.id not in self._busy:
                 self.containers[task.id] = replace(task.status, state=TaskState.STOPPED)
         for task_id in list(self.containers):
@@ -240,7 +240,7 @@ class Machinery:
         task = self.world.fsm.state.tasks.get(task_id)
         if task is not None and task.wanted and task.node_id == self.id:
             self.containers[task_id] = self.world.first_status(task)
-            self.writes[task_id] = frozenset(self.world.fsm.state.resolve_spec(task).written_volumes)
+            self.writes[task_id] = frozenset(self.world.fsm.state.resolve_task_spec(task).sharing_by_writable_volume)
             if task.run:
                 self.world.begun(task)
                 self.world.nursery.start_soon(self._end, task_id)
@@ -258,7 +258,7 @@ class Machinery:
         task = state.tasks.get(task_id)
         if task is None or not task.wanted or task.node_id != self.id:
             return ""
-        volumes = state.resolve_spec(task).written_volumes.keys()
+        volumes = state.resolve_task_spec(task).sharing_by_writable_volume.keys()
         for other_id, status in self.containers.items():
             other = state.tasks.get(other_id)
             here = other is not None and other.node_id == self.id
@@ -308,20 +308,22 @@ class World:
         self.duplicates: list[str] = []
         self.load = CpuLoad()
         self._changed = trio.Event()
-        self._proposer = LocalProposer(self.fsm, now_s=self.wall_s)
+        self._proposer = RaftlessTestProposer(self.fsm, now_s=self.wall_s)
         self.nodes = {f"n{i}": Machinery(self, i) for i in range(nodes)}
         self.fsm.add_outcome_listener(lambda *_: self._answered())
 
     def begun(self, task: Task) -> None:
         """Record the start of an attempt, and whether another attempt of the same slot of its run is still running."""
         others = (one for one in self.fsm.state.list_app_tasks(task.app) if one.run == task.run)
-        running = [one.id for one in others if one.slot == task.slot and not one.is_ended_attempt and one.id != task.id]
+        running = [
+            one.id for one in others if one.slot == task.slot and not one.is_finished_job_attempt and one.id != task.id
+        ]
         self.duplicates += [f"{task.id} began beside {other}" for other in running]
 
     def first_status(self, task: Task) -> TaskStatus:
         """The state of a task's container after its start: it runs, unless its image is a bad one."""
         engine_id = f"e-{task.id}"
-        bad = self.bad_images.get(self.fsm.state.resolve_spec(task).image)
+        bad = self.bad_images.get(self.fsm.state.resolve_task_spec(task).image)
         if bad is not None:
             return replace(bad, engine_id=engine_id)
         return TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY, engine_id=engine_id)
@@ -382,8 +384,10 @@ class World:
         """The differences between the actual and the wanted state."""
         state, wrong = self.fsm.state, []
         real = {(node.id, task_id) for node in self.nodes.values() for task_id in node.containers}
-        kept = {(task.node_id, task.id) for task in state.tasks.values() if task.is_ended_attempt}
-        wanted = {(task.node_id, task.id) for task in state.tasks.values() if task.wanted and not task.is_ended_attempt}
+        kept = {(task.node_id, task.id) for task in state.tasks.values() if task.is_finished_job_attempt}
+        wanted = {
+            (task.node_id, task.id) for task in state.tasks.values() if task.wanted and not task.is_finished_job_attempt
+        }
         wrong += [f"{task_id} runs on {node_id}, unwanted" for node_id, task_id in sorted(real - wanted - kept)]
         wrong += [f"{task_id} does not run on {node_id}" for node_id, task_id in sorted(wanted - real, key=str)]
         for app in state.apps.values():
@@ -420,7 +424,11 @@ class World:
         """The nodes on which tasks request more resources than overcommitment allows."""
         state, wrong = self.fsm.state, []
         for node in state.nodes.values():
-            specs = [state.resolve_spec(task) for task in state.list_node_tasks(node.id) if not task.is_ended_attempt]
+            specs = [
+                state.resolve_task_spec(task)
+                for task in state.list_node_tasks(node.id)
+                if not task.is_finished_job_attempt
+            ]
             cpu = sum(spec.resources.cpu for spec in specs)
             memory = sum(spec.resources.memory_bytes for spec in specs)
             if cpu > node.facts.cpu_cores * 1.5 + 1e-6 or memory > node.facts.memory_bytes * 1.2:

@@ -20,17 +20,17 @@ import trio.testing
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import ANONYMOUS_VOLUMES, LEVEL
+from consensus.log.feature_levels import ANONYMOUS_VOLUMES, LEVEL
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.mounts import ScratchMount, VolumeMount
 from consensus.model.node import NodeStatus, Taint
 from consensus.model.side_container import SideContainer
-from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy, Variant
+from consensus.model.update_strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy, Variant
 from consensus.outcomes import Recorded, Refusal
 from consensus.queries.nodes.drain import measure_drain_progress
 from hivemind.orchestrator.nodes.rescheduling import GRACE_S
-from runtime.volumes.copying import engine_copy
+from runtime.volumes.copying import engine_volume_copy
 from tests.sim.data_world import DATA, DataWorld
 from tests.support.jumping_clock import clock_without_threads
 
@@ -311,7 +311,7 @@ async def test_a_copy_that_fails_starts_nothing_and_deletes_nothing(
         await _upgrade(world)
         await trio.sleep(1)
         with monkeypatch.context() as patch:
-            patch.setattr(engine_copy, "copy_contents", full_disk)
+            patch.setattr(engine_volume_copy, "copy_contents", full_disk)
             await restart(world)
             await trio.sleep(120)
             (task,) = world.fsm.state.tasks.values()

@@ -16,12 +16,12 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.model.app_spec import AppSpec
 from consensus.model.autoscale import Autoscale
+from consensus.model.container_resources import Resources
 from consensus.model.deployment import Change, Deployment, DeploymentStatus
+from consensus.model.deployment_hook import Hook, Hooks
 from consensus.model.event import EventType
-from consensus.model.hook import Hook, Hooks
-from consensus.model.resources import Resources
-from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy, Variant
 from consensus.model.task import Health, TaskState, TaskStatus
+from consensus.model.update_strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy, Variant
 from tests.consensus.making import spec
 from tests.sim.orchestrator_world import World
 from tests.sim.trouble import KINDS, Trouble
@@ -118,7 +118,7 @@ class Watch:
         self.seen: dict[str, Deployment] = {}
         self.wrong: list[str] = []
         self.event_counts: Counter[tuple[str, str]] = Counter()
-        self._position = world.fsm.events.before_oldest
+        self._position = world.fsm.events.position_before_oldest
         world.fsm.add_outcome_listener(lambda *_: self.check())
 
     def check(self) -> None:
@@ -250,6 +250,8 @@ async def test_all_rollouts_end_without_missing_or_duplicate_replicas(
         state = world.fsm.state
         assert not watch.wrong, watch.wrong[:3]
         assert not watch.missing_events(), watch.missing_events()[:3]
-        images = {app: {state.resolve_spec(task).image for task in state.list_app_tasks(app)} for app in state.apps}
+        images = {
+            app: {state.resolve_task_spec(task).image for task in state.list_app_tasks(app)} for app in state.apps
+        }
         assert set().union(*images.values()) <= {"good"}, images
         nursery.cancel_scope.cancel()

@@ -14,7 +14,7 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
-from api.interfaces.cloud_instance import CloudAway, CloudRefusal, Instance, InstanceType, OfferedTypes
+from api.interfaces.cloud_types import CloudAway, CloudRefusal, Instance, InstanceType, OfferedTypes
 from consensus import commands as c
 from consensus.model.cloud_machine import CloudMachine
 from consensus.model.cloud_provider import CloudProvider
@@ -22,7 +22,7 @@ from consensus.model.node_pool import NodePool
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import CommittedCommand
 from hivemind.cloud.driver import InstanceRequest
-from hivemind.cloud.machines import CloudMachines
+from hivemind.cloud.machine_controller import CloudMachineController
 from hivemind.cloud.pools.controller import NodePoolController
 from tests.consensus.making import spec
 from tests.sim.orchestrator_world import Machinery, World
@@ -137,7 +137,7 @@ async def begin(world: World, pool: NodePool) -> Cloud:
     async def token(operation: str) -> str:
         return f"hm1.ca.{operation}"
 
-    machines = CloudMachines(
+    machines = CloudMachineController(
         world.fsm,
         Proposer(),
         world.raft,

@@ -25,11 +25,11 @@ from consensus.commands import (
     SetSetting,
     SuspendJob,
 )
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
+from consensus.model.container_resources import Resources
 from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.job import JobSpec
 from consensus.model.node import NodeStatus
-from consensus.model.resources import Resources
 from tests.consensus.making import spec
 from tests.sim.orchestrator_world import World
 from tests.sim.trouble import Trouble

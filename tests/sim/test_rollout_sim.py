@@ -20,18 +20,10 @@ from consensus.commands import (
     ScaleApp,
     SetMaintenance,
 )
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.deployment import Change, Deployment, DeploymentStatus
-from consensus.model.strategy import (
-    ABTesting,
-    BlueGreen,
-    Canary,
-    RollingUpdate,
-    Simple,
-    Strategy,
-    Variant,
-)
 from consensus.model.task import Health, TaskState, TaskStatus
+from consensus.model.update_strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Strategy, Variant
 from consensus.outcomes import Recorded, Refusal
 from tests.consensus.making import spec
 from tests.sim.orchestrator_world import World
@@ -71,7 +63,7 @@ def _of(world: World, deployment_id: str) -> Deployment:
 
 def _images(world: World, app: str = "web") -> set[str]:
     state = world.fsm.state
-    return {state.resolve_spec(task).image for task in state.list_app_tasks(app)}
+    return {state.resolve_task_spec(task).image for task in state.list_app_tasks(app)}
 
 
 async def _ended(world: World, deployment_id: str, timeout_s: float = 1500.0) -> Deployment:
@@ -150,7 +142,7 @@ def _watch(world: World) -> list[tuple[int, frozenset[str]]]:
         state = world.fsm.state
         if "web" in apps:
             taking = [task for task in state.list_app_tasks("web") if state.takes_traffic(task)]
-            seen.append((len(taking), frozenset(state.resolve_spec(task).image for task in taking)))
+            seen.append((len(taking), frozenset(state.resolve_task_spec(task).image for task in taking)))
 
     world.fsm.add_app_change_listener(note)
     return seen
@@ -281,7 +273,7 @@ async def test_a_manual_canary_advances_one_step_per_promotion(autojump_clock: t
             await trio.sleep(100)
             deployment, state = _of(world, deployment_id), world.fsm.state
             assert deployment.step == step
-            new = [task for task in state.list_app_tasks("web") if state.resolve_spec(task).image == "new"]
+            new = [task for task in state.list_app_tasks("web") if state.resolve_task_spec(task).image == "new"]
             assert len(new) == expected
             if step < 3:
                 await world.propose(PromoteDeployment(deployment_id))
@@ -296,7 +288,7 @@ async def test_the_healthy_variant_wins(autojump_clock: trio.testing.MockClock) 
         deployment_id = await _deploy(world, ABTesting(variants=VARIANTS, duration="60s"))
         await trio.sleep(30)
         state = world.fsm.state
-        images = [state.resolve_spec(task).image for task in state.list_app_tasks("web")]
+        images = [state.resolve_task_spec(task).image for task in state.list_app_tasks("web")]
         assert {image: images.count(image) for image in images} == {"busybox": 3, "new": 3, "new-b": 4}
         await _ended(world, deployment_id)
         await world.settle()

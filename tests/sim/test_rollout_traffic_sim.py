@@ -13,7 +13,7 @@ import trio
 from consensus.commands import CreateDeployment, DeployApp, PromoteDeployment, RollbackDeployment
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.deployment import Change, DeploymentStatus
-from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Variant
+from consensus.model.update_strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Variant
 from runtime.network.weights import compute_weights
 from tests.sim.orchestrator_world import World
 
@@ -43,7 +43,7 @@ def measure_shares(state):
     tasks = [task for task in state.list_app_tasks("web") if state.takes_traffic(task)]
     weights, shares = compute_weights(state, state.services["web"], tasks, 0), Counter()
     for task, weight in zip(tasks, weights, strict=True):
-        shares[state.resolve_spec(task).image] += Fraction(weight, sum(weights))
+        shares[state.resolve_task_spec(task).image] += Fraction(weight, sum(weights))
     return shares
 
 

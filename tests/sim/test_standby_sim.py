@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.deployment import Change, DeploymentStatus
-from consensus.model.hook import Hook, Hooks
-from consensus.model.strategy import BlueGreen, RollingUpdate, Strategy
+from consensus.model.deployment_hook import Hook, Hooks
+from consensus.model.update_strategy import BlueGreen, RollingUpdate, Strategy
 from tests.consensus.making import spec
 from tests.sim.orchestrator_world import World
 
@@ -57,7 +57,7 @@ def _command(world: World, rng: random.Random) -> c.AnyCommand:
 
 async def _let_end(world: World) -> None:
     """Decide for the deployments that wait for a user, until none goes on."""
-    while (deployment := world.fsm.state.find_deployment(world.fsm.state.apps["web"])) is not None:
+    while (deployment := world.fsm.state.find_active_deployment(world.fsm.state.apps["web"])) is not None:
         if deployment.status is DeploymentStatus.PAUSED:
             await world.propose(c.RollbackDeployment(deployment.id))
         elif deployment.strategy.manual:

@@ -20,10 +20,10 @@ import pytest
 
 from consensus import commands as c
 from consensus.model.backup import Retention
-from consensus.model.namespace import short
-from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
-from runtime.volumes import cleaner
-from runtime.volumes.backups.names import backup_name, select_expired, select_volume_backups
+from consensus.model.namespace import strip_namespace
+from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed
+from runtime.volumes import copy_reconciler
+from runtime.volumes.backups.naming_and_retention import make_backup_name, select_expired_backups, select_volume_backups
 from runtime.volumes.results import VolumeError, VolumeNotHere
 from tests.runtime.volumes.hosts import Host, World, copies_on
 
@@ -119,10 +119,10 @@ class History:
             return False
         self.number += 1
         line, eras = host.data.line(name), {*store.values(), self.era[name]}
-        store[backup_name(name, began_s=self.number, number=1, compression="zstd", sealed=False, line=line)] = self.era[
-            name
-        ]
-        for old in select_expired(select_volume_backups(name, store), Retention(count=1), self.number):
+        store[make_backup_name(name, began_s=self.number, number=1, compression="zstd", sealed=False, line=line)] = (
+            self.era[name]
+        )
+        for old in select_expired_backups(select_volume_backups(name, store), Retention(count=1), self.number):
             del store[old.text]
         assert set(store.values()) == eras
         return True
@@ -176,7 +176,7 @@ class History:
     async def restore_kept(self, _: str) -> bool:
         copies = [copy for _, copy in sorted(self.world.state.kept_copies.items())]
         copy = self.rng.choice(copies) if copies else None
-        if copy is None or not self.world.accepts(c.RestoreKeptCopy(copy.id, short(copy.volume))):
+        if copy is None or not self.world.accepts(c.RestoreKeptCopy(copy.id, strip_namespace(copy.volume))):
             return False
         self.begin_era(copy.volume, self.on_disks().get(copy.engine_name, frozenset({"gone"})))
         return True
@@ -222,7 +222,9 @@ class History:
         return True
 
     async def remove_lost(self, _: str) -> bool:
-        lost = [node_id for node_id in sorted(self.world.state.nodes) if is_lost_or_removed(self.world.state, node_id)]
+        lost = [
+            node_id for node_id in sorted(self.world.state.nodes) if is_node_lost_or_removed(self.world.state, node_id)
+        ]
         for node_id in lost:
             self.world.feed.accepted(c.RemoveNode(node_id, force=True))
         return bool(lost)
@@ -262,7 +264,7 @@ class History:
                 await host.clean()
         state = self.world.state
         assert not state.discarded_copies or all(
-            is_lost_or_removed(state, each.node_id) for each in state.discarded_copies.values()
+            is_node_lost_or_removed(state, each.node_id) for each in state.discarded_copies.values()
         )
         live = {copy.engine_name for copy in state.live_copies.values() if copy.node_id in self.on}
         kept = {copy.engine_name: copy for copy in state.kept_copies.values() if copy.found and copy.node_id in self.on}
@@ -296,7 +298,7 @@ ACTIONS = {
 async def run_histories(seeds: range, folder: Path, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     monkeypatch.setattr(os, "sync", lambda: None)
     monkeypatch.setattr(os, "fsync", lambda _: None)
-    monkeypatch.setattr(cleaner, "SETTLE_S", 0.0)
+    monkeypatch.setattr(copy_reconciler, "SETTLE_S", 0.0)
     done: Counter[str] = Counter()
     for seed in seeds:
         history = History(seed, folder / str(seed))

@@ -1,7 +1,7 @@
 """Databases on a cluster whose nodes are lost, drained and cut off, while users change the databases.
 
-Two databases must never write to one volume, and all must run again in the end (consensus/queries/volumes/writers.py).
-A failure prints its seed.
+Two databases must never write to one volume, and all must run again in the end
+(consensus/queries/volumes/single_writer_rule.py). A failure prints its seed.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from consensus import commands as c
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change
 from consensus.model.mounts import VolumeMount
-from consensus.model.strategy import BlueGreen, Canary, RollingUpdate, Simple, Strategy
 from consensus.model.task import TaskState
+from consensus.model.update_strategy import BlueGreen, Canary, RollingUpdate, Simple, Strategy
 from consensus.model.volume import Volume
 from tests.consensus.making import spec
 from tests.sim.orchestrator_world import World

@@ -26,8 +26,8 @@ import runtime
 from consensus.outcomes import AnyOutcome
 from consensus.raft.messages import FIELDS
 from membership.driver import EXCHANGE_KINDS
-from runtime.peers.nodes import Service, StreamingService
-from runtime.peers.responses import ErrorFamily
+from runtime.peers.responses import ErrorCodeMapping
+from runtime.peers.rpc import Service, StreamingService
 
 FILE = "peer-messages.json.xz"
 _ROOT = Path(runtime.__file__).parents[1]
@@ -85,7 +85,7 @@ def describe_module(source: str, names: dict[str, Any]) -> Iterator[tuple[str, s
             yield "services", value.name
         elif isinstance(value, str) and name.endswith("SERVICE"):
             yield "services", value
-        elif isinstance(value, ErrorFamily):
+        elif isinstance(value, ErrorCodeMapping):
             yield from ((f"errors {value.base.__name__}", code) for code in value.by_code)
         if isinstance(value, Service):
             for part, kind in {"request": value.request, f"response({value.envelope})": value.response}.items():

@@ -18,8 +18,8 @@ import click
 import api
 from api.catalog import all_routes
 from api.graphql.schema import schema as build_graphql_schema
-from api.openapi.document import build
-from consensus.model.setting import kinds
+from api.openapi.document import build_openapi_document
+from consensus.model.setting import get_setting_definitions
 from hivemind.cli.main import cli
 from hivemind.settings import SETTINGS
 
@@ -27,7 +27,7 @@ FILE = "public-names.txt.xz"
 
 
 def list_rest_names() -> Iterator[str]:
-    document = build(all_routes(), version="0")
+    document = build_openapi_document(all_routes(), version="0")
     components = document["components"]["schemas"]
 
     def list_fields(schema: dict[str, Any], path: str, parents: tuple[str, ...] = ()) -> Iterator[str]:
@@ -55,7 +55,7 @@ def list_rest_names() -> Iterator[str]:
 
 def list_openapi_names() -> Iterator[str]:
     """Yield the names that client generators turn into modules, functions and classes."""
-    document = build(all_routes(), version="0")
+    document = build_openapi_document(all_routes(), version="0")
     for path, operations in document["paths"].items():
         for method, operation in operations.items():
             route = f"{method.upper()} {re.sub(r'{.*?}', '{}', path)}"
@@ -91,7 +91,7 @@ def list_cli_names(command: click.Command = cli, words: str = "hivemind") -> Ite
 
 
 def list_setting_names() -> Iterator[str]:
-    yield from (f"cluster {key}" for key in kinds())
+    yield from (f"cluster {key}" for key in get_setting_definitions())
     yield from (f"daemon {name}" for setting in SETTINGS for name in (setting.name, setting.env_name))
 
 

@@ -15,7 +15,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from hivemind.cli.main import cli
-from runtime.volumes.archives.sealing import StreamEncryptor
+from runtime.volumes.archives.encryption import StreamEncryptor
 from runtime.volumes.backups.dump_format import DumpPacker
 from tests.hivemind.manual.outside import serve_s3
 from tests.stored import FULLY_RECORDED
@@ -217,7 +217,7 @@ def test_passphrases(stored: Path) -> None:
     Path("passphrase").write_text("set by the API \n")
     assert "the passphrase is wrong" in refuse(target, "--to", "out")
     sealer = StreamEncryptor(b"set by the API ")
-    Path("backup").write_bytes(sealer.seal(DumpPacker("zstd").pack(b"rows", is_last=True)) + sealer.finish())
+    Path("backup").write_bytes(sealer.encrypt(DumpPacker("zstd").pack(b"rows", is_last=True)) + sealer.finish())
     assert export("backup", "--to", "-") == b"rows"
     assert "is not encrypted" in try_export(stored / "dump-zstd-plain", "--to", "-").stderr
 

@@ -56,19 +56,19 @@ def test_the_peer_messages_of_a_release_are_kept(release, messages):
 
 @each_release
 def test_the_fingerprint_texts_of_a_release_are_kept(release, sources):
-    """New wording needs a feature level: see consensus/apply/wording.py."""
+    """New wording needs a feature level: see consensus/apply/message_wording.py."""
     assert list_changed_texts(release, sources) == []
 
 
 @pytest.mark.parametrize(
     ("module", "old", "new", "is_breaking"),
     [
-        ("queries.nodes.leaving", "no other could run", "no other node could run", True),
+        ("queries.nodes.leave_checks", "no other could run", "no other node could run", True),
         ("outcomes", "!r}", "}", True),
         ("replica.state_machine", "was answered before", "is a duplicate", True),
-        ("model.address", "expected ", "wanted ", True),
+        ("model.floating_address", "expected ", "wanted ", True),
         ("model.volume_group", "expected ", "wanted ", True),
-        ("queries.security.owners", "_explain_missing_permission", "_describe_missing_permission", False),
+        ("queries.security.owner_authorization", "_explain_missing_permission", "_describe_missing_permission", False),
         ("outcomes", "\nclass Done(", "\nADDED = 'a new text'\nclass Done(", False),
     ],
 )

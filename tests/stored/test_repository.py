@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from hivemind.cli.main import cli
-from runtime.volumes.archives import sealing
+from runtime.volumes.archives import encryption
 from tests.stored import WITH_REPOSITORY
 from tests.stored.stack_history import SECRET, VERSIONS, unpack_repository
 from tests.support.simulated.cluster import SimulatedCluster
@@ -42,10 +42,10 @@ def test_the_recovery_points_are_intact_and_exported_with_their_data(repository,
 
 
 def test_a_new_cluster_restores_the_code_and_data_of_a_stack(repository, tmp_path):
-    memory_bytes = sealing.MEMORY_BYTES
+    memory_bytes = encryption.MEMORY_BYTES
     with SimulatedCluster(data_dir=tmp_path / "cluster", nodes=1) as cluster, pytest.MonkeyPatch.context() as patch:
         # The simulation lowers the cost of the key derivation, which is part of the format.
-        patch.setattr(sealing, "MEMORY_BYTES", memory_bytes)
+        patch.setattr(encryption, "MEMORY_BYTES", memory_bytes)
         done = cluster.cli(1, "backup", "restore", "diary", "--from", *repository)
         assert done.returncode == 0, done.stdout + done.stderr
         (writer,) = cluster.list_running()

@@ -9,8 +9,8 @@ from functools import partial
 
 import pytest
 
-from consensus.log.features import LEVEL
-from runtime.volumes.archives import sealing
+from consensus.log.feature_levels import LEVEL
+from runtime.volumes.archives import encryption
 from tests import stored
 from tests.integration.test_stored_state import changed
 from tests.stored import exports
@@ -51,13 +51,13 @@ def cluster(release, tmp_path, monkeypatch):
     stopped_s = max(path.stat().st_mtime for path in (data_dir / "raft").rglob("*"))
     # Pruning pauses for a day after a restore.
     monkeypatch.setattr(simulation, "START_S", stopped_s + 25 * 3600)
-    memory_bytes = sealing.MEMORY_BYTES
+    memory_bytes = encryption.MEMORY_BYTES
     cluster = UpgradedCluster(data_dir=data_dir.parent, nodes=1, seed=1)
     cluster.admin_password = stored.PASSWORD
     try:
         cluster.open()
         # The simulation lowers the cost of the key derivation, which is part of the format. It also undoes this.
-        sealing.MEMORY_BYTES = memory_bytes
+        encryption.MEMORY_BYTES = memory_bytes
         cluster.node(1).start()
         cluster.wait_ready([1])
         wait_until(lambda: cluster.ask("GET", "/cluster")["feature_level"] == LEVEL, 60, "the new feature level")

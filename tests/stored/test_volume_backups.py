@@ -12,10 +12,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from runtime.databases.archive import WalArchive
-from runtime.databases.catalog import BaseFacts
+from runtime.databases.wal_archive import WalArchive
+from runtime.databases.wal_catalog import BaseFacts
 from runtime.volumes.backups.dump_format import unpack_dump
-from tests.runtime.volumes.backups.test_dumps import Node
+from tests.runtime.volumes.backups.test_dump_execution import Node
 from tests.stored import FULLY_RECORDED
 from tests.stored.volume_backups import COMPRESSIONS, FILE, PASSPHRASES, describe_files, make_node
 from tests.support.archives import unpack
@@ -76,8 +76,10 @@ async def test_wal_is_read_from_its_base_backup_across_a_failover(node: Node) ->
     assert await archive.can_read(history)
     chain = catalog.find_chain(history, last_s)
     assert chain is not None
-    assert (chain.backup, list(chain.seconds)) == (expected["backup"], expected["seconds"])
+    assert (chain.backup, list(chain.restorable_range_s)) == (expected["backup"], expected["seconds"])
     assert msgspec.json.decode(await archive.read(chain.base), type=BaseFacts) == BaseFacts(**expected["facts"])
-    assert [[each.number, each.parent, each.begin] for each in catalog.list_forks(history, 2)] == expected["forks"]
-    wal = b"".join([await archive.read(chunk) for chunk in chain.cut(last_s)])
+    assert [[each.number, each.parent, each.begin] for each in catalog.list_timeline_ancestry(history, 2)] == expected[
+        "forks"
+    ]
+    wal = b"".join([await archive.read(chunk) for chunk in chain.list_chunks_until(last_s)])
     assert hashlib.sha256(wal).hexdigest() == expected["wal"]

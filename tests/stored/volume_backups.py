@@ -23,11 +23,11 @@ import trio
 from consensus.commands import CreateVolume
 from consensus.model.backup import Retention
 from consensus.model.volume import Volume
-from runtime.databases.archive import WalArchive
-from runtime.databases.catalog import Base, BaseFacts, Chunk, Fork
-from runtime.databases.positions import Timeline
+from runtime.databases.wal_archive import WalArchive
+from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Chunk, TimelineFork
+from runtime.databases.wal_positions import Timeline
 from runtime.engine.base import ContainerSpec
-from tests.runtime.volumes.backups.test_dumps import Node
+from tests.runtime.volumes.backups.test_dump_execution import Node
 from tests.runtime.volumes.hosts import World
 
 FILE = "volume-backups.tar.xz"
@@ -116,10 +116,10 @@ async def _record_wal(node: Node, **options: Any) -> dict[str, Any]:
     facts = BaseFacts(major=18, image="postgres:18", directory="18/docker", preloaded="", segment_bytes=SEGMENT_BYTES)
     start, fork, at_ms = SEGMENT_BYTES, 2 * SEGMENT_BYTES, 1_800_000_001_000
     before, after = bytes(range(256)) * (SEGMENT_BYTES // 256), b"after the failover"
-    await archive.write(Base(history, 1, start, start + 100, at_ms, 1), msgspec.json.encode(facts))
+    await archive.write(BaseBackupEntry(history, 1, start, start + 100, at_ms, 1), msgspec.json.encode(facts))
     await archive.write(Chunk(history, 1, start, fork, at_ms + 10_000), before)
     await archive.write(Chunk(history, 2, fork, fork + len(after), at_ms + 20_000), after)
-    await archive.write(Fork(history, Timeline(2, 1, fork + 5), fork), b"")
+    await archive.write(TimelineFork(history, Timeline(2, 1, fork + 5), fork), b"")
     return {
         "backup": backup,
         "facts": msgspec.to_builtins(facts),

@@ -8,7 +8,7 @@ from typing import Any
 import httpx2
 import psutil
 
-from consensus.model.findings import ABOUT_PORTS
+from consensus.model.container_findings import ABOUT_PORTS
 from hivemind.progress.diagnosis import has_finding
 from tests.support.cluster import Cluster
 from tests.support.waiting import wait_until

@@ -120,7 +120,7 @@ def _children(value: Any, holder: str) -> Iterator[tuple[str, object]]:
         yield from ((holder, each) for pair in value.items() for each in pair)
         return
     if kind is dict and value.keys() <= _STATE_FIELDS and any(type(each) is Map for each in value.values()):
-        # The tables of `State.select` have the same limits as in the State.
+        # The tables of `State.select_fields` have the same limits as in the State.
         yield from ((f"State.{name}", child) for name, child in value.items())
         return
     variables = _variables(value, kind)

@@ -25,12 +25,12 @@ import api.auth.authenticator
 import api.events.frames
 import consensus.apply.draft
 import hivemind.node.assembly
-import hivemind.node.host.engine
+import hivemind.node.host.engine_selection
 from consensus.raft import RaftConfig
 from consensus.raft.journal_segments import SEGMENT_BYTES
-from consensus.replica.events import EventLog
+from consensus.replica.event_history import EventLog
 from hivemind.cli.main import main
-from hivemind.node import heap
+from hivemind.node import memory_tuning
 from tests.runtime.fake_engine import FakeEngine
 from tests.support import census
 from tests.support.cluster import Node
@@ -126,11 +126,11 @@ def _write_census(folder: Path) -> None:
 
 if __name__ == "__main__":
     if os.environ.get("ENGINE") == "memory":
-        hivemind.node.host.engine.select_engine = _select_engine  # type: ignore[attr-defined]
+        hivemind.node.host.engine_selection.select_engine = _select_engine  # type: ignore[attr-defined]
     if os.environ.get("GARBAGE") == "kept":
-        heap.tune_garbage_collector = gc.disable
+        memory_tuning.tune_garbage_collector = gc.disable
     else:
-        heap.tune_garbage_collector = partial(_tune_as_after_weeks, heap.tune_garbage_collector)
+        memory_tuning.tune_garbage_collector = partial(_tune_as_after_weeks, memory_tuning.tune_garbage_collector)
     if os.environ.get("BUFFERS") == "small":
         _shrink_buffers()
     signal.signal(signal.SIGUSR1, _count_in_a_copy)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from hivemind.cli.connection.link import Link
+from hivemind.cli.connection.connection_target import ConnectionTarget
 from hivemind.cli.connection.session import Session
 from hivemind.client import Client
 
@@ -16,5 +16,9 @@ def connect_cli(monkeypatch: pytest.MonkeyPatch, client: Callable[..., Client]) 
     monkeypatch.setattr(Session, "make_client", client)
     monkeypatch.setattr("hivemind.client.plain.is_plain", lambda servers, ca: False)
     # No server is asked for its CA.
-    monkeypatch.setattr("hivemind.cli.connection.session.find_link", lambda servers, token: Link(servers))
-    monkeypatch.setattr("hivemind.cli.commands.access.login.make_login_link", lambda servers, expected: Link(servers))
+    monkeypatch.setattr(
+        "hivemind.cli.connection.session.choose_target", lambda servers, token: ConnectionTarget(servers)
+    )
+    monkeypatch.setattr(
+        "hivemind.cli.commands.access.login.choose_login_target", lambda servers, expected: ConnectionTarget(servers)
+    )

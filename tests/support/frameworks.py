@@ -17,7 +17,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from api.formats.detection import node_install, python_install
+from api.formats.detection import nodejs_install, python_install
 from tests.applications.images import assemble
 from tests.lab.engines import unpack_package
 from tests.support.program_images import libraries
@@ -95,7 +95,7 @@ def make_node_project(work: Path, framework: str, manager: str) -> Project:
     settings["npm_config_omit_lockfile_registry_resolved"] = "false"
     program, major = _NODE_TOOLS.get(manager, ("npm", ""))
     if major:
-        tool = node_install.pin_tool(program, major)
+        tool = nodejs_install.pin_package_manager(program, major)
         _run(work, "npm", "install", "--global", "--prefix", work / "tools", tool, env=locate(cache))
     # With CI set, Yarn 2+ would refuse to write the lock file.
     first = {"YARN_NODE_LINKER": "node-modules", "YARN_ENABLE_IMMUTABLE_INSTALLS": "false"}
@@ -124,7 +124,7 @@ def make_python_project(work: Path, framework: str, manager: str) -> Project:
     folder.mkdir()
     wanted = {"django": ["django~=5.2.0", "gunicorn"], "fastapi": ["fastapi", "uvicorn"]}[framework]
     download = ("download", "--quiet", "--only-binary=:all:", "--python-version=3.11", "-d", cache / "wheels")
-    tools = [] if manager == "pip" else [python_install.pin_tool(manager, "3.11")]
+    tools = [] if manager == "pip" else [python_install.pin_package_manager(manager, "3.11")]
     for requirements in filter(None, (wanted, tools)):
         _run(work, sys.executable, "-m", "pip", *download, *requirements)
     _run(work, sys.executable, "-m", "venv", "tools")

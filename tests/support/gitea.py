@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from hivemind.api_server.certificate import get_certificate_time
 from hivemind.certificates.cluster_signed import issue_server_certificate
-from hivemind.peer.ca import ClusterCA, dump_key
+from hivemind.peer.ca import ClusterCA, encode_private_key_pem
 from tests.support.addresses import free_addresses
 from tests.support.waiting import wait_until
 
@@ -220,9 +220,9 @@ def run_gitea(address: str = "") -> Iterator[Gitea]:
 
 def _write_keys(folder: Path, address: str) -> str:
     """Write the certificates and the SSH host key. Returns the public host key."""
-    ca, key = ClusterCA.make("gitea", now_s=time.time()), ec.generate_private_key(ec.SECP256R1())
+    ca, key = ClusterCA.generate("gitea", now_s=time.time()), ec.generate_private_key(ec.SECP256R1())
     (folder / "ca.pem").write_text(ca.certificate_pem)
-    (folder / "key.pem").write_text(dump_key(key))
+    (folder / "key.pem").write_text(encode_private_key_pem(key))
     (folder / "certificate.pem").write_bytes(
         issue_server_certificate(ca, key.public_key(), [address], get_certificate_time()).public_bytes(Encoding.PEM)
     )

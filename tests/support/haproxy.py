@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from runtime.proxy.haproxy import ProxyMissing, find_program
+from runtime.proxy.haproxy import ProxyMissing, find_haproxy_binary
 
 
 def why_no_haproxy() -> str | None:
@@ -12,7 +12,7 @@ def why_no_haproxy() -> str | None:
     if os.geteuid() != 0:
         return "the ports 80 and 443 need root"
     try:
-        find_program()
+        find_haproxy_binary()
     except ProxyMissing:
         return "no haproxy (scripts/test --full installs it where it can)"
     return None

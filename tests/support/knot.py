@@ -14,7 +14,7 @@ import dns.message
 import dns.query
 import dns.rdatatype
 
-from hivemind.certificates.lego.program import find_lego
+from hivemind.certificates.lego.executable import find_lego
 from tests.support.addresses import free_addresses
 from tests.support.waiting import wait_until
 

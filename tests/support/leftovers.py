@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from runtime.data_mounts.memory_folder import MemoryFolder
-from runtime.engine.process.cpu_groups import CpuGroups
+from runtime.engine.process.cpu_cgroups import CpuLimitCgroups
 from runtime.labels import NODE
 from tests.support.engine_api import EngineApi
 from tests.support.pools import remove_pools
@@ -22,9 +22,9 @@ def end_leftovers(folder: Path, docker_host: str = "", nodes: Iterable[str] = ()
     """End the processes of the data directories in `folder`, and remove their control groups, and the containers and
     volumes of `nodes`. Storage pools are unmounted and deleted."""
     end_processes_of(folder)
-    groups = CpuGroups()
+    groups = CpuLimitCgroups()
     for task in folder.glob("*/engine/tasks/*"):
-        groups.forget(task.name)
+        groups.remove_group(task.name)
     nodes = list(nodes)
     if docker_host:
         engine = EngineApi(docker_host)

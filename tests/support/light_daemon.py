@@ -13,7 +13,7 @@ from collections.abc import Set
 from pathlib import Path
 from typing import Any
 
-import hivemind.node.host.engine
+import hivemind.node.host.engine_selection
 from hivemind.cli.main import main
 from hivemind.node.daemon import Daemon
 from tests.runtime.fake_engine import FakeEngine
@@ -41,7 +41,7 @@ def _watched(self: Daemon, *arguments: Any, **options: Any) -> None:
 
 
 if __name__ == "__main__":
-    hivemind.node.host.engine.select_engine = _select_engine  # type: ignore[attr-defined]
+    hivemind.node.host.engine_selection.select_engine = _select_engine  # type: ignore[attr-defined]
     if "PLACED_FILE" in os.environ:
         Daemon.__init__ = _watched  # type: ignore[method-assign]
     if profile := os.environ.get("PROFILE_FILE"):

@@ -6,10 +6,10 @@ It supports one more feature level, which `RotateTokenKey` requires.
 from __future__ import annotations
 
 from consensus.commands import RotateTokenKey
-from consensus.log import features
+from consensus.log import feature_levels
 from hivemind.cli.main import main
 
 if __name__ == "__main__":
-    features.LEVEL += 1
-    features.COMMANDS_SINCE = {RotateTokenKey: features.LEVEL}
+    feature_levels.LEVEL += 1
+    feature_levels.COMMANDS_SINCE = {RotateTokenKey: feature_levels.LEVEL}
     main()

@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import TracebackType
 from typing import Any, Self
 
-from consensus.encoding.signature import sign_github_webhook
+from consensus.encoding.webhook_signature import sign_github_webhook
 
 COMMIT = "1" * 40
 REPOSITORY = "https://git.example.com/team/group/web.git"

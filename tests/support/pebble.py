@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from hivemind.api_server.certificate import get_certificate_time
 from hivemind.certificates.cluster_signed import issue_server_certificate
-from hivemind.peer.ca import ClusterCA, dump_key
+from hivemind.peer.ca import ClusterCA, encode_private_key_pem
 from tests.support.addresses import free_addresses
 from tests.support.waiting import wait_until
 
@@ -84,9 +84,9 @@ def pebble(
     """
     folder.mkdir()
     (address,) = free_addresses(1, (_PORT, _MANAGEMENT, _DNS, _NAMES))
-    ca, key = ClusterCA.make("pebble", now_s=time.time()), ec.generate_private_key(ec.SECP256R1())
+    ca, key = ClusterCA.generate("pebble", now_s=time.time()), ec.generate_private_key(ec.SECP256R1())
     certificate = issue_server_certificate(ca, key.public_key(), [address], get_certificate_time())
-    (folder / "key.pem").write_text(dump_key(key))
+    (folder / "key.pem").write_text(encode_private_key_pem(key))
     (folder / "certificate.pem").write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
     config = {
         "listenAddress": f"{address}:{_PORT}",

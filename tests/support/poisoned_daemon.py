@@ -10,7 +10,7 @@ from typing import Any
 from consensus import apply
 from consensus.apply.draft import Draft
 from consensus.commands import DeployApp
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.outcomes import AnyOutcome
 
 POISON = "poison"
@@ -18,6 +18,6 @@ _deploy = apply._APPLY[DeployApp]
 
 
 def deploy_or_raise(draft: Draft, command: Any) -> AnyOutcome:
-    if short(command.spec.name).startswith(POISON):
+    if strip_namespace(command.spec.name).startswith(POISON):
         raise KeyError(str(command.spec.env))
     return _deploy(draft, command)

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from runtime.volumes.pool import btrfs, image, loop
+from runtime.volumes.pool import btrfs, image_file, loop_device
 from runtime.volumes.pool.growth import GrowthPolicy
 from runtime.volumes.pool.pool import StoragePool
 from tests.support.reaper import reap_after_exit
@@ -23,9 +23,9 @@ SMALL = GrowthPolicy(headroom_bytes=64 * MIB, reserve_bytes=64 * MIB, max_bytes=
 
 def why_no_btrfs() -> str | None:
     """Why tests marked `btrfs` cannot run here; None if they can."""
-    if os.geteuid() != 0 or not loop.CONTROL.exists():
+    if os.geteuid() != 0 or not loop_device.CONTROL.exists():
         return "storage pools need root and loop devices"
-    if shutil.which(image.MKFS) is None:
+    if shutil.which(image_file.MKFS) is None:
         return "btrfs-progs is not installed (scripts/test --full installs it where it can)"
     has_module = shutil.which("modprobe") and subprocess.run(["modprobe", "-qn", "btrfs"]).returncode == 0
     if "btrfs" not in Path("/proc/filesystems").read_text() and not has_module:
@@ -85,7 +85,7 @@ def unmount_pool(directory: Path) -> None:
     # and its cache alive. Removing the mount point detaches those copies.
     pool.root.rmdir()
     pool.root.mkdir()
-    wait_until(lambda: loop.find_device(pool.file) is None, 60, f"the release of {pool.file}")
+    wait_until(lambda: loop_device.find_device(pool.file) is None, 60, f"the release of {pool.file}")
 
 
 def damage_block(pool: StoragePool, *contents: bytes) -> None:

@@ -27,7 +27,7 @@ DATA = {
 
 
 def make_ca(name: str = "c1") -> ClusterCA:
-    return ClusterCA.make(name, now_s=time.time())
+    return ClusterCA.generate(name, now_s=time.time())
 
 
 def server_context(

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from tests.support import forked
 from tests.support.cluster import PROGRAM, Cluster, clean_environment
 from tests.support.leaders import NOT_YET, wait_all_voting

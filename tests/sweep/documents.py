@@ -15,7 +15,7 @@ _SPECS = {
     "CronJob": kubernetes.CronJobSettings,
     "Service": kubernetes.ServiceSettings,
     "Ingress": kubernetes.IngressSettings,
-    "NetworkPolicy": kubernetes.PolicySettings,
+    "NetworkPolicy": kubernetes.NetworkPolicySettings,
     "PersistentVolumeClaim": kubernetes.ClaimSettings,
     "PersistentVolume": kubernetes.PersistentVolumeSettings,
     "PodDisruptionBudget": kubernetes.DisruptionBudgetSpec,

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from api.catalog import all_routes
 from api.http.responses import Message
-from api.resources.listing import Listing
+from api.resources.listing import ListEndpointSpec
 from api.resources.route import Route
 from consensus.authorization.access import Access
 from scripts.clients import COMMAND, generated, outdated
@@ -54,7 +54,7 @@ def _route(method: str, path: str, name: str, **more: Any) -> Route[Any]:
 def test_a_new_noun_gets_its_methods() -> None:
     """No name or parameter of theirs is written by hand."""
     routes = [
-        _route("GET", "/quotas", "list_quotas", listing=Listing("quotas", QuotaItem)),
+        _route("GET", "/quotas", "list_quotas", listing=ListEndpointSpec("quotas", QuotaItem)),
         _route("GET", "/quotas/{quota_name}", "get_quota", answer=QuotaItem),
         _route("POST", "/quotas", "create", body=QuotaBody, answer=Message),
         _route("PUT", "/quotas/{quota_name}", "update", body=QuotaBody, answer=Message),

@@ -102,12 +102,12 @@ def test_the_installers_remove_only_the_program_unless_they_purge() -> None:
         "draft.delete(Volume, name)",
         "draft.put(DiscardedCopy(id=key))",
         "from runtime.trees import remove_tree; remove_tree(path)",
-        "from consensus import durable; durable.write(path, data)",
+        "from consensus import atomic_files; atomic_files.write(path, data)",
     ],
 )
 def test_the_search_finds(code: str) -> None:
     text = f"class Cleaner:\n    async def tidy(self):\n        {code}"
-    assert list(places("runtime/new.py", text, {"trees.remove_tree", "durable.write"})) == ["Cleaner.tidy"]
+    assert list(places("runtime/new.py", text, {"trees.remove_tree", "atomic_files.write"})) == ["Cleaner.tidy"]
 
 
 @pytest.mark.parametrize("code", ["text.replace('a', 'b')", "items.remove(item)", "open(path, 'xb')", "open(path)"])

@@ -11,8 +11,8 @@ from functools import cache
 
 import pytest
 
-from consensus.log import features
-from consensus.log.features import LEVEL
+from consensus.log import feature_levels
+from consensus.log.feature_levels import LEVEL
 from tests.consensus.making import CLUSTER, Feed, facts, founded_machine
 from tests.tidy.sources import ROOT
 
@@ -21,11 +21,11 @@ EMPTY_STATES = {
     "tests/consensus/test_machine.py",
     "tests/consensus/test_tables.py",
     "tests/faults/log_node.py",
-    "tests/hivemind/node/test_heap.py",
-    "tests/runtime/network/dns/test_state_copy.py",
+    "tests/hivemind/node/test_memory_tuning.py",
+    "tests/runtime/network/dns/test_standby_state.py",
 }
 _CURRENT = "|".join(
-    [str(LEVEL), *(name for name, value in vars(features).items() if value == LEVEL and name != "LEVEL")]
+    [str(LEVEL), *(name for name, value in vars(feature_levels).items() if value == LEVEL and name != "LEVEL")]
 )
 _FIXED_LEVELS = (
     # The current level by its number or by one of its features, which the next release would leave behind.

@@ -16,12 +16,12 @@ MATCHING = frozenset({"match", "fullmatch", "search", "findall", "finditer"})
 _CHOOSES_ADVICE = "chooses a hint for people by the words of engines and programs; nothing else depends on it"
 EXCEPTIONS = {
     "consensus/model/legacy_messages.py": "the sentences of older nodes",
-    "consensus/queries/alerts.py": "compares an alert with the text that it would have now, whatever the wording",
+    "consensus/queries/alert_reconciliation.py": "compares an alert with the text that it would have now, whatever the wording",
     "consensus/queries/root_causes.py": "words a report for people from deploys, which store only sentences",
     "hivemind/progress/diagnosis.py": _CHOOSES_ADVICE,
     "hivemind/dashboard/static/pages/app/next-step.js": _CHOOSES_ADVICE,
     "hivemind/dashboard/static/parts/alerts.js": _CHOOSES_ADVICE,
-    "hivemind/cli/exits.py": "rewords the errors of requests, which are not stored",
+    "hivemind/cli/error_handling.py": "rewords the errors of requests, which are not stored",
     "hivemind/dashboard/static/pages/deploy/compose-files.js": "finds the line that an error of a request names",
     "hivemind/dashboard/static/pages/stacks/atomic.js": "the refusal for a feature level has no code of its own",
     "hivemind/dashboard/static/parts/workloads.js": "nor has the refusal of a preview's settings",

@@ -26,10 +26,10 @@ CLIENTS = re.compile(
 )
 TRUST_ARGUMENTS = {"verify", "transport", "context", "ssl_context"}
 DEFAULT_TRUST = {
-    "api/formats/helm/charts/registry.py": "passes the HTTP client of runtime/user_urls.py",
-    "hivemind/certificates/ready_nodes.py": "plain HTTP to the cluster's own proxies",
+    "api/formats/helm/charts/oci_registry.py": "passes the HTTP client of runtime/ssrf_protection.py",
+    "hivemind/certificates/challenge_readiness.py": "plain HTTP to the cluster's own proxies",
     "hivemind/deploying/input_files.py": "runs in the CLI, which has no cluster settings",
-    "runtime/engine/registry_access.py": "makes the registry client for all image lookups",
+    "runtime/engine/registry_connection.py": "makes the registry client for all image lookups",
 }
 
 

@@ -24,7 +24,7 @@ from msgspec import Struct
 from api.catalog import all_routes
 from api.events.feed import EventItem
 from api.graphql.schema import schema
-from api.openapi.document import build
+from api.openapi.document import build_openapi_document
 from api.resources.route import Route
 from api.views.app import AppDetail
 from consensus.model.app_spec import AppSpec
@@ -70,7 +70,7 @@ Routes = Iterable[Route[Any]]
 
 @pytest.mark.slow
 def test_the_structs_are_those_of_the_openapi_document() -> None:
-    components = build(all_routes(), version="0")["components"]["schemas"]
+    components = build_openapi_document(all_routes(), version="0")["components"]["schemas"]
     names = [name.rpartition(".")[2].rpartition("_")[2] for name in components]
     assert {kind.__name__ for kind in uses(all_routes())} <= {*names, *components}
 

@@ -10,7 +10,7 @@ import pytest
 
 from tests.tidy.sources import called, sources
 
-STORED = {"consensus/model/quantity.py"}
+STORED = {"consensus/model/sizes_and_durations.py"}
 """Files that also read what released versions have stored."""
 
 

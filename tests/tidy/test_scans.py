@@ -19,20 +19,20 @@ BIG = {
 }
 ABOUT_ALL = {
     "consensus/apply/certificate.py:cancel_backoffs": "new settings of domains concern all certificates",
-    "consensus/apply/clock.py:rewind": "a wrong clock concerns all schedules",
-    "consensus/apply/copy_record.py:report_reversion": "runs only after a node's disk was put back",
-    "consensus/queries/nodes/leaving.py:explain_last_node": "runs only if no other node could take the apps",
-    "consensus/queries/nodes/leaving.py:describe_left_behind": "runs once, when a node leaves",
-    "consensus/queries/backups/undo.py:list_surplus": "for the leader's plans, which decide when to ask",
+    "consensus/apply/clock_correction.py:rewind": "a wrong clock concerns all schedules",
+    "consensus/apply/volume_copy_tracking.py:report_reversion": "runs only after a node's disk was put back",
+    "consensus/queries/nodes/leave_checks.py:explain_last_node": "runs only if no other node could take the apps",
+    "consensus/queries/nodes/leave_checks.py:describe_left_behind": "runs once, when a node leaves",
+    "consensus/queries/backups/undo_copies.py:list_surplus": "for the leader's plans, which decide when to ask",
     "consensus/apply/cluster.py:step_ca_rotation": "has all certificates of the earlier CA renewed",
     "consensus/apply/cluster.py:rotate_member_key": "forgets the data keys that no secret uses",
     "consensus/apply/cluster.py:_record_hostnames": "runs once, in an upgrade",
-    "consensus/apply/encryption.py:_explain_required": "any network policy may require the overlay's encryption",
-    "consensus/apply/copy_record.py:forget_cluster": "runs once, when a backup is restored",
+    "consensus/apply/overlay_encryption.py:_explain_required": "any network policy may require the overlay's encryption",
+    "consensus/apply/volume_copy_tracking.py:forget_cluster": "runs once, when a backup is restored",
     "consensus/queries/network/certificates.py:list_used_keys": "for the leader's plans, which decide when to ask",
     "consensus/queries/network/certificates.py:map_desired_domains": "likewise",
     "consensus/queries/network/isolation_needs.py:find_unguarded": "runs once, in an upgrade",
-    "api/containers/discovery.py:find_targets": "lists all targets of Prometheus",
+    "api/containers/prometheus_discovery.py:find_targets": "lists all targets of Prometheus",
     "api/routes/cluster_images.py:IMAGE": "the order of a list",
     "api/routes/domains.py:DOMAIN": "the order of a list",
     "api/views/domain.py:routes_by_domain": "only when all domains are listed",
@@ -70,7 +70,7 @@ def list_scanning(source: str) -> Iterator[str]:
 def test_only_the_listed_functions_loop_over_big_tables() -> None:
     paths = (path for folder in FOLDERS for path in (ROOT / folder).rglob("*.py"))
     found = {f"{path.relative_to(ROOT)}:{name}" for path in paths for name in list_scanning(path.read_text())}
-    assert sorted(found - ABOUT_ALL.keys()) == [], "find the rows by a lookup: see consensus/store/lookups.py"
+    assert sorted(found - ABOUT_ALL.keys()) == [], "find the rows by a lookup: see consensus/store/secondary_indexes.py"
     assert sorted(ABOUT_ALL.keys() - found) == []
 
 

@@ -18,11 +18,11 @@ MAY_PRINT = (
 """The command line, a part of the install script, and a program that runs as a task: its output is its log."""
 MAY_SLEEP = (
     "hivemind/cli/commands/admin/unfence.py",
-    "runtime/volumes/pool/loop.py",
+    "runtime/volumes/pool/loop_device.py",
     "consensus/raft/durable_file.py",
     "hivemind/client/plain.py",
     "hivemind/installation/watcher.py",
-    "hivemind/machine/service.py",
+    "hivemind/machine/systemd_service.py",
 )
 """In a worker thread, to give the interpreter back to the loop between the pieces of a snapshot; and in commands."""
 

@@ -1,7 +1,7 @@
 """Code that lists a folder and then uses its entries expects that an entry has just vanished.
 
-It passes the listing to `read_entries` of runtime/folders.py, or catches the error for each entry. A handler around the
-whole loop does not count: it loses the other entries.
+It passes the listing to `read_entries` of runtime/directory_listing.py, or catches the error for each entry. A handler
+around the whole loop does not count: it loses the other entries.
 """
 
 import ast
@@ -26,40 +26,40 @@ HARMLESS = PASSING | {
 TOLERANT = frozenset({"missing_ok", "ignore_errors"})
 EXCEPTIONS = {
     "api/formats/detection/formats.py:list_manifests": "`Folder` reads a missing file as an empty one",
-    "api/formats/detection/generation.py:list_project_folders": "it looks only at names",
-    "api/formats/detection/node_install.py:read_members": "`Folder` reads a missing file as an empty one",
+    "api/formats/detection/compose_generation.py:list_project_folders": "it looks only at names",
+    "api/formats/detection/nodejs_install.py:read_members": "`Folder` reads a missing file as an empty one",
     "api/formats/detection/dockerfile.py:_warn_about_entrypoint": "`Folder` reads a missing file as an empty one",
-    "api/formats/detection/node.py:_warn_about_unstarted_server": "`Folder` reads a missing file as an empty one",
-    "api/formats/detection/python.py:_find_streamlit": "`Folder` reads a missing file as an empty one",
-    "api/formats/detection/generation.py:_warn_about_other_projects": "it looks only at names",
+    "api/formats/detection/nodejs_recipe.py:_warn_about_unstarted_server": "`Folder` reads a missing file as an empty one",
+    "api/formats/detection/python_recipe.py:_find_streamlit": "`Folder` reads a missing file as an empty one",
+    "api/formats/detection/compose_generation.py:_warn_about_other_projects": "it looks only at names",
     "api/formats/detection/server_code.py:list_site_files": "`os.access` is false for a path that is gone",
-    "api/formats/detection/static.py:_list_pages": "it looks only at names",
-    "api/formats/detection/static.py:is_collection_of_pages": "it looks only at names",
-    "runtime/backups/host_paths/exchange.py:_move_in": "it lists a private folder, which nothing else changes",
+    "api/formats/detection/static_site.py:_list_pages": "it looks only at names",
+    "api/formats/detection/static_site.py:is_collection_of_pages": "it looks only at names",
+    "runtime/backups/host_paths/content_swap.py:_move_in": "it lists a private folder, which nothing else changes",
     "api/formats/helm/charts/folder.py:_walk": "a chart that lacked a file would delete its objects",
-    "consensus/raft/offline.py:copy_to": "no daemon runs, and a copy that lacks a file must fail",
-    "hivemind/certificates/lego/program.py:_chown_to_lego_user": "the folder is new, and lego has not started yet",
-    "api/stacks/catalog/folders.py:_list_files": "a source with only some of its templates would be wrong",
-    "api/stacks/catalog/folders.py:read_templates": "the same",
+    "consensus/raft/offline_tools.py:copy_to": "no daemon runs, and a copy that lacks a file must fail",
+    "hivemind/certificates/lego/executable.py:_chown_to_lego_user": "the folder is new, and lego has not started yet",
+    "api/stacks/catalog/template_files.py:_list_files": "a source with only some of its templates would be wrong",
+    "api/stacks/catalog/template_files.py:read_templates": "the same",
     "hivemind/deploying/build_context.py:list_files": "it hands on only names",
-    "runtime/adoption/copies.py:_index": "it lists a new copy, which nothing else changes",
-    "runtime/volumes/kept/merging.py:add_missing": "it lists a private folder, which nothing else changes",
+    "runtime/adoption/volume_copy.py:_index": "it lists a new copy, which nothing else changes",
+    "runtime/volumes/kept/missing_file_merge.py:add_missing": "it lists a private folder, which nothing else changes",
     "hivemind/deploying/manifests.py:read_documents": "applying only some of the manifests would be wrong",
-    "hivemind/deploying/folder_archives.py:index_folder": "only the mounted paths themselves must stay",
+    "hivemind/deploying/folder_upload.py:index_folder": "only the mounted paths themselves must stay",
     "hivemind/dashboard/__init__.py:_read": "files of the program",
     "hivemind/installation/program.py:_package_files": "files of the program",
     "hivemind/manual/site.py:site": "files of the program",
-    "hivemind/own_address.py:_is_physical_interface": "it hands links to itself, and only asks whether they exist",
-    "runtime/addresses/connections.py:_has_socket": "the kernel's tables stay",
+    "hivemind/advertise_address.py:_is_physical_interface": "it hands links to itself, and only asks whether they exist",
+    "runtime/addresses/connection_forwarding.py:_has_socket": "the kernel's tables stay",
     "runtime/databases/workbench.py:clear": "`remove_tree` accepts a path that is gone",
-    "runtime/engine/docker/json_file.py:json_files": "it sorts by names, and readers expect rotation",
+    "runtime/engine/docker/json_file_logs.py:json_files": "it sorts by names, and readers expect rotation",
     "runtime/engine/process/engine.py:log_files": "readers expect rotation",
     "runtime/logs/retained_logs.py:_convert": "files vanish only when another reader has converted all of them",
     "runtime/network/nft/bridge_filter.py:ensure": "the functions that it calls pass over ports that have gone",
-    "runtime/volumes/directories.py:remove_left_over": "`_remove` accepts a path that is gone",
-    "runtime/volumes/sync/open_files.py:has_writer": "`_writes` passes over closed descriptors",
+    "runtime/volumes/directory_replacement.py:remove_left_over": "`_remove` accepts a path that is gone",
+    "runtime/volumes/sync/open_files.py:has_writer": "`_is_fd_open_for_writing` passes over closed descriptors",
     "runtime/volumes/pool/damage.py:_walk": "`_record_damage` passes over vanished files",
-    "runtime/volumes/copying/tree_copy.py:_update_folder": "`_unless_replaced` passes over vanished files",
+    "runtime/volumes/copying/tree_copy.py:_update_folder": "`_skip_if_source_replaced` passes over vanished files",
 }
 """Functions whose entries cannot vanish, or whose callers deal with it, each with the reason."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import tomllib
 
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from tests.tidy.sources import ROOT
 
 VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]

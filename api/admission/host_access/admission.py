@@ -11,45 +11,45 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.admission.host_access import data
-from api.admission.host_access.delegates import authorise_image_change, authorise_pipeline_input
-from api.admission.host_access.dumps import authorise_schedule
-from api.admission.host_access.fields import RestrictedValue, find_restricted_values
-from api.admission.host_access.indirect import authorise_indirect_change, reject_inherited_check_commands
+from api.admission.host_access import secret_and_config_writes
+from api.admission.host_access.backup_dump_commands import authorise_backup_schedule_dump
+from api.admission.host_access.field_rules import RestrictedValue, find_restricted_values
+from api.admission.host_access.indirect_changes import authorise_indirect_change, reject_privileged_service_checks
 from api.admission.host_access.privileged_containers import (
     RequestAuthor,
     authorise_privileged_change,
     authorise_process_engine_use,
     authorise_workload_control,
-    format_paths,
+    format_field_path_list,
 )
-from api.admission.host_access.quota import check_replica_volume_quota
-from api.admission.host_access.values import CheckContext
+from api.admission.host_access.privileged_inputs import authorise_image_change, authorise_pipeline_input
+from api.admission.host_access.replica_volume_quota import check_replica_volume_quota
+from api.admission.host_access.value_checks import CheckContext
 from api.http.errors import Conflict, PermissionDenied, translate_refusal
 from consensus import commands
-from consensus.apply import naming
+from consensus.apply import name_resolution
 from consensus.apply.draft import Draft
 from consensus.log.entry import CommandId
-from consensus.log.features import OWNERS
+from consensus.log.feature_levels import OWNERS
 from consensus.model.deployment import Change, Deployment, DeploymentStatus
 from consensus.model.host_access import host_access
 from consensus.model.image import image_fields
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.pipeline import Pipeline
 from consensus.model.service import ServiceChange
-from consensus.model.strategy import Strategy
+from consensus.model.update_strategy import Strategy
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal
-from consensus.queries.apps.dependencies import count_replicas_before_stop, is_stopped
-from consensus.queries.namespaces import list_touched, make_namespace_lookup
+from consensus.queries.apps.dependencies import count_replicas_before_stop, is_app_stopped
+from consensus.queries.namespace_authorization import list_touched, make_namespace_lookup
 from consensus.queries.network.domains import get_domain_ports, has_domains
 from consensus.queries.security.delegates import has_node_privileges
-from consensus.store.names import find_or_make_key
+from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 
 
-def admit(state: State, author: RequestAuthor, command: commands.AnyCommand) -> None:
+def authorise_command_host_access(state: State, author: RequestAuthor, command: commands.AnyCommand) -> None:
     """Check that the author may submit `command`, whose specs must already be valid.
 
     Raises:
@@ -58,7 +58,7 @@ def admit(state: State, author: RequestAuthor, command: commands.AnyCommand) -> 
     """
     if isinstance(command, commands.Batch):
         for part in command.commands:
-            admit(state, author, part)
+            authorise_command_host_access(state, author, part)
         return
     check = CHECKS.get(type(command))
     # Skip other namespaces: the cluster rejects commands for them, and an error here would reveal their contents.
@@ -72,7 +72,7 @@ def _is_in_author_scope(state: State, author: RequestAuthor, command: commands.A
     # An unqualified name is also the key of a row in `default`, so resolve the names first, as the cluster will.
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("admission", 1))
     draft.reach = author.reach.namespaces
-    named = naming.resolve_names(draft, command)
+    named = name_resolution.resolve_names(draft, command)
     if isinstance(named, Refusal):
         raise translate_refusal(named)
     return all(map(author.reach.holds, list_touched(state, named)))
@@ -90,20 +90,20 @@ def authorise_restricted_values(
     """Authorize the restricted values that `value` adds to `before`. Raises PermissionDenied or Conflict."""
     tenant = state.find_tenant(namespace)
     hard = tenant if tenant is not None and tenant.isolation_level == "hard" else None
-    if author.may_change_nodes and hard is None:
+    if author.may_grant_node_access and hard is None:
         return
     scene = CheckContext(state, namespace, author.reach)
     added = list(find_restricted_values(value, scene, prefix))
     if added and before is not None:
         present = {finding.key for finding in find_restricted_values(before, scene, prefix)}
         added = [finding for finding in added if finding.key not in present]
-    if added and not author.may_change_nodes:
+    if added and not author.may_grant_node_access:
         raise PermissionDenied(_format_denial_message(added, author.missing_permission_text))
     if hard is not None and (
         paths := {each.path for each in added if each.is_power} - _list_cluster_checked_fields(value)
     ):
         raise Conflict(
-            f"{format_paths(sorted(paths))}: namespace {namespace!r} is in tenant {hard.id!r}, whose"
+            f"{format_field_path_list(sorted(paths))}: namespace {namespace!r} is in tenant {hard.id!r}, whose"
             " isolation_level hard"
             " does not allow access to nodes"
         )
@@ -124,9 +124,9 @@ def _format_denial_message(findings: Iterable[RestrictedValue], permission: str)
     for finding in findings:
         by_reason.setdefault(finding.reason, []).append(finding.path)
     return "; ".join(
-        f"{format_paths(paths)}: {reason}, so this needs permission {permission}"
+        f"{format_field_path_list(paths)}: {reason}, so this needs permission {permission}"
         if reason
-        else f"{format_paths(paths)}: containers with access to their node need permission {permission}"
+        else f"{format_field_path_list(paths)}: containers with access to their node need permission {permission}"
         for reason, paths in list(by_reason.items())[:3]
     )
 
@@ -148,12 +148,15 @@ def authorise_spec(
         spec = replace(spec, name=before.name)
     else:
         spec = replace(
-            spec, name=find_or_make_key(make_namespace_lookup(state, "apps", "jobs"), spec.namespace, short(spec.name))
+            spec,
+            name=find_or_make_row_key(
+                make_namespace_lookup(state, "apps", "jobs"), spec.namespace, strip_namespace(spec.name)
+            ),
         )
     # The app's own hooks also run in automatic deployments, for example after a secret gets a new version.
     has_hooks = any(each is not None and each.hooks for each in (strategy, getattr(spec, "update_strategy", None)))
     authorise_process_engine_use(state, author, spec, "command", has_hooks=has_hooks)
-    reject_inherited_check_commands(state, author, spec, before)
+    reject_privileged_service_checks(state, author, spec, before)
 
 
 # -- apps and jobs
@@ -167,13 +170,13 @@ def _check_workload_creation(
         check_replica_volume_quota(state, command.spec)
 
 
-def _check_scale(state: State, author: RequestAuthor, command: commands.ScaleApp) -> None:
+def _check_scale_volume_quota(state: State, author: RequestAuthor, command: commands.ScaleApp) -> None:
     if (app := state.apps.get(command.name)) is not None:
         check_replica_volume_quota(state, replace(app.spec, replicas=command.replicas))
 
 
-def _check_start(state: State, author: RequestAuthor, command: commands.StartApp) -> None:
-    if (app := state.apps.get(command.name)) is not None and is_stopped(state, app) and not app.spec.is_global:
+def _check_app_start_volume_quota(state: State, author: RequestAuthor, command: commands.StartApp) -> None:
+    if (app := state.apps.get(command.name)) is not None and is_app_stopped(state, app) and not app.spec.is_global:
         replicas = count_replicas_before_stop(state, app) or command.replicas
         check_replica_volume_quota(state, replace(app.spec, replicas=replicas))
 
@@ -200,7 +203,7 @@ def _check_app_change(
     authorise_spec(state, author, spec, app.spec, strategy or spec.update_strategy)
     check_replica_volume_quota(state, spec if change.replicas is None else replace(spec, replicas=change.replicas))
     # A running deployment that gives the app node access may finish before this one is applied.
-    running = state.find_deployment(app)
+    running = state.find_active_deployment(app)
     for revision in running.new_revisions if running is not None and change.spec is None else ():
         coming = state.specs[name, revision]
         authorise_privileged_change(
@@ -221,10 +224,10 @@ def _check_deployment_start(state: State, author: RequestAuthor, command: comman
     deployment = state.deployments.get(command.deployment_id)
     if deployment is not None and deployment.status is DeploymentStatus.PENDING:
         _check_app_change(state, author, deployment.app, deployment.change, deployment.strategy)
-        _reject_if_access_gained(state, deployment)
+        _reject_if_node_access_gained(state, deployment)
 
 
-def _reject_if_access_gained(state: State, deployment: Deployment) -> None:
+def _reject_if_node_access_gained(state: State, deployment: Deployment) -> None:
     """Raise Conflict if the app may have gained node access since the deployment was created.
 
     Deployments do not record their authors, so this also rejects deployments that an admin created.
@@ -236,7 +239,7 @@ def _reject_if_access_gained(state: State, deployment: Deployment) -> None:
     then = state.specs.get((app.name, max(earlier, default=0)))
     if then is None or not has_node_privileges(state, then):
         raise Conflict(
-            f"{short(app.name)!r} may have had no access to its node when this deployment was created, so other users"
+            f"{strip_namespace(app.name)!r} may have had no access to its node when this deployment was created, so other users"
             " may have written it: create it again if you trust it"
         )
 
@@ -249,7 +252,7 @@ def _check_rollback(state: State, author: RequestAuthor, command: commands.Rollb
     if app is not None and earlier is not None:
         authorise_restricted_values(state, author, earlier.namespace, earlier, app.spec)
         authorise_privileged_change(state, author, earlier, app.spec)
-        reject_inherited_check_commands(state, author, earlier, app.spec)
+        reject_privileged_service_checks(state, author, earlier, app.spec)
 
 
 def _check_image_removal(state: State, author: RequestAuthor, command: commands.RemoveImageName) -> None:
@@ -296,7 +299,7 @@ def _authorise_previews(state: State, author: RequestAuthor, pipeline: Pipeline)
 def _authorise_pipeline(state: State, author: RequestAuthor, pipeline: Pipeline) -> None:
     authorise_restricted_values(state, author, pipeline.namespace, pipeline.spec)
     _authorise_previews(state, author, pipeline)
-    app = state.apps.get(find_or_make_key(make_namespace_lookup(state, "apps"), pipeline.namespace, pipeline.app))
+    app = state.apps.get(find_or_make_row_key(make_namespace_lookup(state, "apps"), pipeline.namespace, pipeline.app))
     if app is not None and pipeline.spec.deployment_config is not None:
         authorise_workload_control(state, author, app.spec, "deployment_config")
 
@@ -308,7 +311,7 @@ def _check_volume_creation(state: State, author: RequestAuthor, command: command
     authorise_restricted_values(state, author, command.volume.namespace, command.volume)
 
 
-def _check_schedule_write(
+def _check_backup_schedule_write(
     state: State, author: RequestAuthor, command: commands.CreateBackupSchedule | commands.UpdateBackupSchedule
 ) -> None:
     """Authorize the creation or update of a backup schedule.
@@ -318,15 +321,15 @@ def _check_schedule_write(
     authorise_restricted_values(
         state, author, make_namespace_lookup(state, "volumes")(command.spec.volume) or "", command.spec
     )
-    authorise_schedule(state, author.identity, command.spec)
+    authorise_backup_schedule_dump(state, author.identity, command.spec)
     known = state.backup_schedules.get(command.spec.name)
     if known is not None and isinstance(command, commands.UpdateBackupSchedule):
-        authorise_schedule(state, author.identity, known.spec)
+        authorise_backup_schedule_dump(state, author.identity, known.spec)
 
 
 def _check_backup_trigger(state: State, author: RequestAuthor, command: commands.TriggerBackup) -> None:
     if (schedule := state.backup_schedules.get(command.name)) is not None:
-        authorise_schedule(state, author.identity, schedule.spec)
+        authorise_backup_schedule_dump(state, author.identity, schedule.spec)
 
 
 def _check_service_write(
@@ -334,7 +337,7 @@ def _check_service_write(
 ) -> None:
     known = state.services.get(command.name) if isinstance(command, commands.UpdateService) else None
     namespace = command.namespace if isinstance(command, commands.CreateService) else known.namespace if known else ""
-    change, ports = ServiceChange(**command.given()), [] if known is None else known.ports
+    change, ports = ServiceChange(**command.get_changed_settings()), [] if known is None else known.ports
     before = ServiceChange(ports=ports, endpoints=None if known is None else known.endpoints)
     if known is not None and change.ports not in (None, ports):
         # The ports decide which ports of the endpoints can be reached, and from where, so check the endpoints again.
@@ -353,7 +356,7 @@ def _check_service_write(
     # Health checks run commands in the apps' containers, and ports publish whatever listens in them.
     changed = [name for name in ("health_check", "ports") if getattr(change, name) not in (None, getattr(known, name))]
     for name in sorted(state.apps_by_service.get(known.name, ())) if changed else ():
-        authorise_workload_control(state, author, state.apps[name].spec, format_paths(changed))
+        authorise_workload_control(state, author, state.apps[name].spec, format_field_path_list(changed))
         if "health_check" in changed and change.health_check and change.health_check.command:
             authorise_indirect_change(state, author, state.apps[name].spec, "health_check")
 
@@ -366,25 +369,25 @@ CHECKS: Mapping[type[commands.Command], Callable[[State, RequestAuthor, Any], No
     commands.DeployApp: _check_workload_creation,
     commands.CreateJob: _check_workload_creation,
     commands.UpdateJob: _check_job_update,
-    commands.ScaleApp: _check_scale,
-    commands.StartApp: _check_start,
+    commands.ScaleApp: _check_scale_volume_quota,
+    commands.StartApp: _check_app_start_volume_quota,
     commands.CreateDeployment: _check_deployment_creation,
     commands.BeginMajorUpgrade: _check_database_upgrade,
     commands.ExecuteDeployment: _check_deployment_start,
     commands.RollbackDeployment: _check_rollback,
-    commands.CreateSecret: data.check_creation,
-    commands.UpdateSecret: data.check_secret_update,
-    commands.DeleteSecret: data.check_deletion,
-    commands.CreateConfigFile: data.check_creation,
-    commands.UpdateConfigFile: data.check_config_file_update,
-    commands.DeleteConfigFile: data.check_deletion,
+    commands.CreateSecret: secret_and_config_writes.check_secret_or_config_creation,
+    commands.UpdateSecret: secret_and_config_writes.check_secret_update,
+    commands.DeleteSecret: secret_and_config_writes.check_secret_or_config_deletion,
+    commands.CreateConfigFile: secret_and_config_writes.check_secret_or_config_creation,
+    commands.UpdateConfigFile: secret_and_config_writes.check_config_file_update,
+    commands.DeleteConfigFile: secret_and_config_writes.check_secret_or_config_deletion,
     commands.RemoveImageName: _check_image_removal,
     commands.CreatePipeline: _check_pipeline_creation,
     commands.UpdatePipeline: _check_pipeline_update,
     commands.SetPipelineHook: _check_webhook_change,
     commands.CreateVolume: _check_volume_creation,
-    commands.CreateBackupSchedule: _check_schedule_write,
-    commands.UpdateBackupSchedule: _check_schedule_write,
+    commands.CreateBackupSchedule: _check_backup_schedule_write,
+    commands.UpdateBackupSchedule: _check_backup_schedule_write,
     commands.TriggerBackup: _check_backup_trigger,
     commands.CreateService: _check_service_write,
     commands.UpdateService: _check_service_write,

@@ -40,7 +40,7 @@ class LoginFlow(Struct, frozen=True, kw_only=True):
     expires_at_s: float
 
 
-def begin(provider: LoginProvider, *, terminal_port: int | None, now_s: float) -> LoginFlow:
+def begin_login_flow(provider: LoginProvider, *, terminal_port: int | None, now_s: float) -> LoginFlow:
     client = "browser" if terminal_port is None else f"terminal-{terminal_port}"
     return LoginFlow(
         issuer=provider.issuer,
@@ -75,11 +75,11 @@ def format_authorization_url(
     return f"{endpoint}{'&' if '?' in endpoint else '?'}{urlencode(query, quote_via=quote)}"
 
 
-def seal(flow: LoginFlow, token_key: bytes) -> str:
+def encrypt_login_flow(flow: LoginFlow, token_key: bytes) -> str:
     return base64.urlsafe_b64encode(_make_secret_box(token_key).encrypt(msgspec.json.encode(flow))).decode()
 
 
-def unseal(sealed: str, token_keys: Sequence[bytes], *, now_s: float) -> LoginFlow:
+def decrypt_login_flow(sealed: str, token_keys: Sequence[bytes], *, now_s: float) -> LoginFlow:
     """Decrypt a flow. Raises AuthenticationFailed if it has expired or none of `token_keys` decrypts it."""
     for key in token_keys:
         with suppress(CryptoError, ValueError):

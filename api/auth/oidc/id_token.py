@@ -41,7 +41,7 @@ def validate(
     subject = claims["sub"]
     if not (isinstance(subject, str) and 0 < len(subject) <= _MAX_SUBJECT_LENGTH and subject.isprintable()):
         raise _make_rejection_error(f"its subject is not a text of 1 to {_MAX_SUBJECT_LENGTH} characters")
-    _check_times(claims, now_s)
+    _check_time_claims(claims, now_s)
     return claims
 
 
@@ -61,7 +61,7 @@ def _decode(token: str, keys: Sequence[Mapping[str, Any]], provider: LoginProvid
                 audience=provider.client_id,
                 # Pass a list, because PyJWT 2.10.0 accepts any substring of a string as a match.
                 issuer=[provider.issuer],
-                # `_check_times` compares with the caller's clock.
+                # `_check_time_claims` compares with the caller's clock.
                 options={
                     "require": ["iss", "sub", "aud", "exp", "iat", "nonce"],
                     "verify_exp": False,
@@ -83,7 +83,7 @@ def _load_candidate_keys(keys: Sequence[Mapping[str, Any]], key_id: str | None, 
                 continue
 
 
-def _check_times(claims: Claims, now_s: float) -> None:
+def _check_time_claims(claims: Claims, now_s: float) -> None:
     expires_s, issued_s, begins_s = claims["exp"], claims["iat"], claims.get("nbf", 0)
     if not all(isinstance(time_s, int | float) for time_s in (expires_s, issued_s, begins_s)):
         raise _make_rejection_error("its times are not numbers")

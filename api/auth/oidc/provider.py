@@ -18,9 +18,9 @@ from api.auth.oidc.flow import LoginFlow
 from api.auth.oidc.id_token import Claims
 from api.deps import Deps
 from api.http.errors import AuthenticationFailed, Conflict, Unavailable
-from consensus.model.login_provider import LoginProvider, find_endpoint_problems
+from consensus.model.login_provider import LoginProvider, find_provider_url_problems
 from consensus.model.secret import SecretUnavailable
-from consensus.queries.apps.data_uses import resolve_secret
+from consensus.queries.apps.secret_and_config_usage import find_secret_key_by_reference
 from runtime.request_errors import REQUEST_ERRORS, describe_error
 
 T = TypeVar("T")
@@ -33,7 +33,7 @@ time.
 MAX_RESPONSE_BYTES = 1024 * 1024
 
 
-class Metadata(Struct, frozen=True, kw_only=True):
+class ProviderMetadata(Struct, frozen=True, kw_only=True):
     """A provider's discovery metadata (OpenID Connect Discovery 1.0, section 3; RFC 9207)."""
 
     issuer: str
@@ -46,7 +46,7 @@ class Metadata(Struct, frozen=True, kw_only=True):
     authorization_response_iss_parameter_supported: bool | None = None
 
 
-class _Tokens(Struct, frozen=True):
+class _TokenResponse(Struct, frozen=True):
     id_token: str
     access_token: str = ""
 
@@ -55,7 +55,7 @@ class _KeySet(Struct, frozen=True):
     keys: list[dict[str, Any]] = []
 
 
-class _Error(Struct, frozen=True):
+class _OAuthErrorResponse(Struct, frozen=True):
     error: str
     error_description: str | None = None
 
@@ -69,21 +69,21 @@ class OidcClient:
 
     def __init__(self, deps: Deps) -> None:
         self._deps = deps
-        self._known: dict[str, tuple[float, Metadata]] = {}
+        self._known: dict[str, tuple[float, ProviderMetadata]] = {}
 
-    async def discover(self, provider: LoginProvider) -> Metadata:
+    async def discover(self, provider: LoginProvider) -> ProviderMetadata:
         now_s = self._deps.now_s()
         self._known = {issuer: each for issuer, each in self._known.items() if now_s < each[0]}
         if provider.issuer in self._known:
             return self._known[provider.issuer][1]
         url = f"{provider.issuer.rstrip('/')}/.well-known/openid-configuration"
-        async with self._connect(provider) as http:
-            metadata = await _fetch(http, url, Metadata)
+        async with self._open_http_client(provider) as http:
+            metadata = await _fetch_json(http, url, ProviderMetadata)
         if metadata.issuer != provider.issuer:
             raise Conflict(f"{url} names the issuer {metadata.issuer[:200]!r}, not {provider.issuer!r}")
         for name in ("authorization_endpoint", "token_endpoint", "jwks_uri", "userinfo_endpoint"):
             endpoint = getattr(metadata, name)
-            if endpoint is not None and (problem := next(find_endpoint_problems(name, endpoint), None)):
+            if endpoint is not None and (problem := next(find_provider_url_problems(name, endpoint), None)):
                 raise Conflict(f"{url}: {': '.join(problem)}")
         self._known[provider.issuer] = (now_s + METADATA_CACHE_TTL_S, metadata)
         return metadata
@@ -103,10 +103,12 @@ class OidcClient:
             "code_verifier": flow.verifier,
         }
         fields, headers = _make_client_credentials(provider.client_id, self._read_client_secret(provider), metadata)
-        async with self._connect(provider) as http:
-            tokens = await _fetch(http, metadata.token_endpoint, _Tokens, form=form | fields, headers=headers)
+        async with self._open_http_client(provider) as http:
+            tokens = await _fetch_json(
+                http, metadata.token_endpoint, _TokenResponse, form=form | fields, headers=headers
+            )
             # Never cache the keys. Logins are rare, and this way key additions and withdrawals take effect immediately.
-            keys = (await _fetch(http, metadata.jwks_uri, _KeySet)).keys
+            keys = (await _fetch_json(http, metadata.jwks_uri, _KeySet)).keys
             if not keys:
                 raise Conflict(
                     f"the provider publishes no signing key at {metadata.jwks_uri}: choose one for this client"
@@ -118,7 +120,7 @@ class OidcClient:
             if not (tokens.access_token.isascii() and tokens.access_token.isprintable()):
                 raise Conflict(f"{metadata.token_endpoint} responded with an access token that cannot be sent")
             bearer = {"Authorization": f"Bearer {tokens.access_token.strip()}"}
-            more = await _fetch(http, metadata.userinfo_endpoint, dict[str, Any], headers=bearer)
+            more = await _fetch_json(http, metadata.userinfo_endpoint, dict[str, Any], headers=bearer)
         if more.get("sub") != claims["sub"]:
             raise AuthenticationFailed("the provider's user info is about another subject than its ID token")
         return {**more, **{name: value for name, value in claims.items() if value is not None}}
@@ -127,7 +129,7 @@ class OidcClient:
         if not provider.secret:
             return None
         state = self._deps.replica.state
-        key = resolve_secret(state, provider.secret)
+        key = find_secret_key_by_reference(state, provider.secret)
         if key is None:
             raise Conflict(f"the secret of login provider {provider.name} is missing")
         try:
@@ -137,7 +139,7 @@ class OidcClient:
         return value.decode("utf-8-sig", "replace").strip()
 
     @asynccontextmanager
-    async def _connect(self, provider: LoginProvider) -> AsyncIterator[httpx2.AsyncClient]:
+    async def _open_http_client(self, provider: LoginProvider) -> AsyncIterator[httpx2.AsyncClient]:
         """Yield an HTTP client that follows no redirects, since they could leak the client secret."""
         with trio.move_on_after(TIMEOUT_S):
             async with self._deps.urls.client(timeout_s=TIMEOUT_S) as http:
@@ -147,7 +149,7 @@ class OidcClient:
 
 
 def _make_client_credentials(
-    client_id: str, secret: str | None, metadata: Metadata
+    client_id: str, secret: str | None, metadata: ProviderMetadata
 ) -> tuple[dict[str, str], dict[str, str]]:
     """Return the form fields and the headers that authenticate the cluster (RFC 6749, section 2.3.1)."""
     if secret is None:
@@ -159,7 +161,7 @@ def _make_client_credentials(
     return {}, {"Authorization": f"Basic {login}"}
 
 
-async def _fetch(
+async def _fetch_json(
     http: httpx2.AsyncClient,
     url: str,
     kind: type[T],
@@ -177,7 +179,7 @@ async def _fetch(
     try:
         if answer.is_success:
             return msgspec.json.decode(body, type=kind)
-        refusal = msgspec.json.decode(body, type=_Error)
+        refusal = msgspec.json.decode(body, type=_OAuthErrorResponse)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         detail = f", but not as OpenID Connect requires: {error}" if answer.is_success else ""
         raise Conflict(f"{url} responded with {answer.status_code}{detail}") from None

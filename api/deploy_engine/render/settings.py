@@ -11,16 +11,16 @@ from msgspec.structs import replace
 
 from api.deploy_engine.database_specs import make_password_mount
 from api.deploy_engine.desired_state import OWNER_LABELS, ComposeContent, DesiredObjects
-from api.deploy_engine.notes import Note
-from api.deploy_engine.render.extensions import extend_service
-from api.deploy_engine.render.passwords import can_add_dependency
+from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.render.database_passwords import can_add_dependency
+from api.deploy_engine.render.service_extensions import extend_service
 from api.deploy_engine.rollback_settings import list_volume_mounts
 from api.deploy_engine.route_guards import find_serving_route, format_route, inherit_guards, list_missing_guards
-from api.deploy_engine.substitutions import derive_secret_name, make_variable_mount, map_secret_references
-from api.specs.image_pins import ResolvedDigests
+from api.deploy_engine.secret_substitution import derive_secret_name, make_secret_variable_mount, map_secret_references
+from api.specs.image_digest_pinning import ResolvedDigests
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.database import POSTGRES_IMAGES
-from consensus.model.database_logins import make_url
+from consensus.model.database_connections import make_url
 from consensus.model.database_variables import expand_variable_references
 from consensus.model.dependency import Dependency
 from consensus.model.http_route import HttpRoute
@@ -30,16 +30,22 @@ from consensus.model.job import JobSpec
 from consensus.model.mounts import DataMount
 from consensus.model.secret_references import REFERENCE
 from consensus.model.spec_merge import make_env_mount_key
-from consensus.model.spec_patch import FieldValue, apply_patch, format_dotted_path, list_overridden_paths
+from consensus.model.spec_patch import PatchEntry, apply_patch, format_dotted_path, list_overridden_paths
 from consensus.model.stack_rendering import Unapplied
-from consensus.model.stack_settings import AddedDatabase, Connection, FileValues, ServiceSettings, StackSettings
+from consensus.model.stack_settings import (
+    AddedDatabase,
+    DatabaseConnectionRecord,
+    OverriddenFileValues,
+    ServiceSettings,
+    StackSettings,
+)
 from consensus.model.volume import Volume
 
 _PLAIN_NAME = re.compile(r"[\w.-]+")
 _SERVER_IMAGES = re.compile(f"{POSTGRES_IMAGES.pattern}|mysql|mariadb|redis|valkey|mongo(db)?|memcached")
 
 
-class ServiceSpecs:
+class ServiceSettingsApplier:
     """A mutable copy of the specs in `wanted`, to which `settings` are applied step by step.
 
     When a setting overrides a value from the stack's files, the original value is recorded in `hidden`. `keeps_hidden`
@@ -51,10 +57,10 @@ class ServiceSpecs:
     ) -> None:
         self.specs: dict[str, AppSpec | JobSpec] = {**wanted.apps, **wanted.jobs}
         self.hidden = dict(settings.hidden) if keeps_hidden else {}
-        self.notes: list[Note] = []
-        self.unused: list[Note] = []
+        self.notes: list[DeployNote] = []
+        self.unused: list[DeployNote] = []
         self.references: set[str] = set()
-        """The secret references that `apply_value_settings` has taken from stack variables."""
+        """The secret references that `apply_variables_and_sizing` has taken from stack variables."""
         self._stack, self._wanted, self._settings = stack, wanted, settings
         self._secrets, self._volumes, self._unsized = dict(wanted.secrets), dict(wanted.volumes), set(wanted.unsized)
         self._removed_routes: list[HttpRoute] = []
@@ -71,16 +77,16 @@ class ServiceSpecs:
     @property
     def settings(self) -> StackSettings:
         """The settings, with the record of the file values that they have overridden so far."""
-        return replace(self._settings, hidden=self.hidden).compact()
+        return replace(self._settings, hidden=self.hidden).without_empty_entries()
 
     @cached_property
     def _stack_variables(self) -> dict[str, str]:
-        return self._settings.file_variables
+        return self._settings.interpolation_variables
 
     def has_service(self, name: str) -> bool:
         return name in self.specs or name in self._owners
 
-    def finish(self) -> DesiredObjects:
+    def to_desired_objects(self) -> DesiredObjects:
         """Return the resulting objects, including `settings`."""
         return replace(
             self._wanted,
@@ -107,14 +113,14 @@ class ServiceSpecs:
 
     def _add_service(self, name: str, spec: AppSpec, labels: Mapping[str, str]) -> None:
         if isinstance(own := self.specs.get(name), AppSpec):
-            self._warn_overridden(name, "the added service")
+            self._warn_of_overridden_file_value(name, "the added service")
             # Keep the files' routes, because they may have access guards.
             known = {port.container_port for port in spec.ports}
             spec = replace(spec, routes=own.routes, ports=[*spec.ports, *map(Port, sorted(own.routed_ports - known))])
         labels = {**spec.labels, **labels, STACK_LABEL: self._stack}
         self.specs[name] = replace(spec, name=name, namespace=self._stack, labels=labels)
         self._unsized.discard(name)
-        self._add_volumes(each.name for each in spec.all_volumes)
+        self._add_volumes(each.name for each in spec.all_volume_mounts)
 
     def _add_volumes(self, names: Iterable[str]) -> None:
         for volume in filter(_PLAIN_NAME.fullmatch, names):
@@ -128,7 +134,7 @@ class ServiceSpecs:
 
         For a whole stack, also create the services that extend others, and warn about unused settings.
         """
-        mounted = {each.name for spec in self.specs.values() for each in spec.all_volumes}
+        mounted = {each.name for spec in self.specs.values() for each in spec.all_volume_mounts}
         services = sorted(self._settings.services.items())
         for name, each in services:
             if each.patch and not each.extends and self.has_service(name):
@@ -136,31 +142,31 @@ class ServiceSpecs:
         for name, each in services if is_whole else ():
             if each.extends in self.specs:
                 if name in self.specs:
-                    self._warn_overridden(name, "the added service")
+                    self._warn_of_overridden_file_value(name, "the added service")
                 self.specs[name] = extend_service(name, self.specs[each.extends], each)
                 self._unsized |= set() if each.has_schedule else {name}
                 self._patch_service(name, each.patch)
-        mounts = (each for spec in self.specs.values() for each in spec.all_volumes if not each.per_replica)
+        mounts = (each for spec in self.specs.values() for each in spec.all_volume_mounts if not each.per_replica)
         self._add_volumes(each.name for each in mounts if each.name not in mounted)
         if is_whole:
-            self._warn_unused({name for _, name in self._wanted.spared})
+            self._warn_of_unused_settings({name for _, name in self._wanted.spared})
 
-    def _patch_service(self, name: str, entries: Collection[FieldValue]) -> None:
-        before = self._get(name)
+    def _patch_service(self, name: str, entries: Collection[PatchEntry]) -> None:
+        before = self._get_container(name)
         after, unused = apply_patch(before, entries)
         if name in self.specs:
             owners = {key: text for key, text in before.labels.items() if key in OWNER_LABELS}
             after = replace(after, labels=after.labels | owners)
         if isinstance(before, AppSpec):
             self._removed_routes += (each for each in before.routes if each.key not in after.route_keys)
-        self._put(name, after)
+        self._replace_container(name, after)
         self._owners = self._map_sidecar_owners()
-        if not self._settings.get_service(name).is_added:
+        if not self._settings.get_service(name).is_added_through_settings:
             for path in list_overridden_paths(before, entries):
-                self._warn_overridden(name, f"the setting of {format_dotted_path(path)}")
+                self._warn_of_overridden_file_value(name, f"the setting of {format_dotted_path(path)}")
         for path in unused:
             self.notes.append(
-                Note(name, f"the setting of {format_dotted_path(path)} is unused: the service has no such field")
+                DeployNote(name, f"the setting of {format_dotted_path(path)} is unused: the service has no such field")
             )
 
     def list_orphaned_settings(self) -> Iterator[Unapplied]:
@@ -170,13 +176,13 @@ class ServiceSpecs:
         """
         if not self.specs.keys() - self._settings.added_services:
             return
-        mounted = {mount.name for spec in self.specs.values() for mount in spec.all_volumes}
+        mounted = {mount.name for spec in self.specs.values() for mount in spec.all_volume_mounts}
         for name, each in self._settings.services.items():
             if name in self.specs:
                 continue
             if each.extends:
                 yield Unapplied(kind="service", service=name, name=each.extends)
-            elif not each.is_added:
+            elif not each.is_added_through_settings:
                 volumes = {field.value["name"] for field in list_volume_mounts(each)}
                 yield from (Unapplied(kind="volume", service=name, name=it) for it in sorted(volumes - mounted))
 
@@ -202,9 +208,9 @@ class ServiceSpecs:
                 other = find_serving_route(given, route)
                 routes.append(inherit_guards(route, other))
                 if missing := list_missing_guards(route, other):
-                    self.notes.append(Note(name, f"{format_route(route)} keeps its guards: {', '.join(missing)}"))
+                    self.notes.append(DeployNote(name, f"{format_route(route)} keeps its guards: {', '.join(missing)}"))
                 if given.get(route.key, routes[-1]) != routes[-1]:
-                    self._warn_overridden(name, f"the setting for {format_route(route)}")
+                    self._warn_of_overridden_file_value(name, f"the setting for {format_route(route)}")
             known = {port.container_port for port in spec.ports if port.protocol == "tcp"}
             ports = sorted({each.port for each in saved.get(name, ()) if isinstance(each.port, int)} - known)
             if ports and len(known) == 1:
@@ -214,7 +220,7 @@ class ServiceSpecs:
                 routes = [replace(each, port=min(known)) if each.key in unnamed else each for each in routes]
             if routes != spec.routes or ports:
                 self.specs[name] = replace(spec, routes=routes, ports=[*spec.ports, *map(Port, ports)])
-            self._record_overridden(name, routes=tuple(replaced), added_ports=tuple(ports))
+            self._record_overridden_file_values(name, routes=tuple(replaced), added_ports=tuple(ports))
         # Process shorter paths first, because longer ones inherit their guards.
         for route in sorted(orphans.values(), key=lambda each: len(each.path)):
             self._keep_orphan_route_guards(route)
@@ -234,7 +240,7 @@ class ServiceSpecs:
         self.specs[spec.name] = replace(
             spec, routes=[*(each for each in spec.routes if each.key != orphan.key), guarded]
         )
-        self.notes.append(Note(spec.name, f"{format_route(orphan)} keeps its guards: {', '.join(missing)}"))
+        self.notes.append(DeployNote(spec.name, f"{format_route(orphan)} keeps its guards: {', '.join(missing)}"))
 
     def list_unserved_domains(self) -> Iterator[Unapplied]:
         """Yield the domains in the settings that no service serves."""
@@ -243,12 +249,12 @@ class ServiceSpecs:
             lost = (route for route in each.routes if route.key not in served)
             yield from (Unapplied(kind="domain", service=name, name=format_route(route)) for route in lost)
 
-    def apply_value_settings(self, absent_databases: Collection[str]) -> None:
+    def apply_variables_and_sizing(self, absent_databases: Collection[str]) -> None:
         """Add the variables, resource limits, replica counts and the URLs of existing add-on databases."""
         for name in filter(self.has_service, sorted(self._settings.services)):
             self._add_variables(name)
-            self._add_resources(name)
-            self._add_replicas(name)
+            self._apply_resource_limits(name)
+            self._apply_replica_count(name)
         self._add_database_urls(absent_databases)
         for name in filter(self.has_service, self._settings.services):
             self._reapply_patch_removals(name)
@@ -259,10 +265,10 @@ class ServiceSpecs:
         saved = {("secrets", make_env_mount_key(key)) for key in own.variables}
         entries = (each for each in own.patch if each.path[1:] and each.path[0] != "routes" and each.path not in saved)
         if removals := [each for each in entries if each.value is None]:
-            self._put(name, apply_patch(self._get(name), removals)[0])
+            self._replace_container(name, apply_patch(self._get_container(name), removals)[0])
 
     def _add_variables(self, name: str) -> None:
-        variables, container = self._settings.get_effective_settings(name).variables, self._get(name)
+        variables, container = self._settings.get_effective_settings(name).variables, self._get_container(name)
         variables = {
             key: replace(each, value=self._expand_stack_variables(each.value)) if each.expands else each
             for key, each in variables.items()
@@ -270,21 +276,21 @@ class ServiceSpecs:
         mounts = []
         for key, each in sorted(variables.items()):
             if each.is_secret and each.value:
-                secret = _name_setting_secret(name, key)
+                secret = _derive_variable_secret_name(name, key)
                 self._secrets[secret] = ComposeContent(content=each.value, labels={STACK_LABEL: self._stack})
                 mounts.append(DataMount(name=secret, env=key))
         env = {key: text for key, text in container.env.items() if key in variables}
         secrets, configs = (
             tuple(each for each in given if each.env in variables) for given in (container.secrets, container.configs)
         )
-        self._record_overridden(name, env=env, secrets=secrets, configs=configs)
+        self._record_overridden_file_values(name, env=env, secrets=secrets, configs=configs)
         differing = [key for key, text in env.items() if text != variables[key].value]
         for key in (*differing, *(each.env for each in (*secrets, *configs))):
             if key in self._settings.get_service(name).variables:
-                self._warn_overridden(name, f"the setting of {key}")
+                self._warn_of_overridden_file_value(name, f"the setting of {key}")
         if variables:
             plain = {key: each.value for key, each in variables.items() if not (each.is_secret and each.value)}
-            self._set(name, without_variables(container, variables), env=plain, secrets=mounts)
+            self._add_env_and_secrets(name, without_variables(container, variables), env=plain, secrets=mounts)
 
     def _expand_stack_variables(self, template: str) -> str:
         text = expand_variable_references(template, self._stack_variables)
@@ -294,18 +300,20 @@ class ServiceSpecs:
     def _add_database_urls(self, absent: Collection[str]) -> None:
         for database, added in self._settings.databases.items():
             for name in () if database in absent else sorted(self._find_database_clients(added)):
-                connections = self.hidden.get(name, FileValues()).connections
+                connections = self.hidden.get(name, OverriddenFileValues()).connections
                 if added.variable in self._settings.get_effective_settings(name).variables:
-                    self.notes.append(Note(name, f"the setting of {added.variable} overrides the URL of {database}"))
+                    self.notes.append(
+                        DeployNote(name, f"the setting of {added.variable} overrides the URL of {database}")
+                    )
                 elif (own := self._settings.variables.get(added.variable)) is not None and own.overrides_database:
                     env = {added.variable: self._expand_stack_variables(f"${added.variable}")}
-                    self._set(name, without_variables(self.specs[name], env), env=env, secrets=())
+                    self._add_env_and_secrets(name, without_variables(self.specs[name], env), env=env, secrets=())
                 elif other := next((key for key, each in connections.items() if each.variable == added.variable), ""):
                     message = f"{added.variable} cannot be the URL of both {other} and {database}"
                     advice = "choose another variable or other services with `hivemind database add`"
-                    self.notes.append(Note(name, f"{message}; {advice}", refused=True))
+                    self.notes.append(DeployNote(name, f"{message}; {advice}", refused=True))
                 else:
-                    self._record_overridden(
+                    self._record_overridden_file_values(
                         name, connections={**connections, database: self._connect_to_database(name, database, added)}
                     )
 
@@ -326,10 +334,10 @@ class ServiceSpecs:
                 unvisited += (each.app for each in self.specs[name].depends_on if each.condition == "completed")
         return found | {name for name in others if self._settings.get_service(name).extends in found}
 
-    def _connect_to_database(self, name: str, database: str, added: AddedDatabase) -> Connection:
+    def _connect_to_database(self, name: str, database: str, added: AddedDatabase) -> DatabaseConnectionRecord:
         spec, variable, password = self.specs[name], added.variable, make_password_mount(database)
         url = make_url(database, added.engine)
-        connection = Connection(
+        connection = DatabaseConnectionRecord(
             variable=variable,
             adds_dependency=can_add_dependency(spec, database),
             text=None if spec.env.get(variable) == url else spec.env.get(variable),
@@ -337,59 +345,63 @@ class ServiceSpecs:
             configs=tuple(each for each in spec.configs if each.env == variable),
         )
         if connection.text and connection.text == self._stack_variables.get(variable):
-            # `warn_of_kept_urls` has the advice.
-            self.notes.append(Note(name, f"gets the URL of database {database}, not the stack variable {variable}"))
+            # `warn_of_database_url_conflicts` has the advice.
+            self.notes.append(
+                DeployNote(name, f"gets the URL of database {database}, not the stack variable {variable}")
+            )
         elif connection.text or connection.secrets or connection.configs:
-            self.notes.append(Note(name, f"the URL of database {database} overrides {variable} in the files"))
+            self.notes.append(DeployNote(name, f"the URL of database {database} overrides {variable} in the files"))
         if connection.adds_dependency:
             spec = replace(spec, depends_on=[*spec.depends_on, Dependency(app=database)])
-        self._set(
+        self._add_env_and_secrets(
             name, without_variables(spec, (variable, password.env or "")), env={variable: url}, secrets=[password]
         )
         return connection
 
-    def _add_resources(self, name: str) -> None:
-        amounts, container = self._settings.get_effective_settings(name).resources, self._get(name)
+    def _apply_resource_limits(self, name: str) -> None:
+        amounts, container = self._settings.get_effective_settings(name).resources, self._get_container(name)
         given = {key: getattr(container.resources, key) for key in amounts}
-        self._record_overridden(name, resources=given)
+        self._record_overridden_file_values(name, resources=given)
         own = self._settings.get_service(name).resources
         for key in (key for key in own if given[key] and given[key] != own[key]):
-            self._warn_overridden(name, f"the setting of {key}")
-        self._put(name, replace(container, resources=replace(container.resources, **amounts)))
+            self._warn_of_overridden_file_value(name, f"the setting of {key}")
+        self._replace_container(name, replace(container, resources=replace(container.resources, **amounts)))
 
-    def _add_replicas(self, name: str) -> None:
+    def _apply_replica_count(self, name: str) -> None:
         replicas, spec = self._settings.get_service(name).replicas, self.specs.get(name)
         if replicas is None:
             return
         if not isinstance(spec, AppSpec) or spec.is_global or spec.autoscale is not None:
-            self.notes.append(Note(name, "the setting of replicas is unused: the service has no fixed number of them"))
+            self.notes.append(
+                DeployNote(name, "the setting of replicas is unused: the service has no fixed number of them")
+            )
         else:
             if name not in self._unsized and spec.replicas != replicas:
-                self._warn_overridden(name, "the setting of replicas")
-            self._record_overridden(name, replicas=spec.replicas)
+                self._warn_of_overridden_file_value(name, "the setting of replicas")
+            self._record_overridden_file_values(name, replicas=spec.replicas)
             self._unsized.discard(name)
             self.specs[name] = replace(spec, replicas=replicas)
 
-    def _warn_unused(self, spared: Collection[str]) -> None:
+    def _warn_of_unused_settings(self, spared: Collection[str]) -> None:
         for name, each in sorted(self._settings.services.items()):
             if not self.has_service(name) and name not in spared:
                 names = ", ".join(describe_settings(each))
                 unused = f"the stack has no such service, so its settings are unused: {names}"
                 orphan = f"it does not run, because the stack has no service {each.extends}, which it extends"
-                self.unused.append(Note(name, orphan if each.extends else unused))
+                self.unused.append(DeployNote(name, orphan if each.extends else unused))
                 self.notes.append(self.unused[-1])
             for client in each.database.services or () if each.database else ():
                 if client not in self.specs and client not in spared:
                     self.notes.append(
-                        Note(name, f"its service {client} is gone; `hivemind database add` chooses others")
+                        DeployNote(name, f"its service {client} is gone; `hivemind database add` chooses others")
                     )
 
-    def _get(self, name: str) -> Any:
+    def _get_container(self, name: str) -> Any:
         if name in self.specs:
             return self.specs[name]
         return next(side for side in self.specs[self._owners[name]].sidecars if side.name == name)
 
-    def _put(self, name: str, container: Any) -> None:
+    def _replace_container(self, name: str, container: Any) -> None:
         if name in self.specs:
             self.specs[name] = container
             return
@@ -397,14 +409,18 @@ class ServiceSpecs:
         sidecars = [container if side.name == name else side for side in owner.sidecars]
         self.specs[self._owners[name]] = replace(owner, sidecars=sidecars)
 
-    def _set(self, name: str, container: Any, *, env: Mapping[str, str], secrets: Collection[DataMount]) -> None:
-        self._put(name, replace(container, env={**container.env, **env}, secrets=[*container.secrets, *secrets]))
+    def _add_env_and_secrets(
+        self, name: str, container: Any, *, env: Mapping[str, str], secrets: Collection[DataMount]
+    ) -> None:
+        self._replace_container(
+            name, replace(container, env={**container.env, **env}, secrets=[*container.secrets, *secrets])
+        )
 
-    def _record_overridden(self, name: str, **values: Any) -> None:
-        self.hidden[name] = replace(self.hidden.get(name, FileValues()), **values)
+    def _record_overridden_file_values(self, name: str, **values: Any) -> None:
+        self.hidden[name] = replace(self.hidden.get(name, OverriddenFileValues()), **values)
 
-    def _warn_overridden(self, name: str, what: str) -> None:
-        self.notes.append(Note(name, f"{what} overrides the value in the files"))
+    def _warn_of_overridden_file_value(self, name: str, what: str) -> None:
+        self.notes.append(DeployNote(name, f"{what} overrides the value in the files"))
 
 
 def _is_database_server(spec: AppSpec | JobSpec) -> bool:
@@ -423,19 +439,19 @@ def without_variables(container: Any, names: Collection[str]) -> Any:
 def map_generated_secrets(settings: StackSettings) -> dict[str, str]:
     """Return the values of the secrets that rendering may generate from `settings`, by secret name."""
     secrets = {
-        make_variable_mount(name).name: value
+        make_secret_variable_mount(name).name: value
         for name, value in map_secret_references(settings.secret_variables).items()
     }
     for service in settings.services:
         secrets |= {
-            _name_setting_secret(service, key): each.value
+            _derive_variable_secret_name(service, key): each.value
             for key, each in settings.get_effective_settings(service).variables.items()
             if each.is_secret and each.value
         }
     return secrets
 
 
-def _name_setting_secret(service: str, variable: str) -> str:
+def _derive_variable_secret_name(service: str, variable: str) -> str:
     return derive_secret_name("setting", f"{service}.{variable}")
 
 

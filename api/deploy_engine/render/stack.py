@@ -8,11 +8,19 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import OWNER, DesiredObjects
-from api.deploy_engine.notes import Note
-from api.deploy_engine.render.passwords import add_database_dependencies, mount_passwords, refuse_copied_passwords
-from api.deploy_engine.render.settings import ServiceSpecs
-from api.deploy_engine.render.variables import ParsedStackFiles, apply_variables
-from api.deploy_engine.substitutions import has_reference, list_used_references, mount_referenced_secrets
+from api.deploy_engine.notes import DeployNote
+from api.deploy_engine.render.database_passwords import (
+    add_database_dependencies,
+    mount_database_passwords,
+    refuse_copied_passwords,
+)
+from api.deploy_engine.render.settings import ServiceSettingsApplier
+from api.deploy_engine.render.variables import ParsedStackFiles, reinterpolate_objects
+from api.deploy_engine.secret_substitution import (
+    has_secret_reference,
+    list_used_secret_references,
+    mount_referenced_secrets,
+)
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.database_variables import DATABASE_PREFIX
 from consensus.model.stack_rendering import StoredSource, Unapplied
@@ -40,7 +48,7 @@ class Source(Struct, frozen=True, kw_only=True):
     frozen: frozenset[str] = frozenset()
 
 
-class Rendered(Struct, frozen=True, kw_only=True):
+class RenderResult(Struct, frozen=True, kw_only=True):
     """The result of `render`.
 
     Attributes:
@@ -58,11 +66,11 @@ class Rendered(Struct, frozen=True, kw_only=True):
     base: DesiredObjects
     derived: frozenset[str]
     deferred: Mapping[str, str]
-    unused: tuple[Note, ...]
+    unused: tuple[DeployNote, ...]
     unapplied: tuple[Unapplied, ...]
 
 
-def load_source(stack: str, stored: StoredSource) -> Source:
+def convert_stored_source(stack: str, stored: StoredSource) -> Source:
     """Convert a stored source into the input of `render`.
 
     The result has no volumes, policies, secrets or configs, because those already exist.
@@ -81,7 +89,7 @@ def load_source(stack: str, stored: StoredSource) -> Source:
         objects=objects,
         variables=stored.variables,
         labels={STACK_LABEL: stack, **release},
-        bound=frozenset(list_used_references(objects)),
+        bound=frozenset(list_used_secret_references(objects)),
         frozen=frozenset(stored.frozen),
     )
 
@@ -94,7 +102,7 @@ def render(
     *,
     readings: ParsedStackFiles | None = None,
     absent_databases: Collection[str] = (),
-) -> Rendered:
+) -> RenderResult:
     """Render a stack's desired objects from its source and settings. Raises `TooLarge`.
 
     Args:
@@ -104,23 +112,25 @@ def render(
         absent_databases: the add-on databases whose URL no service gets, because a partial deploy does not create them.
     """
     base, derived, deferred = _apply_stack_variables(source, settings, readings)
-    specs = ServiceSpecs(stack, base, settings)
+    specs = ServiceSettingsApplier(stack, base, settings)
     if source.labels is not None:
         specs.add_services(source.labels)
     specs.apply_field_patches(is_whole=source.labels is not None)
     specs.add_routes()
     unused = tuple(specs.unused)
-    objects = mount_passwords(refuse_copied_passwords(specs.finish(), settings), settings)
+    objects = mount_database_passwords(refuse_copied_passwords(specs.to_desired_objects(), settings), settings)
     bound = mount_referenced_secrets(objects, secret_values, existing=source.bound, frozen=source.frozen)
-    specs = ServiceSpecs(stack, bound, specs.settings, keeps_hidden=True)
-    specs.apply_value_settings(absent_databases)
+    specs = ServiceSettingsApplier(stack, bound, specs.settings, keeps_hidden=True)
+    specs.apply_variables_and_sizing(absent_databases)
     named = {name: value for name, value in secret_values.items() if name in specs.references}
-    objects = mount_referenced_secrets(mount_passwords(specs.finish(), settings), named, frozen=source.frozen)
+    objects = mount_referenced_secrets(
+        mount_database_passwords(specs.to_desired_objects(), settings), named, frozen=source.frozen
+    )
     objects = add_database_dependencies(objects, specs.settings, absent_databases)
     generated = objects.secrets.keys() - base.secrets.keys()
     unapplied = [*specs.list_unserved_domains(), *specs.list_orphaned_settings()]
     unapplied += (Unapplied(kind="variable", name=name) for name in deferred)
-    return Rendered(
+    return RenderResult(
         objects=objects,
         settings=specs.settings,
         base=base,
@@ -137,7 +147,7 @@ def _apply_stack_variables(
     """Apply the current stack variables to the source. Return the resulting objects, the secrets and config files that
     depend on a variable, and the variables that take full effect only with the next deploy.
     """
-    old, new = source.variables, settings.file_variables
+    old, new = source.variables, settings.interpolation_variables
     changed = sorted(name for name in {*old, *new} if old.get(name) != new.get(name))
     # Most files never name a database's variables, so these do not count as pending.
     changed = [name for name in changed if not name.startswith(DATABASE_PREFIX)]
@@ -146,7 +156,7 @@ def _apply_stack_variables(
     # A stored source has no contents of its own, and its volumes exist.
     original = readings.original
     base = replace(source.objects, secrets=original.secrets, configs=original.configs)
-    base, conflicts = apply_variables(
+    base, conflicts = reinterpolate_objects(
         base, replace(readings, present=replace(readings.present, volumes=original.volumes))
     )
     reason = f"the last deploy has read the files of {', '.join(conflicts)} differently than the cluster does"
@@ -157,4 +167,4 @@ def _apply_stack_variables(
 def _list_interpolated_contents(readings: ParsedStackFiles) -> Iterator[str]:
     old, new = readings.original, readings.present
     for before, after in ((old.secrets, new.secrets), (old.configs, new.configs)):
-        yield from (name for name, each in after.items() if each != before.get(name) or has_reference(each))
+        yield from (name for name, each in after.items() if each != before.get(name) or has_secret_reference(each))

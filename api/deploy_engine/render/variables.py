@@ -15,11 +15,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects
-from api.specs.image_pins import ResolvedDigests, strip_image_digests
+from api.specs.image_digest_pinning import ResolvedDigests, strip_image_digests
 from consensus.model.app_spec import AppSpec
 from consensus.model.image_pin import digests_by_image
 from consensus.model.job import JobSpec
-from consensus.model.spec_merge import Path, apply_changes
+from consensus.model.spec_merge import Path, merge_three_way
 
 T = TypeVar("T")
 W = TypeVar("W", AppSpec, JobSpec)
@@ -43,7 +43,7 @@ class ParsedStackFiles(Struct, frozen=True, kw_only=True):
     services: frozenset[str] = frozenset()
 
 
-def apply_variables(base: DesiredObjects, readings: ParsedStackFiles) -> tuple[DesiredObjects, list[str]]:
+def reinterpolate_objects(base: DesiredObjects, readings: ParsedStackFiles) -> tuple[DesiredObjects, list[str]]:
     """Return `base` as if it had been interpolated with the current variables.
 
     Also return the names of the objects for which the result is unknown because of a merge conflict.
@@ -56,14 +56,14 @@ def apply_variables(base: DesiredObjects, readings: ParsedStackFiles) -> tuple[D
         return not is_conflict
 
     def merge(own: Mapping[str, T], before: Mapping[str, T], after: Mapping[str, T]) -> dict[str, T]:
-        return apply_changes(dict(own), dict(before), dict(after), accepts)
+        return merge_three_way(dict(own), dict(before), dict(after), accepts)
 
     def merge_specs(own: Mapping[str, W], before: Mapping[str, W], after: Mapping[str, W]) -> dict[str, W]:
         # A service whose image is an unset variable is missing from that parse.
         specs = {**own, **{name: after[name] for name in sorted(readings.services & after.keys() - {*own, *before})}}
         for name in own.keys() & before.keys() & after.keys():
             if before[name] != after[name]:
-                merged = apply_changes(
+                merged = merge_three_way(
                     strip_image_digests(own[name]),
                     strip_image_digests(before[name]),
                     strip_image_digests(after[name]),

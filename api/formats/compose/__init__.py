@@ -14,7 +14,7 @@ model.py             structs for the supported part of the output of ``docker co
 networks.py          maps the networks of a compose project, and their members, to cluster networks
 partial_deploys.py   summarises the compose services that a partial deploy (`--only`) leaves out
 project.py           translates a compose project into a stack's apps, jobs, volumes, secrets and configs
-reading.py           parses a compose file on the server, from its text and the supporting files that the client sent
+server_side_parsing.py  parses a compose file on the server, from its text and the supporting files that the client sent
 secret_fields.py     substitutes the values of secret variables into compose fields that cannot hold references
 service.py           translates one compose service into an app spec
 shared_network.py    merges compose services that share a network namespace into one app with sidecars

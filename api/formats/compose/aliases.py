@@ -8,12 +8,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
 from api.formats.compose.model import ComposeService
 from consensus.model.namespace import NAME_PATTERN
 
 
-def map_aliases(services: Mapping[str, ComposeService], notes: list[Note]) -> dict[str, list[str]]:
+def map_service_dns_aliases(services: Mapping[str, ComposeService], notes: list[DeployNote]) -> dict[str, list[str]]:
     """Return each service's aliases, keyed by service name. Invalid aliases are reported in `notes`.
 
     As on Docker's networks, the aliases are the container name, the hostname, and the aliases in `networks` and
@@ -26,13 +26,15 @@ def map_aliases(services: Mapping[str, ComposeService], notes: list[Note]) -> di
         if name in taken or service not in services:
             continue
         if re.fullmatch(NAME_PATTERN, name) is None:
-            notes.append(Note(place, f"ignored as a name for other services: {alias!r} is not a valid service name"))
+            notes.append(
+                DeployNote(place, f"ignored as a name for other services: {alias!r} is not a valid service name")
+            )
         elif name not in found.setdefault(service, []):
             found[service].append(name)
     return found
 
 
-def add_aliases(wanted: DesiredObjects, aliases: Mapping[str, Sequence[str]]) -> DesiredObjects:
+def add_dns_aliases_to_apps(wanted: DesiredObjects, aliases: Mapping[str, Sequence[str]]) -> DesiredObjects:
     """Return `wanted` with `aliases` added to its apps. Names that a service already uses are skipped."""
     taken = {*wanted.specs, *(alias for app in wanted.apps.values() for alias in app.aliases)}
     apps = {

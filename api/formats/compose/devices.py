@@ -11,10 +11,10 @@ from typing import Any
 from msgspec import Struct
 
 from api.deploy_engine.desired_state import convert_or_note
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
 from api.formats.compose.model import ComposeDevice, ComposeService
 from consensus.model.devices import ALL, MAX_DEVICES, NVIDIA, is_cdi_name
-from consensus.model.quantity import is_unsigned_integer
+from consensus.model.sizes_and_durations import is_unsigned_integer
 
 _VENDORS = {"": None, "nvidia": NVIDIA, "amd": "amd.com"}
 """The CDI (Container Device Interface) vendor for each Docker device driver."""
@@ -30,7 +30,7 @@ class _DeviceRequest(Struct, frozen=True, forbid_unknown_fields=True):
     options: dict[str, Any] | list[str] = []
 
 
-def translate_devices(place: str, service: ComposeService, notes: list[Note]) -> dict[str, Any]:
+def translate_devices(place: str, service: ComposeService, notes: list[DeployNote]) -> dict[str, Any]:
     """Return the app fields `devices`, `gpus` and `gpu_vendor` for the service at `place` in the file."""
     fields: dict[str, Any] = {"devices": list(map(_format_device, service.devices))}
     for where, given in _list_device_requests(place, service):
@@ -40,10 +40,10 @@ def translate_devices(place: str, service: ComposeService, notes: list[Note]) ->
         try:
             _merge_device_request(fields, request)
         except ValueError as error:
-            notes.append(Note(where, str(error), refused=True))
+            notes.append(DeployNote(where, str(error), refused=True))
     named = [name for name in fields["devices"] if is_cdi_name(name) and not name.endswith(f"={ALL}")]
     if named or isinstance(fields.get("gpus"), int):
-        notes.append(Note(place, "each replica gets exclusive devices, unlike under compose; `all` shares them"))
+        notes.append(DeployNote(place, "each replica gets exclusive devices, unlike under compose; `all` shares them"))
     return fields
 
 

@@ -12,7 +12,7 @@ from msgspec import Meta, Struct, field
 
 from api.formats.compose.web_ports import WebPort
 from consensus.model.mounts import Id
-from consensus.model.versions import Encoding
+from consensus.model.secret_and_config_versions import Encoding
 
 
 class FileAccess(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

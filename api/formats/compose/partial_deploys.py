@@ -13,12 +13,12 @@ from api.formats.compose.traefik.service_detection import runs_traefik
 _TRAEFIK_KEYS = ("command", "entrypoint", "volumes", "configs", "secrets", "network_mode")
 
 
-def list_written_paths(service: Mapping[str, Any]) -> list[str]:
+def list_writable_mount_paths(service: Mapping[str, Any]) -> list[str]:
     """Return the container paths of the service's writable mounts."""
     return [each["target"] for each in service.get("volumes") or () if "target" in each and not each.get("read_only")]
 
 
-def summarise_services(services: Mapping[str, Mapping[str, Any]]) -> dict[str, dict[str, Any]]:
+def summarise_skipped_services(services: Mapping[str, Mapping[str, Any]]) -> dict[str, dict[str, Any]]:
     """Return each service's image, ports and routing settings, as the value of `ComposeProject.unselected`.
 
     The result contains no environment variables other than Traefik's.

@@ -8,25 +8,29 @@ import msgspec
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import ComposeContent, DesiredObjects, convert_or_note
-from api.deploy_engine.notes import Note
-from api.formats.compose.aliases import map_aliases
-from api.formats.compose.extensions.databases import apply_database_settings, suggest_databases
+from api.deploy_engine.notes import DeployNote
+from api.formats.compose.aliases import map_service_dns_aliases
+from api.formats.compose.extensions.databases import apply_database_settings, suggest_managed_databases
 from api.formats.compose.extensions.durable_responses import add_durable_responses
 from api.formats.compose.extensions.image_updates import add_image_updates
 from api.formats.compose.extensions.progress_deadline import add_progress_deadlines
-from api.formats.compose.extensions.routes import RoutedApps, add_routes
-from api.formats.compose.extensions.schedules import drop_long_running_settings, make_scheduled_jobs, read_schedules
+from api.formats.compose.extensions.routes import AppsWithRoutes, add_routes_to_apps
+from api.formats.compose.extensions.schedules import (
+    drop_long_running_settings,
+    make_scheduled_jobs,
+    read_job_settings_by_service,
+)
 from api.formats.compose.extensions.volume_settings import read_volume_policies
-from api.formats.compose.loader.inherited_volumes import inherit_volumes
+from api.formats.compose.loader.volumes_from import expand_volumes_from
 from api.formats.compose.model import ComposeProject, ComposeService, ComposeVolume
-from api.formats.compose.networks import Networks, warn_about_network_options, warn_about_static_addresses
+from api.formats.compose.networks import NetworkResolver, warn_about_network_options, warn_about_static_addresses
 from api.formats.compose.service import ServiceTranslator
-from api.formats.compose.shared_network import join_shared_networks
+from api.formats.compose.shared_network import merge_network_sharing_services
 from api.formats.compose.traefik.static_config import is_traefik
 from api.formats.compose.unsupported_keys import check_unsupported_keys
 from api.views.stack import LABEL
 from consensus.model.app_spec import AppSpec, Port
-from consensus.model.expansion import Allowance, get_allowance, limit_document_expansion
+from consensus.model.expansion_limits import ExpansionBudget, get_expansion_budget, limit_document_expansion
 from consensus.model.volume import Volume
 
 _SUPPORTED_KEYS = frozenset(ComposeService.__struct_encode_fields__)
@@ -44,27 +48,27 @@ def translate_project(
     """
     notes = list(warn_about_network_options(project))
     apps: dict[str, AppSpec] = {}
-    unsized, allowance = set(), Allowance("ranges of ports")
-    shared = Allowance("`volumes_from` and external names")
+    unsized, allowance = set(), ExpansionBudget("ranges of ports")
+    shared = ExpansionBudget("`volumes_from` and external names")
     unnumbered: dict[str, list[Port]] = {}
-    inherited, warnings = inherit_volumes(project.services, Allowance("`volumes_from`"))
-    notes += [Note(*warning) for warning in warnings]
-    services = _select_services(replace(project, services=inherited), notes)
-    other_names, networks = map_aliases(services, notes), Networks(project, stack)
+    inherited, warnings = expand_volumes_from(project.services, ExpansionBudget("`volumes_from`"))
+    notes += [DeployNote(*warning) for warning in warnings]
+    services = _select_services_with_images(replace(project, services=inherited), notes)
+    other_names, networks = map_service_dns_aliases(services, notes), NetworkResolver(project, stack)
     for name, service in services.items():
         place = f"services.{name}"
         # Inherited mounts and external names were shared objects until here, so count their size now.
         shared.spend_tree((service.volumes, service.secrets, service.configs))
         mapping = ServiceTranslator(name, service, stack, allowance)
-        spec = replace(mapping.make_app(), **networks.make_fields(service))
+        spec = replace(mapping.make_app(), **networks.make_network_fields(service))
         notes += mapping.notes
         # The spec may share strings with other services, and encoding copies them. Ports were already counted.
-        get_allowance().spend_tree(replace(spec, ports=[]))
+        get_expansion_budget().spend_tree(replace(spec, ports=[]))
         valid = convert_or_note(msgspec.to_builtins(spec), AppSpec, place, notes)
         if valid is None:
             continue
         if valid.name in apps:
-            notes.append(Note(place, f"{valid.name} is the name of another service, too", refused=True))
+            notes.append(DeployNote(place, f"{valid.name} is the name of another service, too", refused=True))
         apps[valid.name] = replace(valid, labels={**valid.labels, LABEL: stack}, aliases=other_names.get(name, []))
         unnumbered[valid.name] = mapping.unnumbered_ports
         if service.deploy.replicas is None and service.scale is None and not valid.is_global:
@@ -72,18 +76,20 @@ def translate_project(
     by_service = {name: apps[name.lower()] for name in services if name.lower() in apps}
     by_service = add_progress_deadlines(project, by_service, notes)
     by_service = apply_database_settings(project, add_image_updates(project, by_service, notes), notes)
-    schedules = read_schedules(project, by_service, notes)
+    schedules = read_job_settings_by_service(project, by_service, notes)
     by_service |= {name: drop_long_running_settings(name, by_service[name], notes) for name in schedules}
-    routes = _route_services(project, stack, services, by_service, notes, proxy=proxy, has_route_rules=has_route_rules)
+    routes = _add_routes_to_apps(
+        project, stack, services, by_service, notes, proxy=proxy, has_route_rules=has_route_rules
+    )
     by_service = add_durable_responses(project, routes.apps, notes)
-    apps = join_shared_networks(services, {app.name: app for app in by_service.values()}, notes)
+    apps = merge_network_sharing_services(services, {app.name: app for app in by_service.values()}, notes)
     jobs, scheduled = make_scheduled_jobs(services, apps, schedules, notes), set(map(str.lower, schedules))
     apps = {name: app for name, app in apps.items() if name not in scheduled}
     for name, app in apps.items():
-        notes += [Note(f"services.{name}.{path}", text, refused=True) for path, text in app.problems()]
+        notes += [DeployNote(f"services.{name}.{path}", text, refused=True) for path, text in app.problems()]
     if limited := [name for name, app in apps.items() if app.resources.memory_limit and app.memswap_limit is None]:
         message = "without `memswap_limit`, a service gets no swap beyond its memory limit"
-        notes.append(Note("services", f"{message}: {', '.join(sorted(limited))}"))
+        notes.append(DeployNote("services", f"{message}: {', '.join(sorted(limited))}"))
     volumes, external = _translate_volumes(project, stack, notes)
     policies = read_volume_policies(project, volumes, apps, notes)
     return DesiredObjects(
@@ -102,26 +108,29 @@ def translate_project(
             if (ports := [port for each in _list_app_services(app) for port in unnumbered.get(each, ())])
         },
         notes=tuple(notes),
-        suggestions=tuple(suggest_databases(apps, volumes)),
+        suggestions=tuple(suggest_managed_databases(apps, volumes)),
     )
 
 
-def _route_services(
+def _add_routes_to_apps(
     project: ComposeProject,
     stack: str,
     services: Mapping[str, ComposeService],
     apps: Mapping[str, AppSpec],
-    notes: list[Note],
+    notes: list[DeployNote],
     *,
     proxy: str,
     has_route_rules: bool,
-) -> RoutedApps:
+) -> AppsWithRoutes:
     """Add routes to `apps`, taking into account the services that a partial deploy leaves out."""
     given = {name: each for name, each in project.unselected.items() if name not in project.services}
-    found: list[Note] = []
-    others, allowance = _select_services(replace(project, services=given), found), Allowance("ranges of ports")
+    found: list[DeployNote] = []
+    others, allowance = (
+        _select_services_with_images(replace(project, services=given), found),
+        ExpansionBudget("ranges of ports"),
+    )
     unselected = {name: ServiceTranslator(name, each, stack, allowance).make_app() for name, each in others.items()}
-    routes = add_routes(
+    routes = add_routes_to_apps(
         {**project.services, **given},
         {**apps, **unselected},
         found,
@@ -141,7 +150,7 @@ def _list_app_services(app: AppSpec) -> list[str]:
     return [app.name, *(side.name for side in app.sidecars)]
 
 
-def _select_services(project: ComposeProject, notes: list[Note]) -> dict[str, ComposeService]:
+def _select_services_with_images(project: ComposeProject, notes: list[DeployNote]) -> dict[str, ComposeService]:
     """Validate and return the services that have an image. Problems are appended to `notes`."""
     services = {}
     for name, given in project.services.items():
@@ -154,7 +163,7 @@ def _select_services(project: ComposeProject, notes: list[Note]) -> dict[str, Co
                 services[name] = _apply_external_names(service, project)
                 notes += warn_about_static_addresses(name, service)
         elif not given.get("build"):
-            notes.append(Note(f"{place}.image", "required, but missing", refused=True))
+            notes.append(DeployNote(f"{place}.image", "required, but missing", refused=True))
     return services
 
 
@@ -176,7 +185,7 @@ def _apply_external_names(service: ComposeService, project: ComposeProject) -> C
 
 
 def _translate_volumes(
-    project: ComposeProject, stack: str, notes: list[Note]
+    project: ComposeProject, stack: str, notes: list[DeployNote]
 ) -> tuple[dict[str, Volume], frozenset[str]]:
     volumes: dict[str, Volume] = {}
     external = set()
@@ -189,14 +198,16 @@ def _translate_volumes(
         labels = {**{label: value or "" for label, value in declared.labels.items()}, LABEL: stack}
         volume = Volume(name=name, namespace=stack, labels=labels, created_at_s=0.0)
         if declared.driver not in (None, "local", "default"):
-            notes.append(Note(f"volumes.{key}.driver", f"expected local, got {declared.driver!r}", refused=True))
+            notes.append(DeployNote(f"volumes.{key}.driver", f"expected local, got {declared.driver!r}", refused=True))
         elif any(options.values()):  # Templates fill all options from variables, which are usually empty.
-            volume = _translate_mounted_volume(volume, f"volumes.{key}.driver_opts", options, notes)
+            volume = _translate_local_driver_volume(volume, f"volumes.{key}.driver_opts", options, notes)
         volumes[name] = volume
     return volumes, frozenset(external)
 
 
-def _translate_mounted_volume(volume: Volume, place: str, options: Mapping[str, str], notes: list[Note]) -> Volume:
+def _translate_local_driver_volume(
+    volume: Volume, place: str, options: Mapping[str, str], notes: list[DeployNote]
+) -> Volume:
     """Translate the `driver_opts` of Docker's local driver into a hostpath, ephemeral or NFS volume.
 
     The options are those of mount(8).
@@ -206,7 +217,7 @@ def _translate_mounted_volume(volume: Volume, place: str, options: Mapping[str, 
     if kind == "none" and "bind" in mount_options:
         if not device.startswith("/"):
             text = f"expected an absolute path on the node, got {device[:80]!r}; ${{PWD}} is the current directory"
-            notes.append(Note(f"{place}.device", text, refused=True))
+            notes.append(DeployNote(f"{place}.device", text, refused=True))
         return replace(volume, type="hostpath", path=device)
     if kind == "tmpfs":
         size = next((option[5:] for option in mount_options if option.startswith("size=")), None)
@@ -215,12 +226,12 @@ def _translate_mounted_volume(volume: Volume, place: str, options: Mapping[str, 
     if kind in ("nfs", "nfs4") and server is not None:
         others = ",".join(option for option in mount_options if not option.startswith(_NFS_OPTION))
         return replace(volume, type="nfs", server=server, path=device.lstrip(":"), mount_options=others or None)
-    notes.append(Note(place, f"expected options of an nfs, tmpfs or bind mount, got type {kind!r}", refused=True))
+    notes.append(DeployNote(place, f"expected options of an nfs, tmpfs or bind mount, got type {kind!r}", refused=True))
     return volume
 
 
 def _collect_secrets_or_configs(
-    declared: Mapping[str, ComposeContent], kind: str, notes: list[Note]
+    declared: Mapping[str, ComposeContent], kind: str, notes: list[DeployNote]
 ) -> dict[str, ComposeContent]:
     contents = {}
     for key, given in declared.items():
@@ -228,7 +239,7 @@ def _collect_secrets_or_configs(
             continue
         if given.content is None:
             notes.append(
-                Note(f"{kind}.{key}", "expected `content`: only the command line can read files", refused=True)
+                DeployNote(f"{kind}.{key}", "expected `content`: only the command line can read files", refused=True)
             )
         else:
             contents[key.lower()] = given

@@ -13,29 +13,29 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.notes import Note
-from api.formats.compose.loader.canonical import convert_deferred_field
+from api.deploy_engine.notes import DeployNote
 from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.references import FieldPath, format_path, map_references
+from api.formats.compose.loader.normalisation import convert_field_after_substitution
+from api.formats.compose.loader.secret_references import FieldPath, format_field_path, map_strings_with_references
 from api.formats.compose.unsupported_keys import IGNORED_KEYS
 from consensus.model.app_spec import AppSpec
-from consensus.model.expansion import limit_document_expansion
+from consensus.model.expansion_limits import limit_document_expansion
 from consensus.model.job import JobSpec
 from consensus.model.secret_references import (
     EXPANSION_LIMIT_NAME,
-    describe_exposure,
     fill_in_secret_values,
+    format_secret_exposure_warning,
     list_variables,
     mask_secret_values,
 )
-from consensus.queries.apps.unresolved_references import Unresolved
+from consensus.queries.apps.unresolved_secret_references import UnresolvedSecretReference
 
 _UNSELECTED = "x-hivemind-unselected"
 _SERVICES = ("services", _UNSELECTED)
 W = TypeVar("W", AppSpec, JobSpec)
 
 
-class FilledProject(Struct, frozen=True, kw_only=True):
+class SecretSubstitutionResult(Struct, frozen=True, kw_only=True):
     """A compose project after the substitution of secret values.
 
     The only references left are those that nodes expand, and those that have no value.
@@ -49,12 +49,12 @@ class FilledProject(Struct, frozen=True, kw_only=True):
     """
 
     document: Mapping[str, Any]
-    notes: list[Note]
-    missing: list[Unresolved]
+    notes: list[DeployNote]
+    missing: list[UnresolvedSecretReference]
     used: dict[str, str]
     labels: dict[tuple[str, str], str]
 
-    def hide_values(self, wanted: DesiredObjects) -> DesiredObjects:
+    def mask_secret_values(self, wanted: DesiredObjects) -> DesiredObjects:
         """Return `wanted` with the secret values in its labels and notes replaced by references again."""
 
         def restore(specs: Mapping[str, W]) -> dict[str, W]:
@@ -75,66 +75,70 @@ class FilledProject(Struct, frozen=True, kw_only=True):
 
 
 @limit_document_expansion(EXPANSION_LIMIT_NAME)
-def fill_secret_fields(
+def substitute_secret_values(
     compose: Mapping[str, Any], secret_values: Mapping[str, str], *, labels_make_routes: bool = True
-) -> FilledProject:
+) -> SecretSubstitutionResult:
     """Substitute `secret_values`, keyed by variable name, into the fields that cannot hold references.
 
     `labels_make_routes` says whether Traefik labels are translated into routes, which expose their contents. It is
     false if an app runs Traefik itself. Raises TooLarge.
     """
-    notes: list[Note] = []
-    missing: list[Unresolved] = []
+    notes: list[DeployNote] = []
+    missing: list[UnresolvedSecretReference] = []
     used: dict[str, str] = {}
     labels: dict[tuple[str, str], str] = {}
     changed: set[FieldPath] = set()
 
     def change(path: FieldPath, text: str) -> str:
-        if _can_keep_reference(path):
+        if _can_keep_secret_reference(path):
             return text
         if path[2:3] == ("build",):
             # The build node substitutes these.
             unknown = (name for name in list_variables(text) if name not in secret_values)
-            missing.extend(Unresolved(format_path(path), name, is_expandable=True) for name in unknown)
+            missing.extend(
+                UnresolvedSecretReference(format_field_path(path), name, is_expandable=True) for name in unknown
+            )
             return text
         filled, label = fill_in_secret_values(text, secret_values), _get_label_name_at(path)
         is_of_traefik = label.lower().startswith("traefik.")
         # Basic auth users are stored in a secret, so they are not exposed.
         is_shown = not is_of_traefik or (labels_make_routes and not label.lower().endswith(".basicauth.users"))
-        place = format_path(path[:-1] if path[-1:] == ("short",) else path)
+        place = format_field_path(path[:-1] if path[-1:] == ("short",) else path)
         for name in list_variables(text):
             if name not in secret_values:
-                missing.append(Unresolved(place, name, is_expandable=True))
+                missing.append(UnresolvedSecretReference(place, name, is_expandable=True))
                 continue
             used[name] = secret_values[name]
             changed.add(path[:3])
             if is_shown and path[:1] != (_UNSELECTED,):
-                notes.append(Note(place, describe_exposure(name)))
+                notes.append(DeployNote(place, format_secret_exposure_warning(name)))
         if is_of_traefik:
             labels[label, filled] = text
         return filled
 
-    document = map_references(dict(compose), change)
-    for path in sorted((path for path in changed if len(path) == 3), key=format_path):
+    document = map_strings_with_references(dict(compose), change)
+    for path in sorted((path for path in changed if len(path) == 3), key=format_field_path):
         section, name, key = path
         item = document[section].get(name) if isinstance(document[section], dict) else None
         if not (isinstance(item, dict) and key in item):
             continue
         try:
-            item[key] = convert_deferred_field(
+            item[key] = convert_field_after_substitution(
                 "services" if section in _SERVICES else str(section), name, key, item[key]
             )
         except ComposeError as error:
             place, _, message = str(error).partition(": ")
-            notes.append(Note(place, mask_secret_values(message, used), refused=True))
+            notes.append(DeployNote(place, mask_secret_values(message, used), refused=True))
             del item[key]
-    return FilledProject(document=document, notes=list(dict.fromkeys(notes)), missing=missing, used=used, labels=labels)
+    return SecretSubstitutionResult(
+        document=document, notes=list(dict.fromkeys(notes)), missing=missing, used=used, labels=labels
+    )
 
 
 def select_exposed_secrets(wanted: DesiredObjects, secret_values: Mapping[str, str]) -> dict[str, str]:
     """Return the entries of `secret_values` that are exposed as plaintext in the translated specs."""
     messages = {note.message for note in wanted.notes}
-    return {name: value for name, value in secret_values.items() if describe_exposure(name) in messages}
+    return {name: value for name, value in secret_values.items() if format_secret_exposure_warning(name) in messages}
 
 
 def _get_label_name_at(path: FieldPath) -> str:
@@ -145,7 +149,7 @@ def _get_label_name_at(path: FieldPath) -> str:
     return ""
 
 
-def _can_keep_reference(path: FieldPath) -> bool:
+def _can_keep_secret_reference(path: FieldPath) -> bool:
     """Return whether a field may keep a reference, because nodes expand it there or the field is ignored."""
     if label := _get_label_name_at(path):
         return not label.lower().startswith(("traefik.", "hivemind."))

@@ -10,21 +10,21 @@ from graphlib import CycleError, TopologicalSorter
 
 from msgspec.structs import replace
 
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
 from api.formats.compose.model import ComposeService
 from consensus.model.app_spec import AppSpec
 from consensus.model.side_container import SETTINGS, SideContainer
 
 
-def join_shared_networks(
-    services: Mapping[str, ComposeService], apps: Mapping[str, AppSpec], notes: list[Note]
+def merge_network_sharing_services(
+    services: Mapping[str, ComposeService], apps: Mapping[str, AppSpec], notes: list[DeployNote]
 ) -> dict[str, AppSpec]:
     """Return `apps` with each group of services that share a network namespace merged into one app.
 
     Containers start in dependency order. The last one is the main container and gives the app its name. The others
     become its sidecars, and their names become aliases. Problems are appended to `notes`.
     """
-    owners = _map_network_owners(services, notes)
+    owners = _map_network_namespace_owners(services, notes)
     groups: dict[str, list[str]] = {}
     for name in apps:
         if name in owners:
@@ -45,7 +45,7 @@ def join_shared_networks(
     }
 
 
-def _map_network_owners(services: Mapping[str, ComposeService], notes: list[Note]) -> dict[str, str]:
+def _map_network_namespace_owners(services: Mapping[str, ComposeService], notes: list[DeployNote]) -> dict[str, str]:
     """Map each service that joins another's network namespace to the service that owns it, by lower-case name."""
     containers = {service.container_name: name for name, service in services.items() if service.container_name}
     given: dict[str, str] = {}
@@ -57,7 +57,9 @@ def _map_network_owners(services: Mapping[str, ComposeService], notes: list[Note
         if owner in services and owner != name:
             given[name] = str(owner)
         else:
-            notes.append(Note(f"services.{name}.network_mode", f"the file has no {kind} {target!r}", refused=True))
+            notes.append(
+                DeployNote(f"services.{name}.network_mode", f"the file has no {kind} {target!r}", refused=True)
+            )
     owners = {}
     for name, owner in given.items():
         for _ in given:
@@ -66,7 +68,7 @@ def _map_network_owners(services: Mapping[str, ComposeService], notes: list[Note
     return owners
 
 
-def _merge_apps(members: Mapping[str, AppSpec], notes: list[Note]) -> AppSpec:
+def _merge_apps(members: Mapping[str, AppSpec], notes: list[DeployNote]) -> AppSpec:
     """Merge `members` into one app. The first member owns the network namespace."""
     needed = {name: [each.app for each in app.depends_on if each.app in members] for name, app in members.items()}
     owner = next(iter(members))
@@ -77,7 +79,7 @@ def _merge_apps(members: Mapping[str, AppSpec], notes: list[Note]) -> AppSpec:
         *others, main = TopologicalSorter(needed).static_order()
     except CycleError as error:
         circle = " → ".join(error.args[1])
-        notes.append(Note(f"services.{owner}.depends_on", f"dependency cycle: {circle}", refused=True))
+        notes.append(DeployNote(f"services.{owner}.depends_on", f"dependency cycle: {circle}", refused=True))
         return members[owner]
     checked = set()
     for app in members.values():
@@ -86,12 +88,12 @@ def _merge_apps(members: Mapping[str, AppSpec], notes: list[Note]) -> AppSpec:
                 checked.add(each.app)
             elif each.app in members and each.condition == "completed":
                 message = "expected another condition: both services share a network, and so run at the same time"
-                notes.append(Note(f"services.{app.name}.depends_on.{each.app}", message, refused=True))
+                notes.append(DeployNote(f"services.{app.name}.depends_on.{each.app}", message, refused=True))
     for name in others:
-        notes.append(Note(f"services.{name}", f"runs as a sidecar of {main}, because they share a network"))
+        notes.append(DeployNote(f"services.{name}", f"runs as a sidecar of {main}, because they share a network"))
         if members[name].database is not None:
             message = f"expected a service that is not a sidecar: this one shares a network with {main}"
-            notes.append(Note(f"services.{name}.x-hivemind.database", message, refused=True))
+            notes.append(DeployNote(f"services.{name}.x-hivemind.database", message, refused=True))
     return replace(
         members[owner],
         name=main,

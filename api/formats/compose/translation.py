@@ -9,28 +9,28 @@ import msgspec
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects, MountPaths
-from api.formats.compose.aliases import add_aliases
+from api.formats.compose.aliases import add_dns_aliases_to_apps
 from api.formats.compose.extensions.schedules import check_schedule_feature_level
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
-from api.formats.compose.secret_fields import fill_secret_fields
+from api.formats.compose.secret_fields import substitute_secret_values
 from api.formats.compose.traefik.service_detection import runs_traefik
-from api.formats.compose.volume_names import apply_volume_names
+from api.formats.compose.volume_names import resolve_cluster_volume_names
 from api.http.errors import InvalidRequest, UnresolvedReference
 from api.views.stack import (
     FOLDER_LABEL,
     LABEL,
 )
-from consensus.apply.stack_rollouts import find_target_spec
-from consensus.log.features import ROUTE_RULES
-from consensus.model.namespace import short
+from consensus.apply.stack_change_blockers import find_target_spec
+from consensus.log.feature_levels import ROUTE_RULES
+from consensus.model.namespace import strip_namespace
 from consensus.model.published_port import PublishedPort
-from consensus.queries.apps.unresolved_references import advise_for_files, describe_unresolved
+from consensus.queries.apps.unresolved_secret_references import describe_unresolved, suggest_fix_for_stack_files
 from consensus.store.state import State
 from consensus.store.tables import list_keys, list_rows_by_label
 
 
-def _find_cluster_traefik(state: State, stack: str) -> str:
+def _find_traefik_app_outside_stack(state: State, stack: str) -> str:
     """Return the name of the app outside `stack` that runs Traefik on port 80 or 443, or "" if there is none."""
     for port in (80, 443):
         owner = state.find_app_publishing_port(PublishedPort(port, "tcp"))
@@ -47,13 +47,13 @@ def translate_stack(
 
     `secret_values`, keyed by variable name, are substituted into the fields in which nodes do not expand references.
     """
-    proxy = _find_cluster_traefik(state, stack)
-    filled = fill_secret_fields(compose, secret_values, labels_make_routes=not proxy)
-    wanted = filled.hide_values(_translate_substituted_project(state, filled.document, stack, proxy))
+    proxy = _find_traefik_app_outside_stack(state, stack)
+    filled = substitute_secret_values(compose, secret_values, labels_make_routes=not proxy)
+    wanted = filled.mask_secret_values(_translate_substituted_project(state, filled.document, stack, proxy))
     # A refusal would only say that the reference is not a valid number, port or name. Builds run later, but would fail.
     if filled.missing and (wanted.refusals or any(".build." in each.place for each in filled.missing)):
         raise UnresolvedReference(
-            f"{describe_unresolved(filled.missing)}. {advise_for_files(state, stack, filled.missing)}"
+            f"{describe_unresolved(filled.missing)}. {suggest_fix_for_stack_files(state, stack, filled.missing)}"
         )
     return wanted
 
@@ -63,10 +63,10 @@ def _translate_substituted_project(state: State, compose: Mapping[str, Any], sta
         project = msgspec.convert(compose, ComposeProject, strict=False)
     except msgspec.ValidationError as error:
         raise InvalidRequest(f"compose: {error}") from None
-    project, notes = apply_volume_names(state, project, stack)
+    project, notes = resolve_cluster_volume_names(state, project, stack)
     wanted = translate_project(project, stack, proxy=proxy, has_route_rules=state.feature_level >= ROUTE_RULES)
     if (row := state.stack_states.get(stack)) is not None and row.adopted is not None:
-        wanted = add_aliases(wanted, row.adopted.aliases)
+        wanted = add_dns_aliases_to_apps(wanted, row.adopted.aliases)
     notes += check_schedule_feature_level(state, wanted.jobs)
     inactive = {(kind, service.lower()) for kind in ("app", "job") for service in project.inactive}
     return replace(
@@ -81,20 +81,20 @@ def _map_writable_mount_paths(project: ComposeProject, wanted: DesiredObjects) -
     sent = project.inactive_mounts
     paths = {name.lower(): frozenset(sent[name]) if name in sent else None for name in project.inactive}
     for spec in wanted.workloads:
-        volumes = (each.mount_path for each in spec.all_volumes if not each.read_only)
+        volumes = (each.mount_path for each in spec.all_volume_mounts if not each.read_only)
         binds = (each.mount_path for _, container in spec.containers for each in container.binds if not each.read_only)
         paths[spec.name] = frozenset((*volumes, *binds))
     return paths
 
 
-def list_existing_objects(state: State, stack: str) -> dict[str, set[str]]:
+def list_existing_stack_objects(state: State, stack: str) -> dict[str, set[str]]:
     """Return the names of the stack's existing secrets, volumes and images, for `reading.read_project`."""
     volumes = list_keys(state, "volumes", stack)
     images = (state.cluster_images[key] for key in list_keys(state, "cluster_images", stack))
     return {
-        "secrets": set(map(short, list_keys(state, "secrets", stack))),
-        "volumes": set(map(short, volumes)),
-        "folders": {short(key) for key in volumes if FOLDER_LABEL in state.volumes[key].labels},
+        "secrets": set(map(strip_namespace, list_keys(state, "secrets", stack))),
+        "volumes": set(map(strip_namespace, volumes)),
+        "folders": {strip_namespace(key) for key in volumes if FOLDER_LABEL in state.volumes[key].labels},
         "images": {row.name for row in images if row.digest},
         "builds": set(_list_built_service_images(state, stack)),
     }
@@ -108,7 +108,7 @@ def _list_built_service_images(state: State, stack: str) -> Iterator[str]:
     for table in ("apps", "jobs"):
         for row in list_rows_by_label(state, table, stack, LABEL, stack):
             spec = find_target_spec(state, row) if table == "apps" else row.spec
-            if (version := state.find_held_image(spec.pinned_image, stack)) is not None:
-                named = state.find_held_image(spec.image, stack)
+            if (version := state.find_registry_image(spec.pinned_image, stack)) is not None:
+                named = state.find_registry_image(spec.image, stack)
                 is_named = named is not None and named.digest == version.digest
-                yield f"{short(row.name)}={spec.image if is_named else spec.pinned_image}"
+                yield f"{strip_namespace(row.name)}={spec.image if is_named else spec.pinned_image}"

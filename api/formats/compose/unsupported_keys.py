@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
 
 _NO_EFFECT = "ignored: it has no effect on containers that run in the background"
 _TUNING_IGNORED = "ignored: the node's defaults apply"
@@ -49,14 +49,16 @@ REFUSED_KEYS: Mapping[str, str] = {
 """Keys that make the deploy fail, because a service may not work without them."""
 
 
-def _check_build_key(place: str, image: str | None) -> Note:
+def _make_build_key_note(place: str, image: str | None) -> DeployNote:
     build = "`hivemind stack deploy` and `hivemind image build` build images"
     if image:
-        return Note(f"{place}.build", f"ignored: the service gets {image} as it is; {build}")
-    return Note(f"{place}.build", f"expected `image` beside it, the name of the finished image; {build}", refused=True)
+        return DeployNote(f"{place}.build", f"ignored: the service gets {image} as it is; {build}")
+    return DeployNote(
+        f"{place}.build", f"expected `image` beside it, the name of the finished image; {build}", refused=True
+    )
 
 
-def check_unsupported_keys(place: str, service: Mapping[str, Any], known: frozenset[str]) -> list[Note]:
+def check_unsupported_keys(place: str, service: Mapping[str, Any], known: frozenset[str]) -> list[DeployNote]:
     """Return a warning or refusal for each key of `service` that is not in `known`.
 
     Extension (`x-`) keys and empty values are skipped.
@@ -66,9 +68,9 @@ def check_unsupported_keys(place: str, service: Mapping[str, Any], known: frozen
         if key in known or key.startswith("x-") or value in (None, False, [], {}, ""):
             continue
         if key == "build":
-            notes.append(_check_build_key(place, service.get("image")))
+            notes.append(_make_build_key_note(place, service.get("image")))
         elif key in IGNORED_KEYS:
-            notes.append(Note(f"{place}.{key}", IGNORED_KEYS[key]))
+            notes.append(DeployNote(f"{place}.{key}", IGNORED_KEYS[key]))
         else:
-            notes.append(Note(f"{place}.{key}", REFUSED_KEYS.get(key, "unknown key"), refused=True))
+            notes.append(DeployNote(f"{place}.{key}", REFUSED_KEYS.get(key, "unknown key"), refused=True))
     return notes

@@ -12,18 +12,20 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
 from api.formats.compose.model import ComposeProject, ComposeVolume
 from api.views.stack import LABEL
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.volume import COMPOSE_NAME_LABEL, Volume
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.store.names import find_key
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
 
 
-def apply_volume_names(state: State, project: ComposeProject, stack: str) -> tuple[ComposeProject, list[Note]]:
+def resolve_cluster_volume_names(
+    state: State, project: ComposeProject, stack: str
+) -> tuple[ComposeProject, list[DeployNote]]:
     """Return the project with its non-external volume keys replaced by cluster volume names, and any warnings."""
     own_volumes = {
         key: each or ComposeVolume() for key, each in project.volumes.items() if not (each and each.external)
@@ -39,13 +41,13 @@ def apply_volume_names(state: State, project: ComposeProject, stack: str) -> tup
             renamed = _list_rename_candidates(state, project, stack, key) if own_volumes[key].name else iter(())
             if found is None and (found := next(renamed, None)):
                 text = f"is volume {found}, which its services have mounted there until now"
-                notes.append(Note(f"volumes.{key}", text))
+                notes.append(DeployNote(f"volumes.{key}", text))
             is_taken = _find_volume(state, stack, own) is not None or own in labelled.values()
             labelled[name] = found or (f"{own}-{hashlib.sha256(name.encode()).hexdigest()[:8]}" if is_taken else own)
             if found is None and (mounted := next(_list_volumes_at_same_path(state, project, stack, key), None)):
                 service, old = mounted
                 text = f"is the new, empty volume {labelled[name]}; volume {old}, which {service} has there now, stays"
-                notes.append(Note(f"volumes.{key}", text))
+                notes.append(DeployNote(f"volumes.{key}", text))
         keys[key] = labelled[name]
     volumes = {key: each for key, each in project.volumes.items() if key not in keys}
     for key, declared in named.items():
@@ -53,9 +55,9 @@ def apply_volume_names(state: State, project: ComposeProject, stack: str) -> tup
             declared, keys[key], stack
         ):
             message = f"is volume {keys[key]}, and another volume of the file has that key: give that one another key"
-            notes.append(Note(f"volumes.{key}", message, refused=True))
+            notes.append(DeployNote(f"volumes.{key}", message, refused=True))
         volumes.setdefault(keys[key], replace(declared, labels={**declared.labels, COMPOSE_NAME_LABEL: declared.name}))
-    services = {name: _rename_mounts(service, keys) for name, service in project.services.items()}
+    services = {name: _rename_mounted_volumes(service, keys) for name, service in project.services.items()}
     return replace(project, volumes=volumes, services=services), notes
 
 
@@ -65,7 +67,7 @@ def _has_default_compose_name(declared: ComposeVolume, key: str, stack: str) -> 
 
 
 def _find_volume(state: State, stack: str, name: str) -> Volume | None:
-    return state.volumes.get(find_key(make_namespace_lookup(state, "volumes"), stack, name) or "")
+    return state.volumes.get(find_row_key(make_namespace_lookup(state, "volumes"), stack, name) or "")
 
 
 def _find_existing_volume(state: State, stack: str, name: str, key: str) -> str | None:
@@ -76,7 +78,7 @@ def _find_existing_volume(state: State, stack: str, name: str, key: str) -> str 
     labelled: list[Volume] = list_rows_by_label(state, "volumes", stack, COMPOSE_NAME_LABEL, name)
     for volume in labelled:
         if volume.cloned_from is None:
-            return short(volume.name)
+            return strip_namespace(volume.name)
     keys = [key, name.removeprefix(f"{stack}_").lower()] if name.startswith(f"{stack}_") else [key]
     for each in keys:
         found = _find_volume(state, stack, each)
@@ -109,9 +111,11 @@ def _list_volumes_at_same_path(
             for mount in _list_named_volume_mounts(service)
             if mount["source"] == key
         }
-        app = state.apps.get(find_key(make_namespace_lookup(state, "apps"), stack, service_name.lower()) or "")
+        app = state.apps.get(find_row_key(make_namespace_lookup(state, "apps"), stack, service_name.lower()) or "")
         mounts = () if app is None else app.spec.volumes
-        yield from ((service_name, short(each.name)) for each in mounts if each.mount_path.rstrip("/") in paths)
+        yield from (
+            (service_name, strip_namespace(each.name)) for each in mounts if each.mount_path.rstrip("/") in paths
+        )
 
 
 def _list_named_volume_mounts(service: Mapping[str, Any]) -> list[dict[str, Any]]:
@@ -121,7 +125,7 @@ def _list_named_volume_mounts(service: Mapping[str, Any]) -> list[dict[str, Any]
     return [each for each in dicts if each.get("type", "volume") == "volume" and isinstance(each.get("source"), str)]
 
 
-def _rename_mounts(service: dict[str, Any], keys: Mapping[str, str]) -> dict[str, Any]:
+def _rename_mounted_volumes(service: dict[str, Any], keys: Mapping[str, str]) -> dict[str, Any]:
     renamed = {
         id(each): {**each, "source": keys[each["source"]]}
         for each in _list_named_volume_mounts(service)

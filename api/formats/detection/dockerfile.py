@@ -7,10 +7,16 @@ import re
 from itertools import islice
 
 from api.formats.compose.web_ports import HTTP_PORTS
-from api.formats.detection.folder import Folder
 from api.formats.detection.procfile import WEB, has_only_workers
-from api.formats.detection.recipe import DetectionInputs, Recipe, find_port_flag, join_names, parse_port
-from runtime.builds.base_images import expand_variables, list_instructions
+from api.formats.detection.project_folder import BoundedProjectFolder
+from api.formats.detection.recipe import (
+    BuildRecipe,
+    DetectionInputs,
+    find_port_in_command,
+    join_names_truncated,
+    parse_port,
+)
+from runtime.builds.dockerfile_parser import expand_variables, list_instructions
 
 NAMES = ("Dockerfile", "dockerfile", "Containerfile")
 _DEFAULT_PORT = 8080
@@ -24,9 +30,9 @@ _SECRET_ID = re.compile(r"[=,]id=(\w+)")
 _SERVER_ON_80 = re.compile(r"(?:^|/)(?:nginx|httpd|caddy|wordpress)(?:[:@]|\Z)|(?:^|/)php:\S*apache")
 
 
-def make_dockerfile_recipe(folder: Folder, name: str, inputs: DetectionInputs) -> Recipe:
+def make_dockerfile_recipe(folder: BoundedProjectFolder, name: str, inputs: DetectionInputs) -> BuildRecipe:
     """Return a build recipe with the port and arguments of the existing Dockerfile `name`. Raises DetectionError."""
-    instructions = list(list_instructions(folder.read_source(name)))
+    instructions = list(list_instructions(folder.read_for_search(name)))
     base, final = _resolve_last_stage(instructions)
     declared = [word.partition("=") for key, rest in instructions if key == "ARG" for word in rest.split()]
     known = {argument: default.strip("\"'")[:_MAX_VALUE_CHARS] for argument, _, default in declared if default}
@@ -47,10 +53,10 @@ def make_dockerfile_recipe(folder: Folder, name: str, inputs: DetectionInputs) -
     mounted = set(_SECRET_ID.findall(mounts))
     own = parse_port(known.get("PORT", ""))
     port = next((each for each in (own, *HTTP_PORTS, *exposed) if each in exposed), None) or own
-    port = port or find_port_flag(command or inputs.processes.get(WEB, ""))
+    port = port or find_port_in_command(command or inputs.processes.get(WEB, ""))
     port = port or (80 if _SERVER_ON_80.search(base[:_MAX_IMAGE_CHARS]) else None)
     warning = f"{name} has no EXPOSE, so the service must listen on $PORT, which is {_DEFAULT_PORT} unless you set it"
-    return Recipe(
+    return BuildRecipe(
         method="dockerfile",
         summary=name,
         port=port or _DEFAULT_PORT,
@@ -62,7 +68,9 @@ def make_dockerfile_recipe(folder: Folder, name: str, inputs: DetectionInputs) -
     )
 
 
-def _warn_about_entrypoint(folder: Folder, instructions: list[tuple[str, str]], inputs: DetectionInputs) -> list[str]:
+def _warn_about_entrypoint(
+    folder: BoundedProjectFolder, instructions: list[tuple[str, str]], inputs: DetectionInputs
+) -> list[str]:
     """Return a warning unless the image's ENTRYPOINT evidently runs the commands of the Procfile.
 
     The entrypoint is not replaced, because that would skip its setup, such as switching to another user.
@@ -72,10 +80,10 @@ def _warn_about_entrypoint(folder: Folder, instructions: list[tuple[str, str]], 
     programs = {posixpath.basename(word) for word in re.findall(r'"([^"]*)"', entrypoint)} - _INITS
     if entrypoint.startswith("[") and names:
         scripts = (name for name in folder.walk(3) if posixpath.basename(name) in programs)
-        if not programs or any(_PASSES_ARGUMENTS.search(folder.read_source(name)) for name in islice(scripts, 10)):
+        if not programs or any(_PASSES_ARGUMENTS.search(folder.read_for_search(name)) for name in islice(scripts, 10)):
             return []
     warning = (
-        f"the Procfile's commands for {join_names(names)} are only arguments of ENTRYPOINT {entrypoint[:100]}, which"
+        f"the Procfile's commands for {join_names_truncated(names)} are only arguments of ENTRYPOINT {entrypoint[:100]}, which"
         ' may ignore them: use CMD instead, or an entrypoint script that ends with `exec "$@"`'
     )
     return [warning] if names else []

@@ -9,8 +9,8 @@ from typing import Literal
 
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import find_compose_files, read_project_variables
-from api.formats.detection.folder import DetectionError, Folder
-from api.formats.detection.generation import is_application
+from api.formats.detection.compose_generation import is_buildable_application
+from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
 from api.formats.text_files import MANIFEST_ENDINGS
 
 Format = Literal["compose", "helm", "kubernetes", "dockerfile"]
@@ -20,34 +20,34 @@ _PACKAGE_FILES = frozenset({"package.json", "package-lock.json", "pnpm-lock.yaml
 _OTHER_FORMAT_FILE_NAME = re.compile(r"((docker-)?compose(\..+)?|Chart|values)\.ya?ml")
 
 
-def detect_format(folder: Folder, files: Sequence[Path] = ()) -> Format:
+def detect_format(folder: BoundedProjectFolder, files: Sequence[Path] = ()) -> Format:
     """Return the deploy format of `files`, or of the folder if no files are given. Raises DetectionError and OSError.
 
     `dockerfile` has the lowest priority, so that a folder which earlier versions deployed in another format keeps that
     format.
     """
-    if not files and has_format(folder, "compose"):
+    if not files and is_deployable_as(folder, "compose"):
         return "compose"
-    if has_format(folder, "helm"):
+    if is_deployable_as(folder, "helm"):
         return "helm"
     if files:
-        return "compose" if has_format(folder, "compose", files) else "kubernetes"
+        return "compose" if is_deployable_as(folder, "compose", files) else "kubernetes"
     # A folder with a package file could never be deployed as manifests, so this breaks no existing deploy.
-    if is_application(folder) and folder.find(*_PACKAGE_FILES):
+    if is_buildable_application(folder) and folder.find_first_existing(*_PACKAGE_FILES):
         return "dockerfile"
-    return "kubernetes" if has_format(folder, "kubernetes") else "dockerfile"
+    return "kubernetes" if is_deployable_as(folder, "kubernetes") else "dockerfile"
 
 
-def has_format(folder: Folder, kind: Format, files: Sequence[Path] = ()) -> bool:
+def is_deployable_as(folder: BoundedProjectFolder, kind: Format, files: Sequence[Path] = ()) -> bool:
     """Return whether `files` (or the folder, if none are given) can be deployed as `kind`. Raises DetectionError and
     OSError.
     """
     if kind == "dockerfile":
-        return not files and is_application(folder)
+        return not files and is_buildable_application(folder)
     return bool(find_format_marker_file(folder, kind, files))
 
 
-def find_format_marker_file(folder: Folder, kind: Format, files: Sequence[Path] = ()) -> str:
+def find_format_marker_file(folder: BoundedProjectFolder, kind: Format, files: Sequence[Path] = ()) -> str:
     """Return the name of the file that indicates `kind`; "" if there is none. Raises DetectionError and OSError."""
     match kind:
         case "dockerfile":
@@ -59,32 +59,34 @@ def find_format_marker_file(folder: Folder, kind: Format, files: Sequence[Path] 
             return files[0].name if is_compose == (kind == "compose") else ""
         case "compose":
             found = find_compose_files(folder.path)
-            return found[0].name if found else "COMPOSE_FILE" if "COMPOSE_FILE" in _read_env(folder) else ""
+            return (
+                found[0].name if found else "COMPOSE_FILE" if "COMPOSE_FILE" in _read_dot_env_variables(folder) else ""
+            )
         case _:
             return next((path.name for path in list_manifests(folder) if _has_kubernetes_objects(folder, path)), "")
 
 
-def list_manifests(folder: Folder) -> list[Path]:
+def list_manifests(folder: BoundedProjectFolder) -> list[Path]:
     """List the folder's Kubernetes manifests, skipping hidden files (.gitlab-ci.yml) and files of other formats."""
     paths = sorted(path for path in folder.path.iterdir() if path.suffix in MANIFEST_ENDINGS and path.name[0] != ".")
-    return [path for path in paths if not _is_of_other_format(folder, path)]
+    return [path for path in paths if not _is_non_kubernetes_file(folder, path)]
 
 
-def _is_of_other_format(folder: Folder, path: Path) -> bool:
+def _is_non_kubernetes_file(folder: BoundedProjectFolder, path: Path) -> bool:
     has_other_name = path.name in _PACKAGE_FILES or _OTHER_FORMAT_FILE_NAME.fullmatch(path.name) is not None
     return has_other_name and not _has_kubernetes_objects(folder, path)
 
 
-def _has_kubernetes_objects(folder: Folder, path: Path) -> bool:
+def _has_kubernetes_objects(folder: BoundedProjectFolder, path: Path) -> bool:
     if path.is_dir():
         return True
     # No manifest may be that large, so it is the application's data.
-    if folder.is_too_large(path.name) and is_application(folder):
+    if folder.is_file_too_large(path.name) and is_buildable_application(folder):
         return False
-    return _KIND.search(folder.read_source(path.name)) is not None
+    return _KIND.search(folder.read_for_search(path.name)) is not None
 
 
-def _read_env(folder: Folder) -> dict[str, str]:
+def _read_dot_env_variables(folder: BoundedProjectFolder) -> dict[str, str]:
     try:
         return read_project_variables(folder.path, None, folder.read)
     except ComposeError as error:

@@ -11,18 +11,18 @@ from msgspec.structs import replace
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, Project, find_compose_files, load, read_project_variables
 from api.formats.compose.web_ports import WebPort, list_web_ports
-from api.formats.detection.candidates import (
-    find_unused_application,
+from api.formats.detection.compose_generation import generate_project, list_project_folders, warn_about_env_file
+from api.formats.detection.database_url_variables import find_database_url_variables
+from api.formats.detection.development_setup_warnings import (
+    find_undeployed_application,
     summarize_application,
     warn_of_development_servers,
-    warn_of_production_file,
-    warn_of_unused_application,
+    warn_of_undeployed_application,
+    warn_of_unused_production_file,
 )
-from api.formats.detection.database_use import find_database_variables
-from api.formats.detection.description import InspectionRequest, ProjectDescription
-from api.formats.detection.folder import DetectionError, Folder, open_checkout
 from api.formats.detection.formats import detect_format
-from api.formats.detection.generation import generate_project, list_project_folders, warn_about_env_file
+from api.formats.detection.inspection_types import InspectionRequest, ProjectDescription
+from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError, open_checkout_folder
 from api.formats.detection.recipe import DEFAULT_DOCKERIGNORE
 
 _EXAMPLE_ENV_FILES = (".env.example", ".env.sample", ".env.template", ".env.dist", "example.env", "env.example")
@@ -39,7 +39,7 @@ def describe_checkout(request: InspectionRequest) -> ProjectDescription:
     """
     root = Path(request.checkout)
     try:
-        folder = open_checkout(root, request.path)
+        folder = open_checkout_folder(root, request.path)
         found = _describe_project(
             folder, detect_format(folder) if request.format == "auto" else request.format, request
         )
@@ -48,10 +48,10 @@ def describe_checkout(request: InspectionRequest) -> ProjectDescription:
     except OSError as error:
         found = ProjectDescription(problem=f"{error.filename}: {error.strerror}")
     problem = found.problem.replace(f"{root}/", "").replace(str(root), ".")
-    return replace(found, problem=problem, folders=list_project_folders(open_checkout(root, "")))
+    return replace(found, problem=problem, folders=list_project_folders(open_checkout_folder(root, "")))
 
 
-def _describe_project(folder: Folder, kind: str, request: InspectionRequest) -> ProjectDescription:
+def _describe_project(folder: BoundedProjectFolder, kind: str, request: InspectionRequest) -> ProjectDescription:
     if kind == "helm":
         return ProjectDescription(method="helm", summary="Helm chart", application=summarize_application(folder))
     if kind == "kubernetes":
@@ -66,18 +66,18 @@ def _describe_project(folder: Folder, kind: str, request: InspectionRequest) -> 
     generated = generate_project(
         folder, request.images, variables, of_file, settings=settings, secrets=settings.secrets, stack=request.stack
     )
-    recipe, in_file = generated.recipe, _EXAMPLE_NAME.findall(folder.read_source(".env"))
+    recipe, in_file = generated.recipe, _EXAMPLE_NAME.findall(folder.read_for_search(".env"))
     return ProjectDescription(
         method=recipe.method,
         summary=recipe.summary,
         dockerfile=recipe.dockerfile,
-        dockerignore=f"{folder.read_source('.dockerignore')}\n{DEFAULT_DOCKERIGNORE}".lstrip()
+        dockerignore=f"{folder.read_for_search('.dockerignore')}\n{DEFAULT_DOCKERIGNORE}".lstrip()
         if recipe.dockerfile
         else "",
         services=generated.services,
         web_ports=[] if generated.port is None else [WebPort("web", generated.port)],
         missing_variables=_list_missing_variables(
-            [*_read_example_env_names(folder), *find_database_variables(folder), *in_file],
+            [*_read_example_env_names(folder), *find_database_url_variables(folder), *in_file],
             {*of_file, *variables, "PORT"},
         ),
         warnings=[*generated.warnings, *warn_about_env_file(of_file, of_file.keys() - variables.keys(), request.stack)],
@@ -87,21 +87,21 @@ def _describe_project(folder: Folder, kind: str, request: InspectionRequest) -> 
 
 
 def _describe_compose_project(
-    folder: Folder, of_file: Mapping[str, str], variables: Mapping[str, str]
+    folder: BoundedProjectFolder, of_file: Mapping[str, str], variables: Mapping[str, str]
 ) -> ProjectDescription:
     names = of_file["COMPOSE_FILE"].split(":") if of_file.get("COMPOSE_FILE") else []
     files = [folder.path / name for name in names] or find_compose_files(folder.path)
     if not files:
         raise DetectionError(f"expected {FILE_NAMES[0]} in this folder")
     known = {*of_file, *variables, *_BUILT_IN_VARIABLES}
-    project, uses_env_file = _load_with_placeholders(folder, files, known, variables)
+    project, uses_env_file = _load_with_placeholder_variables(folder, files, known, variables)
     used = [name for _, text in sorted(project.interpolated) for name in _find_required_variables(text)]
-    unused = find_unused_application(folder, project.document)
+    unused = find_undeployed_application(folder, project.document)
     return ProjectDescription(
         warnings=[
-            *warn_of_unused_application(unused, "the compose file", "the format `dockerfile`"),
+            *warn_of_undeployed_application(unused, "the compose file", "the format `dockerfile`"),
             *warn_of_development_servers(project.document),
-            *warn_of_production_file(folder, files),
+            *warn_of_unused_production_file(folder, files),
         ],
         application=unused,
         method="compose",
@@ -114,8 +114,8 @@ def _describe_compose_project(
     )
 
 
-def _load_with_placeholders(
-    folder: Folder, files: list[Path], known: Collection[str], variables: Mapping[str, str]
+def _load_with_placeholder_variables(
+    folder: BoundedProjectFolder, files: list[Path], known: Collection[str], variables: Mapping[str, str]
 ) -> tuple[Project, bool]:
     """Load the project with placeholder values for its missing variables.
 
@@ -151,13 +151,13 @@ def _find_required_variables(text: str) -> list[str]:
     return [name for found in _WITHOUT_DEFAULT.finditer(text) if (name := found[1] or found[2])]
 
 
-def _read_example_env_names(folder: Folder) -> list[str]:
+def _read_example_env_names(folder: BoundedProjectFolder) -> list[str]:
     """Return the variable names in the project's example env file, such as ``.env.example``.
 
     Only the names are read, because the values are often placeholders that no parser accepts.
     """
-    name = folder.find(*_EXAMPLE_ENV_FILES)
-    return _EXAMPLE_NAME.findall(folder.read_source(name)) if name else []
+    name = folder.find_first_existing(*_EXAMPLE_ENV_FILES)
+    return _EXAMPLE_NAME.findall(folder.read_for_search(name)) if name else []
 
 
 def _list_missing_variables(names: list[str], known: Collection[str]) -> list[str]:

@@ -10,9 +10,9 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.formats.detection.folder import DetectionError, open_checkout
-from api.formats.detection.formats import Format, detect_format, find_format_marker_file, has_format
-from api.formats.detection.stored_method import StoredMethods
+from api.formats.detection.deploy_method_history import DeployMethodHistory
+from api.formats.detection.formats import Format, detect_format, find_format_marker_file, is_deployable_as
+from api.formats.detection.project_folder import DetectionError, open_checkout_folder
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import PipelineRun
 from consensus.model.pipeline_stack import IgnoredFile, PipelineStack
@@ -41,7 +41,7 @@ def choose_deploy_method(
     pipeline: Pipeline,
     run: PipelineRun,
     root: Path,
-    stored: StoredMethods,
+    stored: DeployMethodHistory,
     *,
     names_compose_file: bool,
     has_build_method: bool = False,
@@ -68,10 +68,13 @@ def choose_deploy_method(
         return MethodChoice(config)
     kept = MethodChoice(replace(config, format=method))
     try:
-        folder, files = open_checkout(root, config.path), [root / config.locate(name) for name in config.files]
+        folder, files = (
+            open_checkout_folder(root, config.path),
+            [root / config.to_repository_path(name) for name in config.files],
+        )
         detected = detect_format(folder, files)
-        fits = has_format(folder, method, files) or (method == "compose" and names_compose_file and not files)
-        if detected == method or not has_format(folder, detected, files):
+        fits = is_deployable_as(folder, method, files) or (method == "compose" and names_compose_file and not files)
+        if detected == method or not is_deployable_as(folder, detected, files):
             return kept
         name = find_format_marker_file(folder, detected, files)
     except (DetectionError, OSError):

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import re
 
-from api.formats.detection.folder import DetectionError, Folder
+from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
 
 WEB, RELEASE = "web", "release"
 _LINE = re.compile(r"([A-Za-z0-9][A-Za-z0-9_-]{0,62})\s*:\s*(\S.*)")
 _MAX_PROCESSES = 50
 
 
-def read_procfile(folder: Folder) -> dict[str, str]:
+def read_procfile(folder: BoundedProjectFolder) -> dict[str, str]:
     """Return the Procfile's commands, keyed by service name, or {} if it is missing. Raises DetectionError."""
     processes = {}
     for number, line in enumerate(map(str.strip, folder.read_text("Procfile").split("\n")), start=1):
@@ -25,7 +25,7 @@ def read_procfile(folder: Folder) -> dict[str, str]:
     return processes
 
 
-def warn_about_missing_web(processes: dict[str, str], start: str) -> list[str]:
+def warn_about_missing_web_process(processes: dict[str, str], start: str) -> list[str]:
     """Return a warning if the project has a server (the command `start`) that the Procfile does not run."""
     runs_it = any(each == start or re.fullmatch(r"\w+( run)? start", each) for each in processes.values())
     if not start or runs_it or not has_only_workers(processes):

@@ -12,16 +12,20 @@ from typing import Any
 
 from msgspec import Struct
 
-from api.formats.detection.folder import DetectionError, Folder
+from api.formats.detection.dockerfile_instructions import (
+    SOURCES_WARNING,
+    make_run_instructions,
+    needs_only_copied_files,
+)
+from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
 from api.formats.detection.recipe import (
     COPY_ALL,
     DetectionInputs,
-    is_plain_path,
-    join_names,
+    is_safe_copy_path,
+    join_names_truncated,
     make_copy_instructions,
     read_version_file,
 )
-from api.formats.detection.steps import SOURCES_WARNING, make_run_instructions, needs_only_copied_files
 
 _REQUIREMENTS = ("requirements.txt", "requirements/production.txt", "requirements/prod.txt", "requirements/base.txt")
 MANIFESTS = (*_REQUIREMENTS, "pyproject.toml", "Pipfile", "setup.py")
@@ -117,7 +121,7 @@ def make_pip_install_steps(arguments: Iterable[str], inputs: DetectionInputs) ->
     return make_run_instructions(shlex.join(words), inputs) if inputs.secrets else [f"RUN {json.dumps(words)}"]
 
 
-def pin_tool(manager: str, python: str) -> str:
+def pin_package_manager(manager: str, python: str) -> str:
     """Return the pinned pip requirement for a package manager, given the Python image's tag `python`."""
     minor = int(python.split(".")[1])
     # This extra pins PDM's own dependencies, whose newest releases have broken it.
@@ -127,12 +131,12 @@ def pin_tool(manager: str, python: str) -> str:
     return f"{name}=={version}" if version else manager
 
 
-def plan_installation(folder: Folder, inputs: DetectionInputs) -> InstallSteps:
+def plan_dependency_install(folder: BoundedProjectFolder, inputs: DetectionInputs) -> InstallSteps:
     """Choose the package manager and plan the install steps. Raises DetectionError.
 
     A lock file takes precedence over requirements.txt, which is often exported from it.
     """
-    pyproject, requirements = folder.read_toml("pyproject.toml", _PyProject), folder.find(*_REQUIREMENTS)
+    pyproject, requirements = folder.read_toml("pyproject.toml", _PyProject), folder.find_first_existing(*_REQUIREMENTS)
     poetry = pyproject.tool.poetry
     manager = next((name for name, (files, _) in _MANAGERS.items() if all(map(folder.has, files))), "")
     if not (manager or requirements):
@@ -154,7 +158,7 @@ def plan_installation(folder: Folder, inputs: DetectionInputs) -> InstallSteps:
         if manager == "uv" and (missing := _list_missing_from_uv_lock(folder, declared)):
             command = command.replace(" --frozen", "")
             warnings.append(
-                f"uv.lock lacks {join_names(missing)}, so the build updates it; run `uv lock` and commit it"
+                f"uv.lock lacks {join_names_truncated(missing)}, so the build updates it; run `uv lock` and commit it"
             )
         install = make_run_instructions(f"/opt/tools/bin/{command}", inputs)
     elif requirements:
@@ -169,7 +173,9 @@ def plan_installation(folder: Folder, inputs: DetectionInputs) -> InstallSteps:
     warnings += ["local packages need their sources, so each edit reinstalls the dependencies"] * is_local
     is_locked = bool(manager) and folder.has(_MANAGERS[manager][0][1])
     if not is_locked and (loose := [_normalise_package_name(each) for each in declared if _UNBOUNDED.fullmatch(each)]):
-        warnings.append(f"{join_names(loose)}: no version is pinned, so builds get the newest, which may not work")
+        warnings.append(
+            f"{join_names_truncated(loose)}: no version is pinned, so builds get the newest, which may not work"
+        )
     if (own := inputs.build.install_command) is not None:
         command, install = own.strip(), make_run_instructions(own, inputs, is_trusted=False)
         manager = next((word for word in re.findall(r"[\w.-]+", own) if word in _MANAGERS), manager)
@@ -188,12 +194,12 @@ def plan_installation(folder: Folder, inputs: DetectionInputs) -> InstallSteps:
         if has_scripts and (folder.has("Procfile") or inputs.processes)
         else [],
         needs_tools=needs_tools,
-        max_minor=None if needs_tools else min(_list_wheel_version_limits(declared), default=None),
+        max_minor=None if needs_tools else min(_list_max_pythons_with_wheels(declared), default=None),
         warnings=warnings,
     )
 
 
-def _list_missing_from_uv_lock(folder: Folder, declared: list[str]) -> list[str]:
+def _list_missing_from_uv_lock(folder: BoundedProjectFolder, declared: list[str]) -> list[str]:
     """Return the dependencies that were added after uv.lock was written. `--frozen` would leave them out."""
     locked = set(re.findall(r'^name = "([^"\n]+)"', folder.read_text("uv.lock"), re.MULTILINE))
     # The lock file omits a dependency whose marker never holds.
@@ -201,7 +207,7 @@ def _list_missing_from_uv_lock(folder: Folder, declared: list[str]) -> list[str]
     return sorted(wanted - locked) if locked else []
 
 
-def _list_wheel_version_limits(requirements: list[str]) -> Iterator[int]:
+def _list_max_pythons_with_wheels(requirements: list[str]) -> Iterator[int]:
     for requirement in requirements:
         if (pin := _PIN.match(requirement)) is not None:
             wheels = _FIRST_WHEELS.get(_normalise_package_name(requirement), {})
@@ -219,7 +225,7 @@ def _needs_compiler_or_git(requirement: str) -> bool:
     return is_compiled or "git+" in requirement or "'git':" in requirement
 
 
-def _read_requirements(folder: Folder, first: str) -> tuple[list[str], list[str], bool]:
+def _read_requirements(folder: BoundedProjectFolder, first: str) -> tuple[list[str], list[str], bool]:
     """Parse the requirements file `first` and the files that it includes.
 
     Returns all these file names, their requirements, and whether any requirement refers to local files.
@@ -229,7 +235,7 @@ def _read_requirements(folder: Folder, first: str) -> tuple[list[str], list[str]
         for line in (each.partition(" #")[0].strip() for each in folder.read_text(name).split("\n")):
             if included := re.fullmatch(r"(?:-[rc]|--requirement|--constraint)[\s=]*(?!https?:)([^\s=]+)", line):
                 path = posixpath.normpath(posixpath.join(posixpath.dirname(name), included[1]))
-                if not (is_plain_path(path) and folder.has(path)) or len(files) > _MAX_INCLUDES:
+                if not (is_safe_copy_path(path) and folder.has(path)) or len(files) > _MAX_INCLUDES:
                     raise DetectionError(f"{name}: expected a file in this folder, got {included[1][:200]!r}")
                 files += [] if path in files else [path]
             elif (
@@ -241,7 +247,7 @@ def _read_requirements(folder: Folder, first: str) -> tuple[list[str], list[str]
     return files, requirements, is_local
 
 
-def _list_version_sources(folder: Folder) -> Iterator[tuple[str, str]]:
+def _list_python_version_hints(folder: BoundedProjectFolder) -> Iterator[tuple[str, str]]:
     for name in (".python-version", "runtime.txt", ".tool-versions"):
         yield name, read_version_file(folder, name, ("python",))
     requires = folder.read_toml("Pipfile", _Pipfile).requires
@@ -255,10 +261,10 @@ def _list_version_sources(folder: Folder) -> Iterator[tuple[str, str]]:
         )
 
 
-def choose_python_version(folder: Folder, max_minor: int | None) -> str:
+def choose_python_version(folder: BoundedProjectFolder, max_minor: int | None) -> str:
     """Return the tag of the Python image. Versions up to `max_minor` are preferred. Raises DetectionError."""
     minors = sorted(_MINORS, key=lambda minor: max_minor is not None and minor > max_minor)
-    place, text = next(((place, text) for place, text in _list_version_sources(folder) if text), ("", "*"))
+    place, text = next(((place, text) for place, text in _list_python_version_hints(folder) if text), ("", "*"))
     text = text.strip()[:200]
     if exact := re.fullmatch(r"(?:c?python[-@]?|==\s*)?(3\.[0-9]+(?:\.[0-9]+)?)", text):
         return exact[1]

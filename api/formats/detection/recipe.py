@@ -12,9 +12,9 @@ from typing import Any
 from msgspec import Struct
 
 from api.formats.compose.loader.built_images import GENERATED_MARKER
-from api.formats.detection.folder import DetectionError, Folder
+from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
 from consensus.model.build_settings import BuildSettings
-from consensus.model.stack_build import Method, StackBuild
+from consensus.model.stack_build_settings import Method, StackBuild
 
 DEFAULT_DOCKERIGNORE = """\
 **/.git
@@ -56,12 +56,12 @@ class DetectionInputs(Struct, frozen=True, kw_only=True):
     build: StackBuild = StackBuild()
     set_command: str = "hivemind set web"
 
-    def advise(self, flags: str) -> str:
+    def format_suggested_command(self, flags: str) -> str:
         """Format the CLI command that changes a build setting with `flags`, in backticks, for use in a message."""
         return f"`{self.set_command} {flags}`"
 
 
-class Recipe(Struct, frozen=True, kw_only=True):
+class BuildRecipe(Struct, frozen=True, kw_only=True):
     """How to build and start an application.
 
     Attributes:
@@ -123,7 +123,7 @@ def make_copy_instructions(names: Iterable[str], folders: Iterable[str] = ()) ->
         yield f"COPY --chown={OWNER} {json.dumps([*sources, f'./{target}/' if target else './'], ensure_ascii=False)}"
 
 
-def is_plain_path(name: str) -> bool:
+def is_safe_copy_path(name: str) -> bool:
     """Return whether `name` stays inside the folder and has no characters that COPY treats specially."""
     return bool(_PLAIN_PATH.fullmatch(name)) and ".." not in name.split("/")
 
@@ -150,19 +150,19 @@ def parse_port(text: str) -> int | None:
     return int(text) if re.fullmatch("[0-9]{1,5}", text) and 0 < int(text) < 65536 else None
 
 
-def find_port_flag(command: str) -> int | None:
+def find_port_in_command(command: str) -> int | None:
     """Return the fixed port in a command such as ``gunicorn -b :9000``."""
     found = _PORT_FLAG.search(command)
     return None if found is None else parse_port(found[1])
 
 
-def join_names(names: Collection[str], limit: int = 5) -> str:
+def join_names_truncated(names: Collection[str], limit: int = 5) -> str:
     """Join the first `limit` names for a message, and say how many more there are."""
     shown = ", ".join(name if name.isprintable() else repr(name) for name in islice(names, limit))
     return f"{shown} and {len(names) - limit} more" if len(names) > limit else shown
 
 
-def read_version_file(folder: Folder, name: str, tools: Collection[str]) -> str:
+def read_version_file(folder: BoundedProjectFolder, name: str, tools: Collection[str]) -> str:
     """Return the first version in a file such as ``.nvmrc``, or that of one of `tools` in ``.tool-versions``."""
     lines = [words for line in folder.read_text(name).split("\n") if (words := line.partition("#")[0].split())]
     if name == ".tool-versions":

@@ -10,7 +10,7 @@ from itertools import islice
 
 from msgspec import Struct
 
-from api.formats.detection.folder import Folder
+from api.formats.detection.project_folder import BoundedProjectFolder
 
 _ENDINGS = (
     *("php", "php3", "php4", "php5", "php7", "php8", "phtml", "phar", "inc", "cgi", "pl", "py", "pyc", "wsgi", "rb"),
@@ -39,7 +39,7 @@ _MAX_READ = 2000
 _MAX_LINE_CHARS = 2000
 
 
-class ServerCode(Struct, frozen=True, kw_only=True):
+class ServerSideFiles(Struct, frozen=True, kw_only=True):
     """The server-side files that a static site must omit. Paths are relative to the site's root.
 
     Attributes:
@@ -61,16 +61,16 @@ def is_node_server(source: str) -> bool:
     return bool(has_server) and max(map(len, source.split("\n"))) <= _MAX_LINE_CHARS
 
 
-def find_server_code(folder: Folder, root: str) -> ServerCode:
+def find_server_code(folder: BoundedProjectFolder, root: str) -> ServerSideFiles:
     """Search the folder `root` recursively for server-side code. Raises DetectionError and OSError."""
     names, is_complete = list_site_files(folder, root)
 
     def read_all(*endings: str) -> Iterator[tuple[str, str]]:
         wanted = islice((name for name in names if name.endswith(endings)), _MAX_READ)
-        return ((name, folder.read_source(f"{root}/{name}")) for name in wanted)
+        return ((name, folder.read_for_search(f"{root}/{name}")) for name in wanted)
 
     servers = [name for name, text in read_all(*_SCRIPTS) if _is_server_script(name, text)]
-    with_server = {place for name in servers for place in _list_parents(name)}
+    with_server = {place for name in servers for place in _list_parent_folders(name)}
     projects = {posixpath.dirname(name) for name in names if posixpath.basename(name) in _MANIFESTS}
     for name, text in read_all("/package.json"):
         if posixpath.dirname(name) in with_server or _NEEDS_SERVER.search(text):
@@ -79,18 +79,20 @@ def find_server_code(folder: Folder, root: str) -> ServerCode:
 
     # Browser libraries have such manifests too. If the site links into a folder, omit only its server files.
     used = {posixpath.dirname(name) for name in names if name.endswith("/index.html")}
-    runs_python = _PYTHON_IN_BROWSER.search(folder.read_source("index.html")) is not None
+    runs_python = _PYTHON_IN_BROWSER.search(folder.read_for_search("index.html")) is not None
     if servers or projects or any(name.endswith(".py") for name in names):
         for name, text in read_all(".html", ".htm"):
-            used.update(place for link in set(_LINK.findall(text)) for place in _list_linked_paths(name, link))
+            used.update(
+                place for link in set(_LINK.findall(text)) for place in _list_link_target_and_parents(name, link)
+            )
             runs_python = runs_python or _PYTHON_IN_BROWSER.search(text) is not None
     folders = projects - used
 
     def is_left(name: str) -> bool:
-        return folders.isdisjoint(_list_parents(name))
+        return folders.isdisjoint(_list_parent_folders(name))
 
     endings = tuple(f".{each}" for each in _ENDINGS if not (each == "py" and runs_python))
-    return ServerCode(
+    return ServerSideFiles(
         paths=[name for name in (*sorted(folders), *servers) if name not in used and is_left(name)],
         sources=[name for name in names if name.lower().endswith(endings) and is_left(name)],
         patterns=[f"*{each}" for each in endings],
@@ -104,21 +106,21 @@ def _is_server_script(name: str, source: str) -> bool:
     return is_function or is_node_server(source)
 
 
-def _list_parents(name: str) -> list[str]:
+def _list_parent_folders(name: str) -> list[str]:
     return [name[:index] for index, char in enumerate(name) if char == "/"]
 
 
-def _list_linked_paths(page: str, link: str) -> set[str]:
+def _list_link_target_and_parents(page: str, link: str) -> set[str]:
     """Return a link's target and the target's parent folders, except the folders that contain the page."""
     target = posixpath.normpath(posixpath.join("/", posixpath.dirname(page), link)).lstrip("/")
-    return {target, *_list_parents(target)}.difference(_list_parents(page))
+    return {target, *_list_parent_folders(target)}.difference(_list_parent_folders(page))
 
 
-def list_site_files(folder: Folder, root: str) -> tuple[list[str], bool]:
+def list_site_files(folder: BoundedProjectFolder, root: str) -> tuple[list[str], bool]:
     """List the files that nginx could serve, breadth first, and say whether the list is complete."""
     if not folder.exists_inside_folder(root):
         return [], not folder.has(root)
-    names, waiting, ignored = list[str](), [""], folder.read_ignore_rules()
+    names, waiting, ignored = list[str](), [""], folder.read_dockerignore_rules()
     top = "" if root == "." else f"{root}/"
     for prefix in waiting:
         if len(names) + len(waiting) > _MAX_FILES:
@@ -132,6 +134,6 @@ def list_site_files(folder: Folder, root: str) -> tuple[list[str], bool]:
             waiting += [
                 f"{prefix}{name}/"
                 for name in below
-                if name not in _NEVER_COPIED and not ignored.skips(top + prefix + name)
+                if name not in _NEVER_COPIED and not ignored.can_skip_folder(top + prefix + name)
             ]
     return names, True

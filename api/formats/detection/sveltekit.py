@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from api.formats.detection.node_install import Package
+from api.formats.detection.nodejs_install import PackageJson
 
 _NODE_ADAPTER = "@sveltejs/adapter-node"
 _NODE_ADAPTER_VERSIONS = {"2": "5.5.8"}
@@ -17,13 +17,13 @@ Code for other platforms, such as Cloudflare, usually needs that platform's bind
 _FOLDER = "/home/app/adapter"
 
 
-def list_replaced_adapters(package: Package) -> list[str]:
+def list_replaced_adapters(package: PackageJson) -> list[str]:
     """Return the project's adapters that the build replaces with adapter-node.
 
     The list is empty if the project already has adapter-node or adapter-static, or if its SvelteKit version is not
     supported.
     """
-    libraries = package.libraries
+    libraries = package.all_dependencies
     has_own = _NODE_ADAPTER in libraries or "@sveltejs/adapter-static" in libraries
     return (
         [name for name in _PORTABLE_ADAPTERS if name in libraries]
@@ -32,7 +32,7 @@ def list_replaced_adapters(package: Package) -> list[str]:
     )
 
 
-def make_adapter_command(package: Package) -> str:
+def make_adapter_install_command(package: PackageJson) -> str:
     """Return the command that installs adapter-node under the replaced adapters' names, so no source must change."""
     # The adapter uses the project's SvelteKit as its peer dependency.
     flags = f"--prefix {_FOLDER} --legacy-peer-deps --no-audit --no-fund"
@@ -44,6 +44,6 @@ def make_adapter_command(package: Package) -> str:
     return " && ".join((install, *links))
 
 
-def _choose_adapter_version(package: Package) -> str:
-    major = re.match(r"[\^~=]?([0-9]+)\b", package.libraries.get("@sveltejs/kit", ""))
+def _choose_adapter_version(package: PackageJson) -> str:
+    major = re.match(r"[\^~=]?([0-9]+)\b", package.all_dependencies.get("@sveltejs/kit", ""))
     return _NODE_ADAPTER_VERSIONS.get(major[1], "") if major else ""

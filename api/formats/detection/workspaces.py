@@ -10,14 +10,14 @@ from typing import Any
 import yaml
 
 from api.formats import go_yaml
-from api.formats.detection.folder import DetectionError, Folder
+from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
 
 _SIMPLE_PATTERN = re.compile(r"[\w@.+*/ -]{1,200}")
 _MAX_STEPS = 20_000
 _MAX_MEMBERS = 1000
 
 
-def list_workspace_patterns(folder: Folder, declared: Any) -> list[Any]:
+def list_workspace_patterns(folder: BoundedProjectFolder, declared: Any) -> list[Any]:
     """Return the workspace's package patterns, or [] if the project is a single package.
 
     `declared` is the `workspaces` field of package.json.
@@ -26,16 +26,16 @@ def list_workspace_patterns(folder: Folder, declared: Any) -> list[Any]:
         of_pnpm = go_yaml.load(folder.read_text("pnpm-workspace.yaml"))
     except (yaml.YAMLError, ValueError) as error:
         raise DetectionError(f"pnpm-workspace.yaml: {error}") from None
-    return [*get_patterns(declared), *get_patterns(of_pnpm)]
+    return [*get_declared_package_patterns(declared), *get_declared_package_patterns(of_pnpm)]
 
 
-def get_patterns(declared: Any) -> list[Any]:
+def get_declared_package_patterns(declared: Any) -> list[Any]:
     """Return the patterns in a list, or in the `packages` of a mapping."""
     patterns = declared.get("packages") if isinstance(declared, dict) else declared
     return patterns if isinstance(patterns, list) else []
 
 
-def find_member_package_files(folder: Folder, patterns: list[Any]) -> list[str] | None:
+def find_member_package_files(folder: BoundedProjectFolder, patterns: list[Any]) -> list[str] | None:
     """Return the package.json files in the build context that match `patterns`, or None if some might be missed.
 
     Exclusions are not applied, because copying a further package.json is harmless. Raises DetectionError and OSError.
@@ -57,7 +57,7 @@ def find_member_package_files(folder: Folder, patterns: list[Any]) -> list[str] 
         # As in the package managers, wildcards match neither hidden folders nor installed libraries.
         names = (name for name in folders if name == first or _matches_wildcard(name, first))
         waiting += [(posixpath.join(place, name), parts if first == "**" else parts[1:]) for name in names]
-    ignored = folder.read_ignore_rules()
+    ignored = folder.read_dockerignore_rules()
     return [name for name in sorted(found - {"package.json"}) if folder.has(name) and not ignored.ignores(name)]
 
 

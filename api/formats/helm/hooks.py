@@ -11,7 +11,7 @@ from typing import Any
 from msgspec import Struct
 
 from api.formats.kubernetes.manifests import Document, read_metadata
-from consensus.model.quantity import is_unsigned_integer
+from consensus.model.sizes_and_durations import is_unsigned_integer
 
 _HOOK, _WEIGHT, _POLICY = "helm.sh/hook", "helm.sh/hook-weight", "helm.sh/hook-delete-policy"
 EVENTS = (
@@ -57,7 +57,7 @@ def list_hooks(objects: Iterable[Document], events: Collection[str] = EVENTS) ->
     return sorted((hook for hook in found if set(hook.events) & set(events)), key=_hook_sort_key)
 
 
-def group_hooks(objects: Iterable[Document], event: str) -> Iterator[list[Hook]]:
+def group_hooks_for_creation(objects: Iterable[Document], event: str) -> Iterator[list[Hook]]:
     """Yield the hooks of `event` in groups that are created together. A job ends its group and must succeed."""
     group: list[Hook] = []
     for hook in list_hooks(objects, [event]):
@@ -85,7 +85,7 @@ def _read_hook(document: Document) -> Hook:
         # As in Helm, a non-numeric weight counts as 0.
         weight=int(weight) if is_unsigned_integer(weight[1:] if weight.startswith(("+", "-")) else weight) else 0,
         policies=frozenset(_split_comma_list(annotations.get(_POLICY) or "before-hook-creation")),
-        document=_convert_to_job(document) if document["kind"] == "Pod" else document,
+        document=_convert_pod_to_job(document) if document["kind"] == "Pod" else document,
     )
 
 
@@ -98,7 +98,7 @@ def _hook_sort_key(hook: Hook) -> tuple[int, int, str, str]:
     return hook.weight, number, hook.kind, hook.name
 
 
-def _convert_to_job(pod: Document) -> Document:
+def _convert_pod_to_job(pod: Document) -> Document:
     spec = pod.get("spec") or {}
     template = {"metadata": {"labels": pod["metadata"].get("labels") or {}}, "spec": spec}
     limit = {"backoffLimit": 0} if isinstance(spec, dict) and spec.get("restartPolicy") == "Never" else {}

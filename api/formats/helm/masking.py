@@ -10,7 +10,7 @@ import re
 from collections.abc import Collection
 from typing import Any
 
-from consensus.model.container import HIDDEN
+from consensus.model.image_and_env_validation import HIDDEN
 from consensus.model.secret_references import MIN_SECRET_DIGITS, MIN_SECRET_LENGTH
 
 MIN_SUBSTRING_LENGTH = 8

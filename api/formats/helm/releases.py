@@ -15,14 +15,14 @@ from api.deploy_engine.secret_rows import find_secret, plan_secret_write
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats import bounded_zstd
-from api.formats.helm.secrets import list_secrets
+from api.formats.helm.storage_secrets import list_secrets
 from api.http.errors import NotFound
 from consensus.authorization.access import Access, RequiredPermission
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import NodeStatus
-from consensus.model.quantity import is_unsigned_integer
 from consensus.model.secret import RELEASE_PREFIX, Secret
-from consensus.model.versions import HELM_KIND
+from consensus.model.secret_and_config_versions import HELM_KIND
+from consensus.model.sizes_and_durations import is_unsigned_integer
 from consensus.store.state import State
 
 VIEW_VALUES_PERMISSION = RequiredPermission(Access.OPERATE, "secrets:read")
@@ -88,7 +88,7 @@ class ReleaseProgress(Struct, frozen=True, kw_only=True):
         return ReleaseProgress(failed=self.failed | {number} if self.status == "failed" else self.failed)
 
 
-def read_progress(secret: Secret) -> ReleaseProgress:
+def read_release_progress(secret: Secret) -> ReleaseProgress:
     labels = secret.labels
     return ReleaseProgress(
         status=labels.get("status", "deployed"),
@@ -99,7 +99,7 @@ def read_progress(secret: Secret) -> ReleaseProgress:
     )
 
 
-def is_in_progress(state: State, progress: ReleaseProgress) -> bool:
+def is_change_in_progress(state: State, progress: ReleaseProgress) -> bool:
     """Return whether a change is in progress, and the node that executes it is still up and has not restarted."""
     node_id, _, boot_id = progress.node.partition("/")
     node = state.nodes.get(node_id)
@@ -115,11 +115,11 @@ def make_node_and_boot_id(state: State, node_id: str) -> str:
 _PENDING = {"delete": "uninstalling", "test": "testing"}
 
 
-def read_status(state: State, secret: Secret, number: int | None = None) -> str:
+def read_revision_status(state: State, secret: Secret, number: int | None = None) -> str:
     """Return a revision's status in Helm's terms. Defaults to the newest revision."""
-    progress = read_progress(secret)
+    progress = read_release_progress(secret)
     if number in (None, secret.version):
-        if is_in_progress(state, progress):
+        if is_change_in_progress(state, progress):
             return _PENDING.get(progress.change, f"pending-{progress.change}")
         return progress.status
     if number in progress.failed:
@@ -142,7 +142,7 @@ def find_previous_good_revision(secret: Secret) -> int:
 
 def _list_successful_revisions(secret: Secret) -> Iterator[int]:
     """Return the revisions that did not fail, the newest first."""
-    progress = read_progress(secret)
+    progress = read_release_progress(secret)
     failed = progress.failed | ({secret.version} if progress.status == "failed" else set())
     return (number for number in reversed(secret.versions) if number not in failed)
 
@@ -157,7 +157,7 @@ def list_release_secrets(state: State) -> Iterator[Secret]:
 
 
 def get_release_name(secret: Secret) -> str:
-    return short(secret.name).removeprefix(RELEASE_PREFIX)
+    return strip_namespace(secret.name).removeprefix(RELEASE_PREFIX)
 
 
 def load_revision(call: Call, secret: Secret, number: int) -> Revision:
@@ -169,7 +169,7 @@ def load_revision(call: Call, secret: Secret, number: int) -> Revision:
     return msgspec.msgpack.decode(bounded_zstd.decompress(value), type=Revision)
 
 
-def plan_storage(
+def plan_release_write(
     before: Secret | None, namespace: str, release: str, revision: Revision, progress: ReleaseProgress, *, is_new: bool
 ) -> Operation:
     """Return the operation that stores `progress`, and `revision` as a new one if it `is_new`."""

@@ -14,11 +14,11 @@ from api.deploy_engine.secret_rows import find_secret, plan_secret_write
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.helm.charts.model import ChartRepository
-from api.formats.helm.secrets import list_secrets
+from api.formats.helm.storage_secrets import list_secrets
 from api.http.errors import InvalidRequest
-from consensus.model.namespace import DEFAULT, short
+from consensus.model.namespace import DEFAULT, strip_namespace
 from consensus.model.secret import Secret
-from consensus.model.versions import HELM_KIND
+from consensus.model.secret_and_config_versions import HELM_KIND
 from consensus.store.state import State
 
 _PREFIX = "helm-repository."
@@ -32,7 +32,7 @@ def find_repository_secret(state: State, name: str) -> Secret | None:
 def list_repository_names(state: State) -> Iterator[str]:
     for secret in list_secrets(state, "repository"):
         if secret.namespace == DEFAULT:
-            yield short(secret.name).removeprefix(_PREFIX)
+            yield strip_namespace(secret.name).removeprefix(_PREFIX)
 
 
 def load_repositories(call: Call) -> list[ChartRepository]:
@@ -62,5 +62,5 @@ def load_repository(call: Call, name: str) -> ChartRepository:
         return replace(msgspec.json.decode(value, type=ChartRepository), name=name)
     except msgspec.DecodeError:
         raise InvalidRequest(
-            f"chart: secret {short(secret.name)!r} is not a repository's: delete it, and add the repository again"
+            f"chart: secret {strip_namespace(secret.name)!r} is not a repository's: delete it, and add the repository again"
         ) from None

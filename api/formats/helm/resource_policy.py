@@ -19,11 +19,11 @@ from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.helm.releases import VIEW_VALUES_PERMISSION, Revision, get_release_name
 from api.formats.kubernetes.manifests import Document, read_metadata
-from api.specs.stored_inputs import limit_to_author_permissions
+from api.specs.stored_input_guard import limit_to_author_permissions
 from consensus.model.secret import Secret
-from consensus.model.versions import OBJECT, Versioned, find_kubernetes_origin
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.store.names import find_or_make_key
+from consensus.model.secret_and_config_versions import OBJECT, SecretOrConfigMetadata, find_kubernetes_origin
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
 
@@ -51,7 +51,7 @@ def _get_kind_and_name(document: Document) -> tuple[str, str]:
     return str(document.get("kind")), getattr(read_metadata(document), "name", "")
 
 
-def is_owned_by(row: Versioned, release: Secret) -> bool:
+def is_created_by_release(row: SecretOrConfigMetadata, release: Secret) -> bool:
     """Return whether the release created a secret or config file.
 
     Rows that earlier Hivemind versions created lack the release's label. Such a row counts as the release's if it came
@@ -73,7 +73,7 @@ def select_owned_objects(state: State, release: Secret, wanted: DesiredObjects) 
             (
                 each,
                 getattr(state, table).get(
-                    find_or_make_key(make_namespace_lookup(state, table), release.namespace, each)
+                    find_or_make_row_key(make_namespace_lookup(state, table), release.namespace, each)
                 ),
             )
             for each in rows
@@ -85,8 +85,8 @@ def select_owned_objects(state: State, release: Secret, wanted: DesiredObjects) 
         wanted,
         apps=own(wanted.apps, "apps", lambda app: app.spec.labels.get(OWNER) == name),
         jobs=own(wanted.jobs, "jobs", lambda job: job.spec.labels.get(OWNER) == name),
-        secrets=own(wanted.secrets, "secrets", lambda row: is_owned_by(row, release)),
-        configs=own(wanted.configs, "config_files", lambda row: is_owned_by(row, release)),
+        secrets=own(wanted.secrets, "secrets", lambda row: is_created_by_release(row, release)),
+        configs=own(wanted.configs, "config_files", lambda row: is_created_by_release(row, release)),
         certificates=own(wanted.certificates, "certificates", lambda row: row.created_at_s >= release.created_at_s),
         policies={each: row for each, row in policies.items() if row is not None and row.labels.get(OWNER) == name},
     )
@@ -115,7 +115,7 @@ def find_leftover_secrets(call: Call, namespace: str, release: str) -> list[dict
     """Return the Secrets that an earlier release of this name left behind, including their values. Only Secrets that
     the user may read are returned.
     """
-    if not call.identity.reach(VIEW_VALUES_PERMISSION).holds(namespace):
+    if not call.identity.get_allowed_namespaces(VIEW_VALUES_PERMISSION).holds(namespace):
         return []
     found: dict[str, dict[str, str]] = {}
     for secret in list_rows_by_label(call.state, "secrets", namespace, _KEPT_LABEL, release):

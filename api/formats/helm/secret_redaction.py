@@ -12,7 +12,7 @@ from typing import Any
 from api.formats.helm.masking import MIN_SUBSTRING_LENGTH
 from api.formats.kubernetes.manifests import Document
 from api.http.errors import InvalidRequest
-from consensus.model.container import HIDDEN
+from consensus.model.image_and_env_validation import HIDDEN
 
 _FIELDS = ("data", "stringData")
 
@@ -37,10 +37,10 @@ def find_secret_values(objects: Iterable[Document]) -> set[str]:
 def find_generated_secret_values(objects: Iterable[Document], values: Any) -> set[str]:
     """Return the Secret values that the chart generated, meaning those not among the client's `values`."""
     secrets = find_secret_values(objects)
-    return secrets - select_secrets_occurring_in(secrets, values)
+    return secrets - select_secrets_found_in_values(secrets, values)
 
 
-def select_secrets_occurring_in(secrets: Iterable[str], values: Any) -> set[str]:
+def select_secrets_found_in_values(secrets: Iterable[str], values: Any) -> set[str]:
     """Return the `secrets` that occur anywhere in `values`."""
     text = json.dumps(values)
     return {each for each in secrets if json.dumps(each)[1:-1] in text}

@@ -9,12 +9,12 @@ import trio
 from api.deps import Deps
 from api.formats.helm.hooks import Hook
 from api.http.errors import Conflict
-from consensus.model.namespace import short
-from consensus.model.run import JobRunStatus, Run
+from consensus.model.job_run import JobRunStatus, Run
+from consensus.model.namespace import strip_namespace
 from consensus.model.task import TaskState
-from consensus.queries.apps.first_start import describe_failed_start, find_monitoring_end_s
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.store.names import find_or_make_key
+from consensus.queries.apps.first_start import explain_failed_first_start, find_monitoring_end_s
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.store.name_resolution import find_or_make_row_key
 from runtime.container_access import LINES, GatewayError, truncate_log_tail
 
 _LOG_TIMEOUT_S = 5.0
@@ -39,7 +39,7 @@ async def wait_for_hook(
     `started_timeout_s` is a longer timeout that applies once one of the hook's containers has started.
     """
     replica, run = deps.replica, None
-    key = find_or_make_key(make_namespace_lookup(replica.state, "jobs"), namespace, hook.name.lower())
+    key = find_or_make_row_key(make_namespace_lookup(replica.state, "jobs"), namespace, hook.name.lower())
     with trio.move_on_after(timeout_s) as limit:
         while True:
             index = replica.watch.index
@@ -54,7 +54,7 @@ async def wait_for_hook(
             tasks = replica.state.list_run_tasks(run)
             if started_timeout_s > timeout_s and any(task.status.state is TaskState.RUNNING for task in tasks):
                 limit.deadline, timeout_s = limit.deadline + started_timeout_s - timeout_s, started_timeout_s
-            await replica.watch.wait_past(index)
+            await replica.watch.wait_past_index(index)
     lines = () if run is None else await _fetch_last_log_lines(deps, run)
     waits = f" ({run.message})" if run is not None and run.message else ""
     raise HookFailed(hook, f"it has not finished after {timeout_s:g} s{waits}", lines)
@@ -77,27 +77,27 @@ async def _fetch_last_log_lines(deps: Deps, run: Run) -> Sequence[str]:
     return truncate_log_tail(lines)
 
 
-async def wait_until_ready(deps: Deps, apps: Sequence[str], timeout_s: float) -> None:
+async def wait_until_apps_ready(deps: Deps, apps: Sequence[str], timeout_s: float) -> None:
     """Wait until all `apps`, given by key, are ready. Raises Conflict if one fails or the timeout expires."""
     waiting = list(apps)
     with trio.move_on_after(timeout_s):
-        while waiting := [app for app in waiting if not _is_ready(deps, app)]:
+        while waiting := [app for app in waiting if not _is_app_ready(deps, app)]:
             # Also poll, because the end of an app's monitoring period adds no log entry.
             with trio.move_on_after(_POLL_INTERVAL_S):
-                await deps.replica.watch.wait_past(deps.replica.watch.index)
+                await deps.replica.watch.wait_past_index(deps.replica.watch.index)
             await trio.sleep(_SETTLE_S)
         return
-    raise Conflict(f"not ready after {timeout_s:g} s: {', '.join(map(short, waiting))}")
+    raise Conflict(f"not ready after {timeout_s:g} s: {', '.join(map(strip_namespace, waiting))}")
 
 
-def _is_ready(deps: Deps, key: str) -> bool:
+def _is_app_ready(deps: Deps, key: str) -> bool:
     """Return whether an app is ready. Raises Conflict if it has failed to start, so that waiting is pointless."""
     state, now_s = deps.replica.state, deps.now_s()
     app = state.apps.get(key)
     if app is None:
         return True
-    if not app.rollout and (why := describe_failed_start(state, app)):
-        raise Conflict(f"{short(key)} fails: {why}")
+    if not app.rollout and (why := explain_failed_first_start(state, app)):
+        raise Conflict(f"{strip_namespace(key)} fails: {why}")
     if now_s < find_monitoring_end_s(state, app, now_s, deps.deploy_watch_s):
         return False
     serving = sum(task.serving for task in state.list_app_tasks(key))

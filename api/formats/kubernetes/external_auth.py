@@ -12,8 +12,8 @@ from urllib.parse import parse_qs
 
 import msgspec
 
-from api.deploy_engine.notes import Note
-from api.formats.kubernetes.annotations import NGINX
+from api.deploy_engine.notes import DeployNote
+from api.formats.kubernetes.ingress_annotations import NGINX
 from consensus.model.forward_auth import VARIABLE, ForwardAuth
 
 _NAMES = (
@@ -32,7 +32,7 @@ _ALWAYS_SENT = re.compile(
 
 
 def translate_external_auth(
-    place: str, given: Mapping[str, str], notes: list[Note]
+    place: str, given: Mapping[str, str], notes: list[DeployNote]
 ) -> tuple[dict[str, Any], dict[str, str]]:
     """Translate `auth-url` and its related annotations into route fields, and also return the other annotations."""
     own = {name: given.get(NGINX + name, "").strip() for name in _NAMES}
@@ -40,7 +40,7 @@ def translate_external_auth(
         return {}, dict(given)
 
     def refuse(name: str, problem: str) -> None:
-        notes.append(Note(f"{place}.annotations.{NGINX}{name}", problem, refused=True))
+        notes.append(DeployNote(f"{place}.annotations.{NGINX}{name}", problem, refused=True))
 
     if not _ALWAYS_SENT.fullmatch(own["auth-snippet"]):
         refuse("auth-snippet", "not supported, except to set X-Forwarded-Host, -Method and -Proto")
@@ -61,7 +61,7 @@ def translate_external_auth(
             refuse(_ANNOTATIONS[field.partition("[")[0]], problem)
         return {}, others
     if caveat := auth.server.external_server_warning:
-        notes.append(Note(f"{place}.annotations.{NGINX}auth-url", caveat))
+        notes.append(DeployNote(f"{place}.annotations.{NGINX}auth-url", caveat))
     return {"login": {"forward": msgspec.json.decode(msgspec.json.encode(auth))}}, others
 
 

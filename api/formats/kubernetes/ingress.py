@@ -1,7 +1,7 @@
 """Translates Kubernetes Ingresses into routes on the apps behind their Services. Pure.
 
 Annotations of ingress-nginx, and the allow lists and basic auth of other controllers, become route settings wherever an
-equivalent exists. annotations.py handles all other annotations.
+equivalent exists. ingress_annotations.py handles all other annotations.
 
 Source: ingress-nginx, "Annotations" of the user guide.
 """
@@ -12,12 +12,17 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
-from api.deploy_engine.notes import Note
-from api.formats.kubernetes.annotations import NGINX, check_untranslated_annotation, refuse, strip_controller_prefix
+from api.deploy_engine.notes import DeployNote
 from api.formats.kubernetes.external_auth import translate_external_auth
+from api.formats.kubernetes.ingress_annotations import (
+    NGINX,
+    check_untranslated_annotation,
+    make_annotation_refusal,
+    strip_controller_prefix,
+)
 from api.formats.kubernetes.objects import IngressPath, IngressSettings
-from api.formats.route_defaults import TRAEFIK_DEFAULTS
-from consensus.model.http_route import AUTO, OFF, WILDCARD, Redirect, ascii_domain
+from api.formats.traefik_route_defaults import TRAEFIK_DEFAULTS
+from consensus.model.http_route import AUTO, OFF, WILDCARD, Redirect, normalize_domain_to_ascii
 from consensus.model.namespace import make_valid_name
 
 VERSION = "networking.k8s.io/v1"
@@ -49,7 +54,7 @@ _PATTERN = re.compile(r"(?P<path>/[A-Za-z0-9._~!&',;=:@%/+-]*?)(\(/\|\$\)\(\.\*\
 
 
 def translate_ingress(
-    place: str, spec: IngressSettings, annotations: Mapping[str, Any], target: BackendResolver, notes: list[Note]
+    place: str, spec: IngressSettings, annotations: Mapping[str, Any], target: BackendResolver, notes: list[DeployNote]
 ) -> Iterator[Route]:
     """Yield the routes that the Ingress at `place` describes."""
     given = {name: str(value) for name, value in annotations.items()}
@@ -69,29 +74,29 @@ def translate_ingress(
         or "secure" in given.get(f"{_TRAEFIK}entrypoints", "")
     )
     if spec.default_backend is not None:
-        notes.append(Note(f"{place}.defaultBackend", "ignored: each domain needs a rule of its own"))
+        notes.append(DeployNote(f"{place}.defaultBackend", "ignored: each domain needs a rule of its own"))
     for i, rule in enumerate(spec.rules or ()):
         where = f"{place}.rules[{i}]"
         if not rule.host:
             notes.append(
-                Note(f"{where}.host", "required, such as shop.example.com: a route has a domain", refused=True)
+                DeployNote(f"{where}.host", "required, such as shop.example.com: a route has a domain", refused=True)
             )
             continue
         is_secure = secure_everywhere or rule.host in secure or f"*.{rule.host.partition('.')[2]}" in secure
         common = {**settings, "domain": rule.host, "tls": AUTO if is_secure else OFF}
         for j, path in enumerate(() if rule.http is None else rule.http.paths):
             try:
-                app, fields = _translate_route(path, given, target)
-                if _matches_partial_segment(path, prefix := fields["path"], is_for_traefik=is_for_traefik):
+                app, fields = _translate_ingress_path(path, given, target)
+                if _matches_partial_path_segment(path, prefix := fields["path"], is_for_traefik=is_for_traefik):
                     message = f"gets {prefix} and {prefix}/…, but not {prefix}v2 as with its controller"
-                    notes.append(Note(f"{where}.paths[{j}]", message))
+                    notes.append(DeployNote(f"{where}.paths[{j}]", message))
                 if redirect is not None:
                     fields = {name: value for name, value in fields.items() if name in ("path", "exact")}
                     fields["redirect"] = redirect.for_exact_path(fields["path"]) if "exact" in fields else redirect
                 yield app, common | fields
                 yield from ((app, more) for more in _list_alias_and_redirect_routes(rule.host, common, fields, given))
             except ValueError as error:
-                notes.append(Note(f"{where}.paths[{j}]", str(error), refused=True))
+                notes.append(DeployNote(f"{where}.paths[{j}]", str(error), refused=True))
 
 
 def _is_for_traefik(spec: IngressSettings, given: Mapping[str, str]) -> bool:
@@ -99,14 +104,14 @@ def _is_for_traefik(spec: IngressSettings, given: Mapping[str, str]) -> bool:
     return "traefik" in named if named else any(annotation.startswith("traefik.") for annotation in given)
 
 
-def _matches_partial_segment(path: IngressPath, prefix: str, *, is_for_traefik: bool) -> bool:
+def _matches_partial_path_segment(path: IngressPath, prefix: str, *, is_for_traefik: bool) -> bool:
     """Return whether the controller would also match `/apiv2` for `/api`. Traefik does so even for type Prefix."""
     if prefix == "/" or path.path_type == "Exact" or (path.path_type == "Prefix" and not is_for_traefik):
         return False
     return (path.path or "").removeprefix(prefix) in ("", "(.*)", ".*", "/?(.*)")
 
 
-def _translate_route(path: IngressPath, given: Mapping[str, str], target: BackendResolver) -> Route:
+def _translate_ingress_path(path: IngressPath, given: Mapping[str, str], target: BackendResolver) -> Route:
     """Return the app and the path-specific route fields for one Ingress path. Raises ValueError."""
     service = path.backend.service
     if service is None:
@@ -147,7 +152,7 @@ def _list_alias_and_redirect_routes(
         yield {"domain": other, "tls": tls, "redirect": f"{scheme}://{domain}"}
 
 
-def _translate_redirect(place: str, given: Mapping[str, str], notes: list[Note]) -> Redirect | None:
+def _translate_redirect(place: str, given: Mapping[str, str], notes: list[DeployNote]) -> Redirect | None:
     """Return the redirect that annotations apply to all requests, if any. A temporary redirect takes precedence."""
     for name, statuses in _REDIRECTS.items():
         if address := given.get(NGINX + name):
@@ -155,12 +160,12 @@ def _translate_redirect(place: str, given: Mapping[str, str], notes: list[Note])
             to = address.removesuffix("$request_uri")
             if "$" in to:
                 expected = f"expected an address without variables, except $request_uri at its end, got {address!r}"
-                notes.append(Note(where, expected, refused=True))
+                notes.append(DeployNote(where, expected, refused=True))
             status = given.get(f"{NGINX}{name}-code", statuses[0])
             if status not in statuses:
                 *others, last = sorted(statuses)
                 expected = f"expected {', '.join(others)} or {last}, got {status!r}"
-                notes.append(Note(f"{where}-code", expected, refused=True))
+                notes.append(DeployNote(f"{where}-code", expected, refused=True))
                 return None
             return Redirect(to=to, status=int(status), keep_path=to != address)
     return None
@@ -174,7 +179,7 @@ def _forces_https(annotation: str, value: str) -> bool:
     return _ONLY_HTTPS.get(strip_controller_prefix(annotation) or "") == value.lower()
 
 
-def _translate_annotations(place: str, given: Mapping[str, str], notes: list[Note]) -> dict[str, Any]:
+def _translate_annotations(place: str, given: Mapping[str, str], notes: list[DeployNote]) -> dict[str, Any]:
     """Return the fields that the Ingress's annotations set on all its routes."""
     settings, others = translate_external_auth(place, given, notes)
     for annotation, value in others.items():
@@ -182,7 +187,7 @@ def _translate_annotations(place: str, given: Mapping[str, str], notes: list[Not
         fields = _translate_access_control(annotation, value, given)
         if fields is not None:
             if any(settings.setdefault(name, each) != each for name, each in fields.items()):
-                notes.append(refuse(where, "another annotation has a different value"))
+                notes.append(make_annotation_refusal(where, "another annotation has a different value"))
             continue
         if annotation.startswith(NGINX):
             fields = _translate_nginx_annotation(where, annotation.removeprefix(NGINX), value, notes)
@@ -207,7 +212,7 @@ def _translate_access_control(annotation: str, value: str, given: Mapping[str, s
     return None
 
 
-def _translate_nginx_annotation(where: str, name: str, value: str, notes: list[Note]) -> dict[str, Any] | None:
+def _translate_nginx_annotation(where: str, name: str, value: str, notes: list[DeployNote]) -> dict[str, Any] | None:
     """Translate an ingress-nginx annotation into route fields, or return None if routes have no equivalent."""
     match name:
         case "ssl-redirect":
@@ -221,9 +226,9 @@ def _translate_nginx_annotation(where: str, name: str, value: str, notes: list[N
         case "backend-protocol" if value.upper() in _SCHEMES:
             return {"scheme": _SCHEMES[value.upper()]}
         case "backend-protocol":
-            notes.append(Note(where, f"not supported: {value!r}", refused=True))
+            notes.append(DeployNote(where, f"not supported: {value!r}", refused=True))
         case "ssl-passthrough" if value.lower() == "true":
-            notes.append(Note(where, "the node terminates TLS, and opens another TLS connection to the app"))
+            notes.append(DeployNote(where, "the node terminates TLS, and opens another TLS connection to the app"))
             return {"scheme": "https"}
         case "ssl-passthrough" | "auth-secret":
             pass
@@ -236,14 +241,14 @@ def _translate_nginx_annotation(where: str, name: str, value: str, notes: list[N
     return {}
 
 
-def merge_routes(routes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+def deduplicate_routes(routes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
     """Deduplicate routes by domain and path, since many Ingresses repeat a path with a trailing slash.
 
     The route with the most access controls wins.
     """
     result: dict[tuple[str, str, bool], dict[str, Any]] = {}
     for fields in routes:
-        key = ascii_domain(fields["domain"]), fields.get("path", "/"), fields.get("exact", False)
+        key = normalize_domain_to_ascii(fields["domain"]), fields.get("path", "/"), fields.get("exact", False)
         if _count_access_controls(fields) > _count_access_controls(result.setdefault(key, fields)):
             result[key] = fields
     return list(result.values())

@@ -11,48 +11,53 @@ import msgspec
 from msgspec import Struct
 
 from api.deploy_engine.desired_state import ComposeContent, DesiredObjects, convert_or_note
-from api.deploy_engine.notes import Note
-from api.formats.kubernetes.annotations import check_service_annotations
-from api.formats.kubernetes.contents import Contents, KeyContent, Kind, read_contents
-from api.formats.kubernetes.ingress import VERSION, merge_routes, translate_ingress
+from api.deploy_engine.notes import DeployNote
+from api.formats.kubernetes.configmap_and_secret_keys import (
+    Contents,
+    DataKeyValue,
+    Kind,
+    read_configmap_or_secret_values,
+)
+from api.formats.kubernetes.ingress import VERSION, deduplicate_routes, translate_ingress
+from api.formats.kubernetes.ingress_annotations import refuse_service_access_annotations
+from api.formats.kubernetes.network_policies import NotCarried, translate_policy
 from api.formats.kubernetes.objects import (
     AutoscalerSpec,
     ClaimSettings,
+    ConfigMapOrSecretData,
     CronJobSettings,
     DisruptionBudgetSpec,
     IngressSettings,
-    KeyValueData,
     Labels,
     Metadata,
+    NetworkPolicySettings,
     PersistentVolumeSettings,
     Pod,
     PodTemplate,
-    PolicySettings,
     ServicePortSettings,
     ServiceSettings,
-    UpdateSettings,
+    UpdateStrategySettings,
     Workload,
 )
 from api.formats.kubernetes.pod import PodTranslator
-from api.formats.kubernetes.policies import NotCarried, translate_policy
 from api.formats.kubernetes.previous_manifests import (
     convert_app_to_fields,
     drop_service_settings,
     keep_earlier_service_ports,
     keep_routes_and_scaling,
-    merge_port,
+    merge_service_port_settings,
 )
 from api.formats.kubernetes.storage import make_claimed_volumes, make_nfs_volume
 from api.formats.kubernetes.storage_classes import StorageClasses
 from api.formats.kubernetes.unsupported_fields import check_unsupported_fields
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.certificate import PemBundle
-from consensus.model.expansion import Allowance, get_allowance, limit_document_expansion, spend
-from consensus.model.image_update import expand_image_updates
+from consensus.model.cron_schedule import convert_kubernetes_to_debian_cron
+from consensus.model.expansion_limits import ExpansionBudget, get_expansion_budget, limit_document_expansion, spend
+from consensus.model.image_update import expand_image_updates_shorthand
 from consensus.model.job import JobSpec
 from consensus.model.namespace import make_valid_name
 from consensus.model.network_policy import NetworkPolicy
-from consensus.model.schedule import convert_kubernetes_steps
 from consensus.model.volume import Volume
 from consensus.model.volume_group import PolicyRequest
 
@@ -81,7 +86,7 @@ _IMAGE_UPDATES = "hivemind.image-updates"
 def translate_manifests(
     documents: Iterable[Document],
     namespace: str,
-    existing: Mapping[tuple[Kind, str], Mapping[str, KeyContent]] = {},
+    existing: Mapping[tuple[Kind, str], Mapping[str, DataKeyValue]] = {},
     earlier: Mapping[str, AppSpec] = {},
 ) -> DesiredObjects:
     """Translate `documents` into objects in `namespace`. The result's notes report differences from Kubernetes.
@@ -91,18 +96,20 @@ def translate_manifests(
         earlier: apps from previously applied manifests, which Services and other objects in `documents` may refer to.
 
     Raises:
-        TooLarge: the objects exceed the limits of `consensus.model.expansion`.
+        TooLarge: the objects exceed the limits of `consensus.model.expansion_limits`.
     """
-    return _ManifestTranslator(list(flatten_lists(documents)), namespace, existing, earlier).wanted()
+    return _ManifestTranslator(
+        list(expand_list_objects(documents)), namespace, existing, earlier
+    ).make_desired_objects()
 
 
-def flatten_lists(documents: Iterable[Any]) -> Iterator[Document]:
+def expand_list_objects(documents: Iterable[Any]) -> Iterator[Document]:
     """Yield all objects, expanding Lists. A document that is not a mapping is yielded as an empty object."""
     for document in documents:
         if not isinstance(document, dict):
             yield {}
         elif str(document.get("kind", "")).endswith("List") and isinstance(document.get("items"), list):
-            yield from flatten_lists(document["items"])
+            yield from expand_list_objects(document["items"])
         elif document:
             yield document
 
@@ -150,10 +157,10 @@ class _ManifestTranslator:
         self._namespace = namespace
         self._existing = existing
         self._earlier = earlier
-        self._notes: list[Note] = []
-        self._allowance = Allowance(_EXPANSION_CAUSES)
-        self._specs_allowance = Allowance(_EXPANSION_CAUSES)
-        self._contents: dict[tuple[Kind, str], dict[str, KeyContent]] = {}
+        self._notes: list[DeployNote] = []
+        self._allowance = ExpansionBudget(_EXPANSION_CAUSES)
+        self._specs_allowance = ExpansionBudget(_EXPANSION_CAUSES)
+        self._contents: dict[tuple[Kind, str], dict[str, DataKeyValue]] = {}
         self._labels: dict[str, Labels] = {}
         """The pod labels of each app, keyed by app name."""
         self._certificates: dict[str, PemBundle] = {}
@@ -169,10 +176,10 @@ class _ManifestTranslator:
     def _storage_classes(self) -> StorageClasses:
         return StorageClasses(self._list_documents_of_kind("StorageClass"), self._notes)
 
-    def wanted(self) -> DesiredObjects:
+    def make_desired_objects(self) -> DesiredObjects:
         for document in self._documents:
             if not is_named(document):
-                self._notes.append(Note("object", "expected kind and metadata.name", refused=True))
+                self._notes.append(DeployNote("object", "expected kind and metadata.name", refused=True))
         if self._notes:
             return self._make_result({}, {}, {}, frozenset())
         self._documents = list(_drop_generated_objects(self._documents))
@@ -189,7 +196,7 @@ class _ManifestTranslator:
                     apps[name] = self._map_app(_format_kind_and_name(document), name, kind, workload)
                     metadata = read_metadata(document)
                     if metadata is not None and (updates := (metadata.annotations or {}).get(_IMAGE_UPDATES)):
-                        apps[name]["image_updates"] = expand_image_updates(updates)
+                        apps[name]["image_updates"] = expand_image_updates_shorthand(updates)
                     self._labels[name] = apps[name]["labels"]
                     if workload.replicas is None and kind != "DaemonSet":
                         unsized.add(name)
@@ -205,14 +212,14 @@ class _ManifestTranslator:
             # The order must not depend on which of the Services are applied.
             fields.get("virtual_services", []).sort(key=lambda service: service["name"])
         self._add_routes(apps)
-        self._add_budgets_and_scaling(apps)
+        self._add_disruption_budgets_and_hpas(apps)
         for name in apps.keys() & self._earlier.keys() - others.keys():
             keep_routes_and_scaling(apps[name], self._earlier[name])
         apps = {name: fields for name, fields in apps.items() if fields != others.get(name)}
         _unpublish_http_ports(apps, self._notes)
         jobs = dict(self._map_jobs())
         self._check_unsupported_kinds()
-        specs = {name: self._validate(fields, AppSpec, f"app {name}") for name, fields in apps.items()}
+        specs = {name: self._convert_and_validate_spec(fields, AppSpec, f"app {name}") for name, fields in apps.items()}
         return self._make_result(
             {name: spec for name, spec in specs.items() if spec is not None},
             {name: job for name, job in jobs.items() if job is not None},
@@ -278,23 +285,23 @@ class _ManifestTranslator:
         template = PodTemplate(metadata=read_metadata(document), spec=pod)
         return Workload(template=template, replicas=1, backoff_limit=0 if pod.restart_policy == "Never" else None)
 
-    def _validate(self, fields: Mapping[str, Any], kind: type[T], place: str) -> T | None:
+    def _convert_and_validate_spec(self, fields: Mapping[str, Any], kind: type[T], place: str) -> T | None:
         spec = convert_or_note(fields, kind, place, self._notes)
         if isinstance(spec, AppSpec | JobSpec | NetworkPolicy):
-            self._notes += [Note(f"{place}.{path}", text, refused=True) for path, text in spec.problems()]
+            self._notes += [DeployNote(f"{place}.{path}", text, refused=True) for path, text in spec.problems()]
         return spec
 
     def _read_config_map_or_secret(self, kind: str, document: Document) -> None:
         of: Kind = "Secret" if kind == "Secret" else "ConfigMap"
         keys, name = (
-            convert_or_note(document, KeyValueData, _format_kind_and_name(document), self._notes),
+            convert_or_note(document, ConfigMapOrSecretData, _format_kind_and_name(document), self._notes),
             document["metadata"]["name"],
         )
         try:
-            self._contents[of, name] = {} if keys is None else read_contents(of, name, keys)
+            self._contents[of, name] = {} if keys is None else read_configmap_or_secret_values(of, name, keys)
         except ValueError as error:
             self._notes.append(
-                Note(_format_kind_and_name(document), f"expected base64 in `data`: {error}", refused=True)
+                DeployNote(_format_kind_and_name(document), f"expected base64 in `data`: {error}", refused=True)
             )
 
     # -- apps and jobs
@@ -304,7 +311,7 @@ class _ManifestTranslator:
         labels: Labels = (template.metadata.labels if template.metadata is not None else None) or {}
         contents = ChainMap(cast("dict[Any, Any]", self._contents), cast("dict[Any, Any]", self._existing))
         mapping = PodTranslator(place, template.spec, labels, contents, claims, self._allowance)
-        fields = mapping.make_fields()
+        fields = mapping.make_spec_fields()
         # ConfigMap strings are shared until here, but encoding the spec copies them for each container.
         self._specs_allowance.spend_tree(fields)
         self._notes += mapping.notes
@@ -359,7 +366,7 @@ class _ManifestTranslator:
             }
             kept = {"succeeded": cron.successful_jobs_history_limit, "failed": cron.failed_jobs_history_limit}
             schedule = {
-                "schedule": convert_kubernetes_steps(cron.schedule),
+                "schedule": convert_kubernetes_to_debian_cron(cron.schedule),
                 "concurrency_policy": cron.concurrency_policy.lower(),
                 "history": {key: value for key, value in kept.items() if value is not None},
                 **{key: value for key, value in given.items() if value is not None},
@@ -387,11 +394,11 @@ class _ManifestTranslator:
             **{key: value for key, value in given.items() if value is not None},
             **schedule,
         }
-        return self._validate(spec, JobSpec, f"job {name}")
+        return self._convert_and_validate_spec(spec, JobSpec, f"job {name}")
 
     # -- objects that belong to apps
 
-    def _select_apps(self, selector: Labels) -> list[str]:
+    def _find_apps_matching_selector(self, selector: Labels) -> list[str]:
         """Return the apps whose pods have the labels of `selector`."""
         self._allowance.spend(values=len(self._labels) // _COMPARISONS_PER_VALUE)
         return [name for name, labels in self._labels.items() if selector.items() <= labels.items()]
@@ -402,10 +409,10 @@ class _ManifestTranslator:
             if service is None:
                 continue
             name = document["metadata"]["name"].lower()
-            selected = self._select_apps(service.selector) if service.selector else []
+            selected = self._find_apps_matching_selector(service.selector) if service.selector else []
             self._services[document["metadata"]["name"]] = selected, service
             if not selected:
-                self._notes.append(Note(_format_kind_and_name(document), "selects none of the apps"))
+                self._notes.append(DeployNote(_format_kind_and_name(document), "selects none of the apps"))
             for app in selected:
                 self._add_service(app, apps[app], name, service, _format_kind_and_name(document))
 
@@ -443,7 +450,7 @@ class _ManifestTranslator:
         protocol, target = port.protocol.lower(), port.target_port or port.port
         known = ports.find(target, protocol)
         if known is None and isinstance(target, str):
-            self._notes.append(Note(place, f"no container of the app has a port {target!r}"))
+            self._notes.append(DeployNote(place, f"no container of the app has a port {target!r}"))
             return None
         number = target if known is None else known["container_port"]
         settings: dict[str, Any] = {"container_port": number, "protocol": protocol, "service": name}
@@ -456,7 +463,7 @@ class _ManifestTranslator:
         if "host_port" in settings:
             settings |= _map_traffic_policy(service)
         if known is not None and "service" not in known:
-            merge_port(known, settings)
+            merge_service_port_settings(known, settings)
             return known
         ports.add(settings)
         return settings
@@ -467,13 +474,13 @@ class _ManifestTranslator:
 
         def target(service: str, port: int | str | None) -> tuple[str, int]:
             behind.add(service)
-            return self._find_backend(apps, service, port)
+            return self._resolve_service_backend(apps, service, port)
 
         for document in self._list_documents_of_kind("Ingress"):
             place, metadata = _format_kind_and_name(document), read_metadata(document)
             if document.get("apiVersion") != VERSION:
                 problem = f"expected {VERSION}, got {document.get('apiVersion')!r}"
-                self._notes.append(Note(f"{place}.apiVersion", problem, refused=True))
+                self._notes.append(DeployNote(f"{place}.apiVersion", problem, refused=True))
                 continue
             spec = self._read_spec(document, IngressSettings)
             if spec is None:
@@ -481,17 +488,19 @@ class _ManifestTranslator:
             annotations = (metadata.annotations if metadata is not None else None) or {}
             for app, fields in translate_ingress(place, spec, annotations, target, self._notes):
                 spend(values=_VALUES_PER_ROUTE)
-                get_allowance().spend_tree(fields)
+                get_expansion_budget().spend_tree(fields)
                 routes.setdefault(app, []).append(fields)
             self._add_certificates(spec)
         for app, given in routes.items():
-            apps[app]["routes"] = merge_routes(given)
+            apps[app]["routes"] = deduplicate_routes(given)
         for document in self._list_documents_of_kind("Service"):
             metadata = read_metadata(document)
             if metadata is not None and document["metadata"]["name"] in behind:
-                self._notes += check_service_annotations(_format_kind_and_name(document), metadata.annotations or {})
+                self._notes += refuse_service_access_annotations(
+                    _format_kind_and_name(document), metadata.annotations or {}
+                )
 
-    def _find_backend(
+    def _resolve_service_backend(
         self, apps: Mapping[str, Mapping[str, Any]], service: str, port: int | str | None
     ) -> tuple[str, int]:
         """Resolve a Service and port to an app and container port. Raises ValueError."""
@@ -529,16 +538,16 @@ class _ManifestTranslator:
             if chain and key:
                 self._certificates[name.lower()] = PemBundle(chain=chain, key=key)
 
-    def _add_budgets_and_scaling(self, apps: Mapping[str, dict[str, Any]]) -> None:
+    def _add_disruption_budgets_and_hpas(self, apps: Mapping[str, dict[str, Any]]) -> None:
         for document in self._list_documents_of_kind("PodDisruptionBudget"):
             budget = self._read_spec(document, DisruptionBudgetSpec)
-            for app in [] if budget is None else self._select_apps(budget.selector.match_labels):
+            for app in [] if budget is None else self._find_apps_matching_selector(budget.selector.match_labels):
                 if budget is not None and budget.min_available is not None:
                     apps[app]["min_available"] = budget.min_available
                 elif apps[app].get("keep_lost") and apps[app]["replicas"] > 1:
                     # Other apps need no warning, since their replacement replicas start first.
                     self._notes.append(
-                        Note(f"{_format_kind_and_name(document)}.maxUnavailable", "ignored: use minAvailable")
+                        DeployNote(f"{_format_kind_and_name(document)}.maxUnavailable", "ignored: use minAvailable")
                     )
         for document in self._list_documents_of_kind("HorizontalPodAutoscaler"):
             scaling = self._read_spec(document, AutoscalerSpec)
@@ -547,7 +556,7 @@ class _ManifestTranslator:
             app, least = scaling.scale_target_ref.name.lower(), scaling.min_replicas
             if app not in apps or scaling.cpu_target is None:
                 self._notes.append(
-                    Note(_format_kind_and_name(document), "expected a target of CPU use for an app", refused=True)
+                    DeployNote(_format_kind_and_name(document), "expected a target of CPU use for an app", refused=True)
                 )
                 continue
             most = least if scaling.max_replicas is None else scaling.max_replicas
@@ -577,15 +586,15 @@ class _ManifestTranslator:
             )
 
         for document in self._list_documents_of_kind("NetworkPolicy"):
-            settings = self._read_spec(document, PolicySettings)
+            settings = self._read_spec(document, NetworkPolicySettings)
             if settings is None:
                 continue
             try:
                 fields = translate_policy(self._namespace, document["metadata"]["name"], settings, port_numbers)
             except NotCarried as error:
-                self._notes.append(Note(_format_kind_and_name(document), f"ignored: {error}"))
+                self._notes.append(DeployNote(_format_kind_and_name(document), f"ignored: {error}"))
                 continue
-            policy = self._validate(fields, NetworkPolicy, _format_kind_and_name(document))
+            policy = self._convert_and_validate_spec(fields, NetworkPolicy, _format_kind_and_name(document))
             if policy is not None:
                 yield policy.name, policy
 
@@ -599,21 +608,23 @@ class _ManifestTranslator:
             for document in self._list_documents_of_kind("ServiceAccount")
             if document.get("automountServiceAccountToken") is False
         }
-        uses_api = any(_mounts_api_token(pod, without_token) for pod in self._pods)
+        uses_api = any(_mounts_service_account_token(pod, without_token) for pod in self._pods)
         for document in self._documents:
             kind = document["kind"]
             if kind in known:
                 continue
             if kind in _IGNORED:
-                self._notes.append(Note(_format_kind_and_name(document), _IGNORED[kind]))
+                self._notes.append(DeployNote(_format_kind_and_name(document), _IGNORED[kind]))
             elif kind in _RBAC_KINDS and not uses_api:
-                self._notes.append(Note(_format_kind_and_name(document), _NO_EFFECT))
+                self._notes.append(DeployNote(_format_kind_and_name(document), _NO_EFFECT))
             elif kind in _RBAC_KINDS:
                 self._notes.append(
-                    Note(_format_kind_and_name(document), "not supported: there is no Kubernetes API", refused=True)
+                    DeployNote(
+                        _format_kind_and_name(document), "not supported: there is no Kubernetes API", refused=True
+                    )
                 )
             else:
-                self._notes.append(Note(_format_kind_and_name(document), "not supported", refused=True))
+                self._notes.append(DeployNote(_format_kind_and_name(document), "not supported", refused=True))
 
 
 def _drop_generated_objects(documents: Sequence[Document]) -> Iterator[Document]:
@@ -637,7 +648,7 @@ def _is_one_shot_pod(document: Document) -> bool:
     return document["kind"] == "Pod" and isinstance(spec, dict) and spec.get("restartPolicy") in ("Never", "OnFailure")
 
 
-def _mounts_api_token(pod: Pod, without_token: Collection[str]) -> bool:
+def _mounts_service_account_token(pod: Pod, without_token: Collection[str]) -> bool:
     """Return whether the pod would get a Kubernetes API token. Its own setting overrides its service account's."""
     if pod.automount_service_account_token is not None:
         return pod.automount_service_account_token
@@ -648,7 +659,7 @@ def _format_kind_and_name(document: Document) -> str:
     return f"{document['kind']} {document['metadata']['name']}"
 
 
-def _unpublish_http_ports(apps: Mapping[str, Mapping[str, Any]], notes: list[Note]) -> None:
+def _unpublish_http_ports(apps: Mapping[str, Mapping[str, Any]], notes: list[DeployNote]) -> None:
     """Stop publishing ports 80 and 443 of apps that have routes, since the nodes serve the domains there.
 
     These ports come from Services of type LoadBalancer, which have their own address in Kubernetes.
@@ -657,7 +668,7 @@ def _unpublish_http_ports(apps: Mapping[str, Mapping[str, Any]], notes: list[Not
         for port in fields["ports"] if fields.get("routes") else ():
             if port.get("host_port") in (80, 443):
                 note = f"{port.pop('host_port')} is not published: the nodes serve the domains of the Ingress there"
-                notes.append(Note(f"{app}.ports", note))
+                notes.append(DeployNote(f"{app}.ports", note))
                 port.pop("mode", None)
 
 
@@ -667,7 +678,7 @@ def _map_traffic_policy(service: ServiceSettings) -> dict[str, Any]:
 
 
 def _map_update_strategy(workload: Workload, *, stateful: bool) -> dict[str, Any]:
-    settings = workload.strategy or workload.update_strategy or UpdateSettings()
+    settings = workload.strategy or workload.update_strategy or UpdateStrategySettings()
     more = {
         name: value
         for name, value in (

@@ -10,16 +10,16 @@ Text = str | int | float | bool
 Labels = dict[str, str | None]
 
 
-class _Object(Struct, frozen=True, kw_only=True, rename="camel"):
+class _KubernetesObject(Struct, frozen=True, kw_only=True, rename="camel"):
     """Base class of the Kubernetes structs. Fields that they do not declare are handled in unsupported_fields.py."""
 
 
-class OwnerReference(_Object, frozen=True, kw_only=True):
+class OwnerReference(_KubernetesObject, frozen=True, kw_only=True):
     kind: str
     name: str
 
 
-class Metadata(_Object, frozen=True, kw_only=True):
+class Metadata(_KubernetesObject, frozen=True, kw_only=True):
     name: str = ""
     namespace: str | None = None
     labels: Labels | None = None
@@ -27,77 +27,77 @@ class Metadata(_Object, frozen=True, kw_only=True):
     owner_references: list[OwnerReference] | None = None
 
 
-class KeyReference(_Object, frozen=True, kw_only=True):
+class KeyReference(_KubernetesObject, frozen=True, kw_only=True):
     name: str = ""
     key: str
     optional: bool = False
 
 
-class FieldReference(_Object, frozen=True, kw_only=True):
+class FieldReference(_KubernetesObject, frozen=True, kw_only=True):
     field_path: str
     api_version: str | None = None
 
 
-class ResourceReference(_Object, frozen=True, kw_only=True):
+class ResourceReference(_KubernetesObject, frozen=True, kw_only=True):
     resource: str
     container_name: str | None = None
     divisor: str | int | None = None
 
 
-class EnvVarSource(_Object, frozen=True, kw_only=True):
+class EnvVarSource(_KubernetesObject, frozen=True, kw_only=True):
     field_ref: FieldReference | None = None
     resource_field_ref: ResourceReference | None = None
     config_map_key_ref: KeyReference | None = None
     secret_key_ref: KeyReference | None = None
 
 
-class EnvVar(_Object, frozen=True, kw_only=True):
+class EnvVar(_KubernetesObject, frozen=True, kw_only=True):
     name: str
     value: Text | None = None
     value_from: EnvVarSource | None = None
 
 
-class NamedReference(_Object, frozen=True, kw_only=True):
+class NamedReference(_KubernetesObject, frozen=True, kw_only=True):
     name: str = ""
     optional: bool = False
 
 
-class EnvFromSource(_Object, frozen=True, kw_only=True):
+class EnvFromSource(_KubernetesObject, frozen=True, kw_only=True):
     prefix: str = ""
     config_map_ref: NamedReference | None = None
     secret_ref: NamedReference | None = None
 
 
-class HttpHeader(_Object, frozen=True, kw_only=True):
+class HttpHeader(_KubernetesObject, frozen=True, kw_only=True):
     name: str
     value: str
 
 
-class HttpGet(_Object, frozen=True, kw_only=True):
+class HttpGet(_KubernetesObject, frozen=True, kw_only=True):
     path: str = "/"
     port: int | str
     scheme: str = "HTTP"
     http_headers: list[HttpHeader] | None = None
 
 
-class TcpSocket(_Object, frozen=True, kw_only=True):
+class TcpSocket(_KubernetesObject, frozen=True, kw_only=True):
     port: int | str
 
 
-class GrpcCall(_Object, frozen=True, kw_only=True):
+class GrpcCall(_KubernetesObject, frozen=True, kw_only=True):
     port: int
     service: str | None = None
 
 
-class Exec(_Object, frozen=True, kw_only=True):
+class Exec(_KubernetesObject, frozen=True, kw_only=True):
     command: list[str]
 
 
-class Sleep(_Object, frozen=True, kw_only=True):
+class Sleep(_KubernetesObject, frozen=True, kw_only=True):
     seconds: int
 
 
-class ProbeOrHookHandler(_Object, frozen=True, kw_only=True):
+class ProbeOrHookHandler(_KubernetesObject, frozen=True, kw_only=True):
     exec: Exec | None = None
     http_get: HttpGet | None = None
     tcp_socket: TcpSocket | None = None
@@ -113,22 +113,22 @@ class Probe(ProbeOrHookHandler, frozen=True, kw_only=True):
     failure_threshold: int | None = None
 
 
-class Lifecycle(_Object, frozen=True, kw_only=True):
+class Lifecycle(_KubernetesObject, frozen=True, kw_only=True):
     post_start: ProbeOrHookHandler | None = None
     pre_stop: ProbeOrHookHandler | None = None
 
 
-class Sysctl(_Object, frozen=True, kw_only=True):
+class Sysctl(_KubernetesObject, frozen=True, kw_only=True):
     name: str
     value: Text
 
 
-class Capabilities(_Object, frozen=True, kw_only=True):
+class Capabilities(_KubernetesObject, frozen=True, kw_only=True):
     add: list[str] | None = None
     drop: list[str] | None = None
 
 
-class SecurityContext(_Object, frozen=True, kw_only=True):
+class SecurityContext(_KubernetesObject, frozen=True, kw_only=True):
     """The security context of a container, or of all containers in a pod."""
 
     run_as_user: int | None = None
@@ -143,7 +143,7 @@ class SecurityContext(_Object, frozen=True, kw_only=True):
     sysctls: list[Sysctl] | None = None
 
 
-class Mount(_Object, frozen=True, kw_only=True):
+class Mount(_KubernetesObject, frozen=True, kw_only=True):
     name: str
     mount_path: str
     sub_path: str | None = None
@@ -151,7 +151,7 @@ class Mount(_Object, frozen=True, kw_only=True):
     read_only: bool = False
 
 
-class ContainerPort(_Object, frozen=True, kw_only=True):
+class ContainerPort(_KubernetesObject, frozen=True, kw_only=True):
     container_port: int
     name: str | None = None
     protocol: str = "TCP"
@@ -159,12 +159,12 @@ class ContainerPort(_Object, frozen=True, kw_only=True):
     host_ip: str | None = field(default=None, name="hostIP")
 
 
-class Limits(_Object, frozen=True, kw_only=True):
+class ResourceRequirements(_KubernetesObject, frozen=True, kw_only=True):
     requests: dict[str, str | float] | None = None
     limits: dict[str, str | float] | None = None
 
 
-class Container(_Object, frozen=True, kw_only=True):
+class Container(_KubernetesObject, frozen=True, kw_only=True):
     name: str
     image: str = ""
     image_pull_policy: str | None = None
@@ -174,7 +174,7 @@ class Container(_Object, frozen=True, kw_only=True):
     env: list[EnvVar] | None = None
     env_from: list[EnvFromSource] | None = None
     ports: list[ContainerPort] | None = None
-    resources: Limits | None = None
+    resources: ResourceRequirements | None = None
     volume_mounts: list[Mount] | None = None
     liveness_probe: Probe | None = None
     readiness_probe: Probe | None = None
@@ -186,20 +186,20 @@ class Container(_Object, frozen=True, kw_only=True):
     tty: bool = False
 
 
-class KeyToPath(_Object, frozen=True, kw_only=True):
+class KeyToPath(_KubernetesObject, frozen=True, kw_only=True):
     key: str
     path: str
     mode: int | None = None
 
 
-class ConfigMapVolume(_Object, frozen=True, kw_only=True):
+class ConfigMapVolume(_KubernetesObject, frozen=True, kw_only=True):
     name: str = ""
     items: list[KeyToPath] | None = None
     default_mode: int | None = None
     optional: bool = False
 
 
-class SecretVolume(_Object, frozen=True, kw_only=True):
+class SecretVolume(_KubernetesObject, frozen=True, kw_only=True):
     """A volume that mounts a Secret. Projected sources use `name` instead of `secret_name`."""
 
     secret_name: str = ""
@@ -209,16 +209,16 @@ class SecretVolume(_Object, frozen=True, kw_only=True):
     optional: bool = False
 
 
-class EmptyDir(_Object, frozen=True, kw_only=True):
+class EmptyDir(_KubernetesObject, frozen=True, kw_only=True):
     medium: str = ""
     size_limit: str | int | None = None
 
 
-class HostPath(_Object, frozen=True, kw_only=True):
+class HostPath(_KubernetesObject, frozen=True, kw_only=True):
     path: str
 
 
-class NfsShare(_Object, frozen=True, kw_only=True):
+class NfsShare(_KubernetesObject, frozen=True, kw_only=True):
     """An NFS share."""
 
     server: str
@@ -226,22 +226,22 @@ class NfsShare(_Object, frozen=True, kw_only=True):
     read_only: bool = False
 
 
-class ClaimReference(_Object, frozen=True, kw_only=True):
+class ClaimReference(_KubernetesObject, frozen=True, kw_only=True):
     claim_name: str
     read_only: bool = False
 
 
-class ProjectedSource(_Object, frozen=True, kw_only=True):
+class ProjectedSource(_KubernetesObject, frozen=True, kw_only=True):
     config_map: ConfigMapVolume | None = None
     secret: SecretVolume | None = None
 
 
-class ProjectedVolume(_Object, frozen=True, kw_only=True):
+class ProjectedVolume(_KubernetesObject, frozen=True, kw_only=True):
     sources: list[ProjectedSource] = []
     default_mode: int | None = None
 
 
-class PodVolume(_Object, frozen=True, kw_only=True):
+class PodVolume(_KubernetesObject, frozen=True, kw_only=True):
     name: str
     config_map: ConfigMapVolume | None = None
     secret: SecretVolume | None = None
@@ -252,50 +252,50 @@ class PodVolume(_Object, frozen=True, kw_only=True):
     projected: ProjectedVolume | None = None
 
 
-class HostAlias(_Object, frozen=True, kw_only=True):
+class HostAlias(_KubernetesObject, frozen=True, kw_only=True):
     ip: str
     hostnames: list[str] = []
 
 
-class LabelCondition(_Object, frozen=True, kw_only=True):
+class LabelSelectorRequirement(_KubernetesObject, frozen=True, kw_only=True):
     key: str
     operator: str
     values: list[str] | None = None
 
 
-class NodeTerm(_Object, frozen=True, kw_only=True):
+class NodeSelectorTerm(_KubernetesObject, frozen=True, kw_only=True):
     """A node selector term. A node must satisfy all its conditions."""
 
-    match_expressions: list[LabelCondition] | None = None
+    match_expressions: list[LabelSelectorRequirement] | None = None
 
 
-class NodeTerms(_Object, frozen=True, kw_only=True):
+class NodeSelectorTerms(_KubernetesObject, frozen=True, kw_only=True):
     """A list of node selector terms. A node must satisfy at least one."""
 
-    node_selector_terms: list[NodeTerm] = []
+    node_selector_terms: list[NodeSelectorTerm] = []
 
 
-class NodeAffinity(_Object, frozen=True, kw_only=True):
-    required: NodeTerms | None = field(default=None, name="requiredDuringSchedulingIgnoredDuringExecution")
+class NodeAffinity(_KubernetesObject, frozen=True, kw_only=True):
+    required: NodeSelectorTerms | None = field(default=None, name="requiredDuringSchedulingIgnoredDuringExecution")
 
 
-class PodAffinity(_Object, frozen=True, kw_only=True):
+class PodAntiAffinity(_KubernetesObject, frozen=True, kw_only=True):
     """Pod anti-affinity, which needs no fields because the cluster spreads replicas over nodes automatically."""
 
 
-class Affinity(_Object, frozen=True, kw_only=True):
+class Affinity(_KubernetesObject, frozen=True, kw_only=True):
     node_affinity: NodeAffinity | None = None
-    pod_anti_affinity: PodAffinity | None = None
+    pod_anti_affinity: PodAntiAffinity | None = None
 
 
-class PodToleration(_Object, frozen=True, kw_only=True):
+class PodToleration(_KubernetesObject, frozen=True, kw_only=True):
     key: str = ""
     operator: str = "Equal"
     value: str = ""
     effect: str | None = None
 
 
-class Pod(_Object, frozen=True, kw_only=True):
+class Pod(_KubernetesObject, frozen=True, kw_only=True):
     containers: Annotated[list[Container], Meta(min_length=1)]
     init_containers: list[Container] | None = None
     volumes: list[PodVolume] | None = None
@@ -316,18 +316,18 @@ class Pod(_Object, frozen=True, kw_only=True):
     termination_grace_period_seconds: int | None = None
 
 
-class PodTemplate(_Object, frozen=True, kw_only=True):
+class PodTemplate(_KubernetesObject, frozen=True, kw_only=True):
     metadata: Metadata | None = None
     spec: Pod
 
 
-class ClaimSettings(_Object, frozen=True, kw_only=True):
-    resources: Limits = Limits()
+class ClaimSettings(_KubernetesObject, frozen=True, kw_only=True):
+    resources: ResourceRequirements = ResourceRequirements()
     storage_class_name: str | None = None
     volume_name: str | None = None
 
 
-class PersistentVolumeSettings(_Object, frozen=True, kw_only=True):
+class PersistentVolumeSettings(_KubernetesObject, frozen=True, kw_only=True):
     host_path: HostPath | None = None
     local: HostPath | None = None
     nfs: NfsShare | None = None
@@ -336,14 +336,14 @@ class PersistentVolumeSettings(_Object, frozen=True, kw_only=True):
     claim_ref: NamedReference | None = None
 
 
-class Claim(_Object, frozen=True, kw_only=True):
+class PersistentVolumeClaim(_KubernetesObject, frozen=True, kw_only=True):
     """A PersistentVolumeClaim, or a template for one."""
 
     metadata: Metadata = Metadata()
     spec: ClaimSettings = ClaimSettings()
 
 
-class KeyValueData(_Object, frozen=True, kw_only=True):
+class ConfigMapOrSecretData(_KubernetesObject, frozen=True, kw_only=True):
     """The data of a ConfigMap or a Secret."""
 
     data: dict[str, Text | None] | None = None
@@ -351,11 +351,11 @@ class KeyValueData(_Object, frozen=True, kw_only=True):
     binary_data: dict[str, str] | None = None
 
 
-class Selector(_Object, frozen=True, kw_only=True):
+class Selector(_KubernetesObject, frozen=True, kw_only=True):
     match_labels: Labels = {}
 
 
-class DisruptionBudgetSpec(_Object, frozen=True, kw_only=True):
+class DisruptionBudgetSpec(_KubernetesObject, frozen=True, kw_only=True):
     """The spec of a PodDisruptionBudget."""
 
     min_available: int | str | None = None
@@ -363,21 +363,21 @@ class DisruptionBudgetSpec(_Object, frozen=True, kw_only=True):
     selector: Selector = Selector()
 
 
-class MetricTarget(_Object, frozen=True, kw_only=True):
+class MetricTarget(_KubernetesObject, frozen=True, kw_only=True):
     average_utilization: int | None = None
 
 
-class ResourceMetric(_Object, frozen=True, kw_only=True):
+class ResourceMetric(_KubernetesObject, frozen=True, kw_only=True):
     name: str = ""
     target: MetricTarget = MetricTarget()
     target_average_utilization: int | None = None
 
 
-class Metric(_Object, frozen=True, kw_only=True):
+class Metric(_KubernetesObject, frozen=True, kw_only=True):
     resource: ResourceMetric | None = None
 
 
-class AutoscalerSpec(_Object, frozen=True, kw_only=True):
+class AutoscalerSpec(_KubernetesObject, frozen=True, kw_only=True):
     """The spec of a HorizontalPodAutoscaler."""
 
     scale_target_ref: NamedReference = NamedReference()
@@ -394,28 +394,28 @@ class AutoscalerSpec(_Object, frozen=True, kw_only=True):
         return self.target_cpu or next(targets, None)
 
 
-class RollingSettings(_Object, frozen=True, kw_only=True):
+class RollingUpdateSettings(_KubernetesObject, frozen=True, kw_only=True):
     max_surge: int | str | None = None
     max_unavailable: int | str | None = None
 
 
-class UpdateSettings(_Object, frozen=True, kw_only=True):
+class UpdateStrategySettings(_KubernetesObject, frozen=True, kw_only=True):
     type: str = "RollingUpdate"
-    rolling_update: RollingSettings | None = None
+    rolling_update: RollingUpdateSettings | None = None
 
 
-class Workload(_Object, frozen=True, kw_only=True):
+class Workload(_KubernetesObject, frozen=True, kw_only=True):
     """The spec of an object with a pod template, such as a Deployment or a Job."""
 
     template: PodTemplate
     selector: Any = None
     replicas: int | None = None
-    strategy: UpdateSettings | None = None
-    update_strategy: UpdateSettings | None = None
+    strategy: UpdateStrategySettings | None = None
+    update_strategy: UpdateStrategySettings | None = None
     min_ready_seconds: int | None = None
     progress_deadline_seconds: int | None = None
     service_name: str | None = None
-    volume_claim_templates: list[Claim] | None = None
+    volume_claim_templates: list[PersistentVolumeClaim] | None = None
     completions: int | None = None
     parallelism: int | None = None
     backoff_limit: int | None = None
@@ -423,11 +423,11 @@ class Workload(_Object, frozen=True, kw_only=True):
     suspend: bool = False
 
 
-class JobTemplate(_Object, frozen=True, kw_only=True):
+class JobTemplate(_KubernetesObject, frozen=True, kw_only=True):
     spec: Workload
 
 
-class CronJobSettings(_Object, frozen=True, kw_only=True):
+class CronJobSettings(_KubernetesObject, frozen=True, kw_only=True):
     schedule: str
     job_template: JobTemplate
     time_zone: str | None = None
@@ -438,7 +438,7 @@ class CronJobSettings(_Object, frozen=True, kw_only=True):
     failed_jobs_history_limit: int | None = None
 
 
-class ServicePortSettings(_Object, frozen=True, kw_only=True):
+class ServicePortSettings(_KubernetesObject, frozen=True, kw_only=True):
     port: int
     name: str | None = None
     protocol: str = "TCP"
@@ -446,7 +446,7 @@ class ServicePortSettings(_Object, frozen=True, kw_only=True):
     node_port: int | None = None
 
 
-class ServiceSettings(_Object, frozen=True, kw_only=True):
+class ServiceSettings(_KubernetesObject, frozen=True, kw_only=True):
     selector: Labels | None = None
     ports: list[ServicePortSettings] | None = None
     type: str = "ClusterIP"
@@ -455,41 +455,41 @@ class ServiceSettings(_Object, frozen=True, kw_only=True):
     external_traffic_policy: Literal["", "Cluster", "Local"] | None = None
 
 
-class BackendPort(_Object, frozen=True, kw_only=True):
+class BackendPort(_KubernetesObject, frozen=True, kw_only=True):
     number: int | None = None
     name: str | None = None
 
 
-class BackendService(_Object, frozen=True, kw_only=True):
+class BackendService(_KubernetesObject, frozen=True, kw_only=True):
     name: str
     port: BackendPort = BackendPort()
 
 
-class Backend(_Object, frozen=True, kw_only=True):
+class Backend(_KubernetesObject, frozen=True, kw_only=True):
     service: BackendService | None = None
 
 
-class IngressPath(_Object, frozen=True, kw_only=True):
+class IngressPath(_KubernetesObject, frozen=True, kw_only=True):
     backend: Backend
     path: str | None = None
     path_type: str = "ImplementationSpecific"
 
 
-class IngressPaths(_Object, frozen=True, kw_only=True):
+class IngressPaths(_KubernetesObject, frozen=True, kw_only=True):
     paths: list[IngressPath]
 
 
-class IngressRule(_Object, frozen=True, kw_only=True):
+class IngressRule(_KubernetesObject, frozen=True, kw_only=True):
     host: str | None = None
     http: IngressPaths | None = None
 
 
-class IngressTls(_Object, frozen=True, kw_only=True):
+class IngressTls(_KubernetesObject, frozen=True, kw_only=True):
     hosts: list[str] | None = None
     secret_name: str | None = None
 
 
-class IngressSettings(_Object, frozen=True, kw_only=True):
+class IngressSettings(_KubernetesObject, frozen=True, kw_only=True):
     """The spec of an Ingress."""
 
     ingress_class_name: str | None = None
@@ -498,29 +498,29 @@ class IngressSettings(_Object, frozen=True, kw_only=True):
     tls: list[IngressTls] | None = None
 
 
-class LabelSelector(_Object, frozen=True, kw_only=True):
+class LabelSelector(_KubernetesObject, frozen=True, kw_only=True):
     match_labels: Labels | None = None
-    match_expressions: list[LabelCondition] | None = None
+    match_expressions: list[LabelSelectorRequirement] | None = None
 
 
-class IpBlock(_Object, frozen=True, kw_only=True):
+class IpBlock(_KubernetesObject, frozen=True, kw_only=True):
     cidr: str
     except_: list[str] | None = field(default=None, name="except")
 
 
-class PolicyPeer(_Object, frozen=True, kw_only=True):
+class PolicyPeer(_KubernetesObject, frozen=True, kw_only=True):
     pod_selector: LabelSelector | None = None
     namespace_selector: LabelSelector | None = None
     ip_block: IpBlock | None = None
 
 
-class PolicyPort(_Object, frozen=True, kw_only=True):
+class PolicyPort(_KubernetesObject, frozen=True, kw_only=True):
     protocol: str = "TCP"
     port: int | str | None = None
     end_port: int | None = None
 
 
-class PolicyRule(_Object, frozen=True, kw_only=True):
+class PolicyRule(_KubernetesObject, frozen=True, kw_only=True):
     """A NetworkPolicy rule.
 
     Ingress rules list their sources in `from_`, and egress rules their destinations in `to`.
@@ -531,7 +531,7 @@ class PolicyRule(_Object, frozen=True, kw_only=True):
     ports: list[PolicyPort] | None = None
 
 
-class PolicySettings(_Object, frozen=True, kw_only=True):
+class NetworkPolicySettings(_KubernetesObject, frozen=True, kw_only=True):
     """The spec of a NetworkPolicy."""
 
     pod_selector: LabelSelector = LabelSelector()

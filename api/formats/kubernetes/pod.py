@@ -10,8 +10,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.deploy_engine.notes import Note
-from api.formats.kubernetes.contents import Contents, KeyContent, Kind
+from api.deploy_engine.notes import DeployNote
+from api.formats.kubernetes.configmap_and_secret_keys import Contents, DataKeyValue, Kind
 from api.formats.kubernetes.objects import (
     ConfigMapVolume,
     Container,
@@ -20,20 +20,20 @@ from api.formats.kubernetes.objects import (
     HttpGet,
     KeyReference,
     Labels,
-    Limits,
     Mount,
     Pod,
     PodVolume,
     Probe,
     ProbeOrHookHandler,
     ResourceReference,
+    ResourceRequirements,
     SecretVolume,
     SecurityContext,
 )
 from api.formats.kubernetes.quantities import parse_quantity
 from api.formats.kubernetes.storage import make_nfs_volume
-from consensus.model.expansion import Allowance
-from consensus.model.quantity import is_unsigned_integer
+from consensus.model.expansion_limits import ExpansionBudget
+from consensus.model.sizes_and_durations import is_unsigned_integer
 
 _DOWNWARD_API_FIELDS = {
     "metadata.name": "name",
@@ -60,7 +60,13 @@ class PodTranslator:
     """
 
     def __init__(
-        self, place: str, pod: Pod, labels: Labels, contents: Contents, claims: frozenset[str], allowance: Allowance
+        self,
+        place: str,
+        pod: Pod,
+        labels: Labels,
+        contents: Contents,
+        claims: frozenset[str],
+        allowance: ExpansionBudget,
     ) -> None:
         self._allowance = allowance
         self._place = place
@@ -69,21 +75,21 @@ class PodTranslator:
         self._contents = contents
         self._claims = claims
         self._volumes = {volume.name: volume for volume in pod.volumes or ()}
-        self.notes: list[Note] = []
+        self.notes: list[DeployNote] = []
 
-    def _add_note(self, field: str, message: str, *, refused: bool = False) -> None:
+    def _add_warning_or_refusal(self, field: str, message: str, *, refused: bool = False) -> None:
         self._allowance.spend(size=len(self._place) + len(field) + len(message), values=1)
-        self.notes.append(Note(f"{self._place}.{field}", message, refused))
+        self.notes.append(DeployNote(f"{self._place}.{field}", message, refused))
 
     def _parse_quantity(self, field: str, value: str | float) -> float:
         """Parse a Kubernetes quantity. If it is malformed, record a refusal and return 0."""
         try:
             return parse_quantity(value)
         except ValueError as error:
-            self._add_note(field, str(error), refused=True)
+            self._add_warning_or_refusal(field, str(error), refused=True)
             return 0.0
 
-    def make_fields(self) -> dict[str, Any]:
+    def make_spec_fields(self) -> dict[str, Any]:
         pod = self._pod
         main, *sides = pod.containers
         inits = pod.init_containers or []
@@ -99,13 +105,13 @@ class PodTranslator:
             "sidecars": [self._map_side_container(container) for container in (*early, *sides)],
             "extra_hosts": {name: alias.ip for alias in pod.host_aliases or () for name in alias.hostnames},
             "tolerations": [
-                _drop_unset(key=each.key, operator=each.operator, value=each.value, effect=each.effect)
+                _drop_unset_fields(key=each.key, operator=each.operator, value=each.value, effect=each.effect)
                 for each in pod.tolerations or ()
             ],
             "stop_grace_period": f"{30 if (grace := pod.termination_grace_period_seconds) is None else grace}s",
             "service_links": pod.enable_service_links is not False,
-            "sysctls": {each.name: _format_text(each.value) for each in context.sysctls or ()},
-            **_drop_unset(
+            "sysctls": {each.name: _stringify_scalar(each.value) for each in context.sysctls or ()},
+            **_drop_unset_fields(
                 hostname=pod.hostname,
                 fs_group=context.fs_group,
                 network_mode="host" if pod.host_network else None,
@@ -133,7 +139,7 @@ class PodTranslator:
         if len(required.node_selector_terms) > 1 or any(
             each.operator not in _AFFINITY_OPERATORS for each in conditions
         ):
-            self._add_note("affinity.nodeAffinity", "ignored: expected one term with In and NotIn")
+            self._add_warning_or_refusal("affinity.nodeAffinity", "ignored: expected one term with In and NotIn")
             return
         for each in conditions:
             if each.key not in _OPERATING_SYSTEM:
@@ -163,7 +169,7 @@ class PodTranslator:
         return {
             "container_port": port.container_port,
             "protocol": port.protocol.lower(),
-            **_drop_unset(
+            **_drop_unset_fields(
                 name=port.name, host_port=host_port, host_address=address, mode="host" if host_port else None
             ),
         }
@@ -186,19 +192,23 @@ class PodTranslator:
         }
         lifecycle = container.lifecycle
         if lifecycle is not None:
-            probes["post_start"] = self._map_handler(f"{place}.lifecycle.postStart", container, lifecycle.post_start)
-            probes["pre_stop"] = self._map_handler(f"{place}.lifecycle.preStop", container, lifecycle.pre_stop)
+            probes["post_start"] = self._map_probe_or_hook_handler(
+                f"{place}.lifecycle.postStart", container, lifecycle.post_start
+            )
+            probes["pre_stop"] = self._map_probe_or_hook_handler(
+                f"{place}.lifecycle.preStop", container, lifecycle.pre_stop
+            )
         return {
             "image": container.image,
             "env": env,
             "env_fields": env_fields,
             "resources": self._map_resources(place, container.resources),
-            **self._map_gpus(f"{place}.resources", container.resources or Limits()),
+            **self._map_gpus(f"{place}.resources", container.resources or ResourceRequirements()),
             **mounts,
             **self._map_security_context(f"{place}.securityContext", container.security_context or SecurityContext()),
-            **_drop_unset(
-                command=self._expand_words(f"{place}.command", container.command, env, hidden),
-                args=self._expand_words(f"{place}.args", container.args, env, hidden),
+            **_drop_unset_fields(
+                command=self._expand_references_in_words(f"{place}.command", container.command, env, hidden),
+                args=self._expand_references_in_words(f"{place}.args", container.args, env, hidden),
                 working_dir=container.working_dir or None,
                 pull_policy=_PULL_POLICIES.get(container.image_pull_policy or ""),
                 stdin_open=container.stdin or container.tty,
@@ -220,7 +230,9 @@ class PodTranslator:
             reference = source.secret_ref or source.config_map_ref
             if reference is None:
                 continue
-            for key, value in self._find_keys(f"{place}.envFrom", kind, reference.name, reference.optional).items():
+            for key, value in self._find_configmap_or_secret_keys(
+                f"{place}.envFrom", kind, reference.name, reference.optional
+            ).items():
                 name = self._allowance.spend_text(source.prefix + key)
                 for earlier in (env, secrets):
                     earlier.pop(name, None)
@@ -235,9 +247,11 @@ class PodTranslator:
             for earlier in (env, facts, secrets):
                 earlier.pop(name, None)
             if source_of is None:
-                env[name] = self._expand_references(f"{place}.env.{name}", _format_text(variable.value), env, secrets)
+                env[name] = self._expand_references(
+                    f"{place}.env.{name}", _stringify_scalar(variable.value), env, secrets
+                )
             elif source_of.secret_key_ref is not None:
-                content = self._find_key(f"{place}.env.{name}", "Secret", source_of.secret_key_ref)
+                content = self._find_referenced_key(f"{place}.env.{name}", "Secret", source_of.secret_key_ref)
                 if content is not None and content.is_unset:
                     env[name] = ""
                 elif content is not None:
@@ -256,11 +270,13 @@ class PodTranslator:
         facts: dict[str, str],
     ) -> None:
         if source.config_map_key_ref is not None:
-            content = self._find_key(place, "ConfigMap", source.config_map_key_ref)
+            content = self._find_referenced_key(place, "ConfigMap", source.config_map_key_ref)
             if content is not None and content.text is not None:
                 env[name] = content.text
         elif source.resource_field_ref is not None:
-            value = self._resolve_resource_field_ref(place, container.resources or Limits(), source.resource_field_ref)
+            value = self._resolve_resource_field_ref(
+                place, container.resources or ResourceRequirements(), source.resource_field_ref
+            )
             if value is not None:
                 env[name] = value
         elif source.field_ref is not None:
@@ -273,9 +289,11 @@ class PodTranslator:
             elif path == "spec.serviceAccountName":
                 env[name] = "default"
             else:
-                self._add_note(place, f"expected a field of the pod such as metadata.name, got {path!r}", refused=True)
+                self._add_warning_or_refusal(
+                    place, f"expected a field of the pod such as metadata.name, got {path!r}", refused=True
+                )
 
-    def _expand_words(
+    def _expand_references_in_words(
         self, place: str, words: list[str] | None, env: Mapping[str, str], secrets: Collection[str]
     ) -> list[str] | None:
         return None if words is None else [self._expand_references(place, word, env, secrets) for word in words]
@@ -287,23 +305,29 @@ class PodTranslator:
             if match[1]:
                 return "$"
             if match[2] in secrets:
-                self._add_note(
+                self._add_warning_or_refusal(
                     place, f"expected no secret in a text, got $({match[2]}); use the variable", refused=True
                 )
             return self._allowance.spend_text(env.get(match[2], match[0]))
 
         return _REFERENCE.sub(value, text)
 
-    def _find_keys(self, place: str, kind: Kind, name: str, optional: bool) -> Mapping[str, KeyContent]:
+    def _find_configmap_or_secret_keys(
+        self, place: str, kind: Kind, name: str, optional: bool
+    ) -> Mapping[str, DataKeyValue]:
         keys = self._contents.get((kind, name))
         if keys is None and not optional:
-            self._add_note(place, f"{kind} {name!r} is neither in the files nor in the namespace", refused=True)
+            self._add_warning_or_refusal(
+                place, f"{kind} {name!r} is neither in the files nor in the namespace", refused=True
+            )
         return keys or {}
 
-    def _find_key(self, place: str, kind: Kind, reference: KeyReference) -> KeyContent | None:
-        content = self._find_keys(place, kind, reference.name, reference.optional).get(reference.key)
+    def _find_referenced_key(self, place: str, kind: Kind, reference: KeyReference) -> DataKeyValue | None:
+        content = self._find_configmap_or_secret_keys(place, kind, reference.name, reference.optional).get(
+            reference.key
+        )
         if content is None and not reference.optional and (kind, reference.name) in self._contents:
-            self._add_note(place, f"{kind} {reference.name!r} has no key {reference.key!r}", refused=True)
+            self._add_warning_or_refusal(place, f"{kind} {reference.name!r} has no key {reference.key!r}", refused=True)
         return content
 
     # -- files
@@ -316,7 +340,7 @@ class PodTranslator:
         path = _REFERENCE.sub(lambda match: match[1] or spend(env.get(match[2], match[0])), mount.sub_path_expr)
         if "$(" in path:
             expected = f"expected only variables with a `value`, got {mount.sub_path_expr!r}"
-            self._add_note(f"{place}.volumeMounts[{mount.name}].subPathExpr", expected, refused=True)
+            self._add_warning_or_refusal(f"{place}.volumeMounts[{mount.name}].subPathExpr", expected, refused=True)
         return replace(mount, sub_path=path)
 
     def _map_mounts(self, place: str, mounts: Sequence[Mount]) -> dict[str, list[dict[str, Any]]]:
@@ -329,23 +353,25 @@ class PodTranslator:
             path = posixpath.normpath(mount.mount_path)
             if mount.name in self._claims:
                 claim = {"name": mount.name, "mount_path": path, "per_replica": True}
-                fields["volumes"].append({**claim, **_drop_unset(read_only=mount.read_only, sub_path=mount.sub_path)})
+                fields["volumes"].append(
+                    {**claim, **_drop_unset_fields(read_only=mount.read_only, sub_path=mount.sub_path)}
+                )
             elif volume is None:
-                self._add_note(where, "the pod has no such volume", refused=True)
+                self._add_warning_or_refusal(where, "the pod has no such volume", refused=True)
             elif volume.empty_dir is not None:
                 fields["scratch"].append(self._map_empty_dir(where, volume, mount, path))
             elif volume.persistent_volume_claim is not None:
                 claim = {"name": volume.persistent_volume_claim.claim_name, "mount_path": path}
                 read_only = mount.read_only or volume.persistent_volume_claim.read_only
-                fields["volumes"].append({**claim, **_drop_unset(read_only=read_only, sub_path=mount.sub_path)})
+                fields["volumes"].append({**claim, **_drop_unset_fields(read_only=read_only, sub_path=mount.sub_path)})
             elif volume.nfs is not None:
                 read_only = mount.read_only or volume.nfs.read_only
                 share = {"name": make_nfs_volume("", volume.nfs).name, "mount_path": path}
-                fields["volumes"].append({**share, **_drop_unset(read_only=read_only, sub_path=mount.sub_path)})
+                fields["volumes"].append({**share, **_drop_unset_fields(read_only=read_only, sub_path=mount.sub_path)})
             elif volume.host_path is not None:
                 source = posixpath.join(volume.host_path.path, mount.sub_path or "").rstrip("/") or "/"
                 fields["binds"].append(
-                    {"host_path": source, "mount_path": path, **_drop_unset(read_only=mount.read_only)}
+                    {"host_path": source, "mount_path": path, **_drop_unset_fields(read_only=mount.read_only)}
                 )
             else:
                 for field, value in self._map_file_mounts(where, volume, mount, path):
@@ -361,7 +387,9 @@ class PodTranslator:
         """Yield the (field, value) pairs that mount a configMap, secret or projected volume at `path`."""
         files = list(self._list_files(place, volume))
         if not files and not _has_file_source(volume):
-            self._add_note(place, "expected a configMap, secret, emptyDir, hostPath, nfs or claim", refused=True)
+            self._add_warning_or_refusal(
+                place, "expected a configMap, secret, emptyDir, hostPath, nfs or claim", refused=True
+            )
         part = posixpath.normpath(mount.sub_path or ".")
         empty, is_file = [], False
         for field, content, name, mode in files:
@@ -374,7 +402,7 @@ class PodTranslator:
                 target = path if relative == "." else posixpath.join(path, relative)
                 yield field, {"name": content.name, "target": target, **self._map_file_mode_and_group(mode)}
             elif relative == ".":
-                self._add_note(place, f"without the empty file {name}")
+                self._add_warning_or_refusal(place, f"without the empty file {name}")
             else:
                 empty.append(relative)
         if not is_file and (empty or part == "." or any(name.startswith(f"{part}/") for _, _, name, _ in files)):
@@ -389,7 +417,7 @@ class PodTranslator:
         # Only a daemon running as root can set the group, so set it only where it affects who may read.
         return {"mode": f"0{mode | 0o440:03o}", **({} if mode & 0o004 else {"gid": group})}
 
-    def _list_files(self, place: str, volume: PodVolume) -> Iterator[tuple[str, KeyContent, str, int | None]]:
+    def _list_files(self, place: str, volume: PodVolume) -> Iterator[tuple[str, DataKeyValue, str, int | None]]:
         """Yield (field, content, relative path, mode) for each file of a configMap, secret or projected volume."""
         sources: list[ConfigMapVolume | SecretVolume | None] = [volume.config_map, volume.secret]
         default = None
@@ -402,7 +430,7 @@ class PodTranslator:
             is_secret = isinstance(source, SecretVolume)
             name = source.secret_name or source.name if isinstance(source, SecretVolume) else source.name
             kind: Kind = "Secret" if is_secret else "ConfigMap"
-            keys = self._find_keys(place, kind, name, source.optional)
+            keys = self._find_configmap_or_secret_keys(place, kind, name, source.optional)
             field = "secrets" if is_secret else "configs"
             mode = default if source.default_mode is None else source.default_mode
             if source.items is None:
@@ -413,7 +441,7 @@ class PodTranslator:
                 if content is not None:
                     yield field, content, item.path, mode if item.mode is None else item.mode
                 elif keys and not source.optional:
-                    self._add_note(place, f"{kind} {name!r} has no key {item.key!r}", refused=True)
+                    self._add_warning_or_refusal(place, f"{kind} {name!r} has no key {item.key!r}", refused=True)
 
     def _map_empty_dir(self, where: str, volume: PodVolume, mount: Mount, path: str) -> dict[str, Any]:
         """Translate an emptyDir mount into a scratch mount. Each subPath becomes a separate scratch directory."""
@@ -422,18 +450,18 @@ class PodTranslator:
         size = volume.empty_dir.size_limit if memory and volume.empty_dir is not None else None
         name = f"{mount.name}.{part}" if part else mount.name
         limit = None if size is None else int(self._parse_quantity(where, size))
-        return {"name": name, "mount_path": path, **_drop_unset(memory=memory, size=limit or None)}
+        return {"name": name, "mount_path": path, **_drop_unset_fields(memory=memory, size=limit or None)}
 
     # -- probes, resources, security
 
     def _map_probe(self, place: str, container: Container, probe: Probe | None) -> dict[str, Any] | None:
         if probe is None:
             return None
-        target = self._map_handler(place, container, probe)
+        target = self._map_probe_or_hook_handler(place, container, probe)
         if target is None:
             return None
         if (probe.success_threshold or 1) > 1:
-            self._add_note(f"{place}.successThreshold", "ignored: one success is enough")
+            self._add_warning_or_refusal(f"{place}.successThreshold", "ignored: one success is enough")
         seconds = {"interval": probe.period_seconds or 10, "timeout": probe.timeout_seconds or 1}
         return {
             **target,
@@ -442,7 +470,7 @@ class PodTranslator:
             "start_period": f"{probe.initial_delay_seconds or 0}s",
         }
 
-    def _map_handler(
+    def _map_probe_or_hook_handler(
         self, place: str, container: Container, handler: ProbeOrHookHandler | None
     ) -> dict[str, Any] | None:
         if handler is None:
@@ -457,11 +485,11 @@ class PodTranslator:
             return {"grpc": {"port": handler.grpc.port, "service": handler.grpc.service or ""}}
         if handler.sleep is not None:
             return {"command": ["sleep", str(handler.sleep.seconds)]}
-        self._add_note(place, "expected exec, httpGet, tcpSocket or grpc", refused=True)
+        self._add_warning_or_refusal(place, "expected exec, httpGet, tcpSocket or grpc", refused=True)
         return None
 
-    def _map_resources(self, place: str, resources: Limits | None) -> dict[str, Any]:
-        given = resources or Limits()
+    def _map_resources(self, place: str, resources: ResourceRequirements | None) -> dict[str, Any]:
+        given = resources or ResourceRequirements()
         fields: dict[str, Any] = {}
         for suffix, amounts in (("", given.requests or {}), ("_limit", given.limits or {})):
             convert: tuple[tuple[str, Callable[[float], float]], ...] = (("cpu", float), ("memory", int))
@@ -470,14 +498,14 @@ class PodTranslator:
                     fields[name + suffix] = kind(self._parse_quantity(f"{place}.resources", amounts[name]))
             devices = [name for name in amounts if "/" in name and not name.endswith("/gpu")]
             if devices:
-                self._add_note(f"{place}.resources", f"not supported: {', '.join(devices)}", refused=True)
+                self._add_warning_or_refusal(f"{place}.resources", f"not supported: {', '.join(devices)}", refused=True)
         # Kubernetes uses the limit as the request if no request is given.
         for name in ("cpu", "memory"):
             if name not in fields and f"{name}_limit" in fields:
                 fields[name] = fields[f"{name}_limit"]
         return fields
 
-    def _map_gpus(self, place: str, resources: Limits) -> dict[str, Any]:
+    def _map_gpus(self, place: str, resources: ResourceRequirements) -> dict[str, Any]:
         """Translate GPU resources such as ``nvidia.com/gpu``, whose names are also their CDI device kinds."""
         counts = [
             (name.removesuffix("/gpu"), self._parse_quantity(place, amount))
@@ -491,11 +519,13 @@ class PodTranslator:
         vendor, count = wanted.pop()
         if wanted or count != int(count):
             message = "expected a whole number of one vendor's GPUs, the same in requests and limits"
-            self._add_note(place, message, refused=True)
+            self._add_warning_or_refusal(place, message, refused=True)
             return {}
         return {"gpus": int(count), "gpu_vendor": vendor}
 
-    def _resolve_resource_field_ref(self, place: str, resources: Limits, reference: ResourceReference) -> str | None:
+    def _resolve_resource_field_ref(
+        self, place: str, resources: ResourceRequirements, reference: ResourceReference
+    ) -> str | None:
         """Resolve a `resourceFieldRef`, such as ``limits.cpu`` in cores or ``limits.memory`` in bytes.
 
         The value is divided by `divisor`, if given, and rounded up.
@@ -506,7 +536,7 @@ class PodTranslator:
         if amount is None and resource == "cpu":
             return "1"
         if amount is None:
-            self._add_note(place, f"ignored: the container has no {reference.resource}")
+            self._add_warning_or_refusal(place, f"ignored: the container has no {reference.resource}")
             return None
         unit = self._parse_quantity(place, reference.divisor or 1) or 1
         return str(math.ceil(round(self._parse_quantity(place, amount) / unit, 6)))
@@ -518,12 +548,12 @@ class PodTranslator:
         non_root = own.run_as_non_root if own.run_as_non_root is not None else of_pod.run_as_non_root
         if user is None and group is not None:
             message = "without runAsUser the container runs as root, not as the image's user"
-            self._add_note(f"{place}.runAsGroup", message)
+            self._add_warning_or_refusal(f"{place}.runAsGroup", message)
         elif non_root and not user:
-            self._add_note(f"{place}.runAsNonRoot", "not enforced: set runAsUser to a user other than 0")
+            self._add_warning_or_refusal(f"{place}.runAsNonRoot", "not enforced: set runAsUser to a user other than 0")
         capabilities = own.capabilities
         names = str(user) if user is not None else "0" if group is not None else None
-        return _drop_unset(
+        return _drop_unset_fields(
             user=names if group is None else f"{names}:{group}",
             group_add=of_pod.supplemental_groups,
             read_only=own.read_only_root_filesystem,
@@ -534,12 +564,12 @@ class PodTranslator:
         )
 
 
-def _drop_unset(**fields: Any) -> dict[str, Any]:
+def _drop_unset_fields(**fields: Any) -> dict[str, Any]:
     """Return the fields that are set. 0 counts as set, since it is root's group ID."""
     return {name: value for name, value in fields.items() if value is not False and value not in (None, [], "")}
 
 
-def _format_text(value: Any) -> str:
+def _stringify_scalar(value: Any) -> str:
     return "" if value is None else str(value).lower() if isinstance(value, bool) else str(value)
 
 

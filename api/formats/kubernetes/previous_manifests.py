@@ -16,10 +16,10 @@ from api.deploy_engine.desired_state import OWNER
 from api.formats.kubernetes.ingress import translate_ingress
 from api.formats.kubernetes.objects import AutoscalerSpec, DisruptionBudgetSpec, IngressSettings
 from api.views.stack import LABEL
-from consensus.apply.naming import to_user_facing_spec
-from consensus.apply.stack_rollouts import find_target_spec
+from consensus.apply.name_resolution import to_user_facing_spec
+from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.model.app_spec import AppSpec, Port
-from consensus.model.namespace import qualified, short
+from consensus.model.namespace import qualify_name, strip_namespace
 from consensus.store.state import State
 
 Fields = dict[str, Any]
@@ -37,7 +37,7 @@ def list_affected_existing_apps(
     """
     keys = {key for document in documents for key in _list_affected_app_keys(state, namespace, document)}
     return {
-        short(key): to_user_facing_spec(state, find_target_spec(state, app))
+        strip_namespace(key): to_user_facing_spec(state, find_target_spec(state, app))
         for key in sorted(keys)
         if (app := state.apps.get(key)) is not None
         and app.spec.namespace == namespace
@@ -50,18 +50,18 @@ def _list_affected_app_keys(state: State, namespace: str, document: Mapping[str,
 
     The object has not been validated yet.
     """
-    kind, spec = document.get("kind"), _get_field(document, "spec")
-    texts = [_get_field(document, "metadata", "name"), _get_field(spec, "scaleTargetRef", "name")]
+    kind, spec = document.get("kind"), _get_nested_field(document, "spec")
+    texts = [_get_nested_field(document, "metadata", "name"), _get_nested_field(spec, "scaleTargetRef", "name")]
     if kind == "Ingress":
         # The leaves include the Ingress's domains and service names.
-        texts += _list_leaves(spec)
+        texts += _list_leaf_values(spec)
     for name in {text.lower() for text in texts if isinstance(text, str)}:
-        for key in (name, qualified(namespace, name)):
+        for key in (name, qualify_name(namespace, name)):
             yield from (key, *state.apps_by_service.get(key, ()))
         yield from state.apps_by_domain.get(name, ())
-    selector = _get_field(spec, "selector")
+    selector = _get_nested_field(spec, "selector")
     if kind == "PodDisruptionBudget" or (kind == "Service" and selector):
-        labels = selector if kind == "Service" else _get_field(selector, "matchLabels")
+        labels = selector if kind == "Service" else _get_nested_field(selector, "matchLabels")
         pairs = labels.items() if isinstance(labels, dict) else ()
         yield from state.find_workloads_by_labels(namespace, (pair for pair in pairs if isinstance(pair[1], str)))
     if kind in ("Service", "Ingress"):
@@ -69,13 +69,13 @@ def _list_affected_app_keys(state: State, namespace: str, document: Mapping[str,
         yield from state.changing_apps
 
 
-def _get_field(value: object, *path: str) -> Any:
+def _get_nested_field(value: object, *path: str) -> Any:
     for name in path:
         value = value.get(name) if isinstance(value, dict) else None
     return value
 
 
-def _list_leaves(tree: object) -> Iterator[object]:
+def _list_leaf_values(tree: object) -> Iterator[object]:
     unread = [tree]
     while unread:
         match unread.pop():
@@ -107,16 +107,16 @@ def keep_earlier_service_ports(fields: Fields, earlier: AppSpec, services: Colle
         same = [each for each in ports if each["protocol"] == port.protocol and _is_same_port(each, port)]
         number = same[0]["container_port"] if same else port.container_port
         settings = {name: value for name, value in msgspec.to_builtins(port).items() if name in _SERVICE_PORT_FIELDS}
-        if port.number_in_service != number:
-            settings["service_port"] = port.number_in_service
+        if port.effective_service_port != number:
+            settings["service_port"] = port.effective_service_port
         free = next((each for each in same if "service" not in each), None)
         if free is None:
             ports.append({"container_port": number, "protocol": port.protocol, **settings})
         else:
-            merge_port(free, settings)
+            merge_service_port_settings(free, settings)
 
 
-def merge_port(port: Fields, settings: Fields) -> None:
+def merge_service_port_settings(port: Fields, settings: Fields) -> None:
     """Apply a Service's `settings` to a pod's port. A Service that publishes the port also determines its mode."""
     if "host_port" in settings:
         port.pop("mode", None)
@@ -163,7 +163,7 @@ def _drop_service_ports(ports: Sequence[Fields], services: Collection[str]) -> l
     return result
 
 
-def drop_settings_added_by(app: AppSpec, documents: Sequence[Mapping[str, Any]]) -> AppSpec:
+def drop_settings_from_manifests(app: AppSpec, documents: Sequence[Mapping[str, Any]]) -> AppSpec:
     """Return `app` without the settings that the Services, Ingresses, autoscalers and budgets in `documents` added.
 
     Raises msgspec.ValidationError if one of them is malformed.

@@ -13,14 +13,14 @@ from typing import Any
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.notes import Note
-from api.formats.compose.loader.references import FieldPath, format_path, map_references
-from api.formats.kubernetes.manifests import flatten_lists, read_metadata
-from consensus.model.expansion import limit_document_expansion
+from api.deploy_engine.notes import DeployNote
+from api.formats.compose.loader.secret_references import FieldPath, format_field_path, map_strings_with_references
+from api.formats.kubernetes.manifests import expand_list_objects, read_metadata
+from consensus.model.expansion_limits import limit_document_expansion
 from consensus.model.secret_references import (
     EXPANSION_LIMIT_NAME,
-    describe_exposure,
     fill_in_secret_values,
+    format_secret_exposure_warning,
     list_variables,
     mask_secret_values,
 )
@@ -36,21 +36,21 @@ def substitute_and_translate(
     """
     if not secret_values:
         return translate(objects)
-    notes: list[Note] = []
+    notes: list[DeployNote] = []
     used: dict[str, str] = {}
 
     def change(document: Mapping[str, Any], path: FieldPath, text: str) -> str:
         kind, metadata = document.get("kind"), read_metadata(document)
-        if _can_keep_reference(kind, path):
+        if _can_keep_secret_reference(kind, path):
             return text
         for name in filter(secret_values.__contains__, list_variables(text)):
             used[name] = secret_values[name]
-            place = f"{kind} {metadata.name if metadata else ''}.{format_path(path)}"
-            notes.append(Note(place, describe_exposure(name)))
+            place = f"{kind} {metadata.name if metadata else ''}.{format_field_path(path)}"
+            notes.append(DeployNote(place, format_secret_exposure_warning(name)))
         return fill_in_secret_values(text, secret_values)
 
     with limit_document_expansion(EXPANSION_LIMIT_NAME):
-        filled = [map_references(each, partial(change, each)) for each in flatten_lists(objects)]
+        filled = [map_strings_with_references(each, partial(change, each)) for each in expand_list_objects(objects)]
     wanted = translate(filled)
     return replace(
         wanted,
@@ -58,7 +58,7 @@ def substitute_and_translate(
     )
 
 
-def _can_keep_reference(kind: object, path: FieldPath) -> bool:
+def _can_keep_secret_reference(kind: object, path: FieldPath) -> bool:
     """Return whether a field may keep a secret reference. That is so if nodes expand references in it, if it is a
     selector, or if it is ignored.
     """

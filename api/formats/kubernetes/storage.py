@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
 from api.formats.kubernetes.objects import ClaimSettings, NfsShare, PersistentVolumeSettings
 from api.formats.kubernetes.quantities import parse_quantity
 from api.formats.kubernetes.storage_classes import StorageClasses
@@ -19,7 +19,7 @@ def make_claimed_volumes(
     claims: Mapping[str, ClaimSettings],
     persistent: Mapping[str, PersistentVolumeSettings],
     classes: StorageClasses,
-    notes: list[Note],
+    notes: list[DeployNote],
 ) -> Iterator[tuple[Volume, PolicyRequest | None]]:
     """Yield a volume and its replication policy, if any, for each of `claims`.
 
@@ -30,25 +30,25 @@ def make_claimed_volumes(
     # Claims that name a volume are bound first.
     for name, claim in sorted(claims.items(), key=lambda item: item[1].volume_name is None):
         place = f"PersistentVolumeClaim {name}"
-        found, request = _find_matching_volume(name, claim, free), None
+        found, request = _find_persistent_volume_for_claim(name, claim, free), None
         if found is not None:
             fields = _translate_volume_source(free.pop(found))
             if fields is None:
-                notes.append(Note(f"PersistentVolume {found}", "expected nfs, hostPath or local", refused=True))
+                notes.append(DeployNote(f"PersistentVolume {found}", "expected nfs, hostPath or local", refused=True))
                 continue
         else:
             if claim.volume_name:
                 message = f"ignored: PersistentVolume {claim.volume_name!r} is not in these manifests"
-                notes.append(Note(f"{place}.volumeName", message))
+                notes.append(DeployNote(f"{place}.volumeName", message))
             request = classes.find_volume_policy(claim.storage_class_name, place)
             try:
                 requested = (claim.resources.requests or {}).get("storage")
                 fields = {"size": None if requested is None else int(parse_quantity(requested))}
             except ValueError as error:
-                notes.append(Note(f"{place}.storage", str(error), refused=True))
+                notes.append(DeployNote(f"{place}.storage", str(error), refused=True))
                 continue
         yield Volume(name=name.lower(), namespace=namespace, created_at_s=0.0, **fields), request
-    notes += [Note(f"PersistentVolume {name}", "ignored: no claim in these manifests fits") for name in free]
+    notes += [DeployNote(f"PersistentVolume {name}", "ignored: no claim in these manifests fits") for name in free]
 
 
 def make_nfs_volume(namespace: str, share: NfsShare) -> Volume:
@@ -57,7 +57,9 @@ def make_nfs_volume(namespace: str, share: NfsShare) -> Volume:
     return Volume(name=name, namespace=namespace, type="nfs", server=share.server, path=share.path, created_at_s=0.0)
 
 
-def _find_matching_volume(name: str, claim: ClaimSettings, free: Mapping[str, PersistentVolumeSettings]) -> str | None:
+def _find_persistent_volume_for_claim(
+    name: str, claim: ClaimSettings, free: Mapping[str, PersistentVolumeSettings]
+) -> str | None:
     if claim.volume_name:
         return claim.volume_name if claim.volume_name in free else None
     reserved = (key for key, each in free.items() if each.claim_ref is not None and each.claim_ref.name == name)

@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
 from api.deploy_engine.volume_policies import parse_volume_policy
 from consensus.model.volume_group import MAX_COPIES, PolicyRequest
 
@@ -30,7 +30,7 @@ _EXPECTED = (
 class StorageClasses:
     """The built-in storage classes plus those defined in `documents`. Problems are appended to `notes`."""
 
-    def __init__(self, documents: Iterable[Mapping[str, Any]], notes: list[Note]) -> None:
+    def __init__(self, documents: Iterable[Mapping[str, Any]], notes: list[DeployNote]) -> None:
         self._notes = notes
         self._requests: dict[str, PolicyRequest | None] = dict(_BUILT_IN)
         self._default: str | None = None
@@ -39,7 +39,7 @@ class StorageClasses:
             metadata = document["metadata"]
             name, place = metadata["name"], f"StorageClass {metadata['name']}"
             if document.get("provisioner") != PROVISIONER:
-                notes.append(Note(place, "ignored: claims without a PersistentVolume get volumes of the cluster"))
+                notes.append(DeployNote(place, "ignored: claims without a PersistentVolume get volumes of the cluster"))
                 self._requests.setdefault(name, None)
                 continue
             self._requests[name] = parse_volume_policy(document.get("parameters") or {}, f"{place}.parameters", notes)
@@ -57,10 +57,10 @@ class StorageClasses:
             return None
         self._unused = [each for each in self._unused if each != name]
         if name not in self._requests and _MISSPELT.match(name):
-            self._notes.append(Note(f"{place}.storageClassName", f"{_EXPECTED}, got {name[:70]!r}", refused=True))
+            self._notes.append(DeployNote(f"{place}.storageClassName", f"{_EXPECTED}, got {name[:70]!r}", refused=True))
         return self._requests.get(name)
 
     def warn_about_unused(self) -> None:
         """Warn about the classes that no claim uses. Call this after `find_volume_policy` has run for all claims."""
         message = "ignored: it applies only to claims in the same manifests, and none of these has it"
-        self._notes += [Note(f"StorageClass {name}", message) for name in self._unused]
+        self._notes += [DeployNote(f"StorageClass {name}", message) for name in self._unused]

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import Struct, inspect
 
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
 
 _SILENTLY_IGNORED = frozenset((
     "accessModes", "allocateLoadBalancerNodePorts", "apiVersion", "capacity", "clusterIPs",
@@ -38,7 +38,7 @@ _ADVICE: Mapping[str, str] = {
 }
 
 
-def check_unsupported_fields(place: str, value: Any, kind: type[Struct]) -> Iterator[Note]:
+def check_unsupported_fields(place: str, value: Any, kind: type[Struct]) -> Iterator[DeployNote]:
     """Yield warnings and refusals for the fields of `value` that the struct `kind` does not declare.
 
     `value` is the object at `place`, and must already be valid for `kind`.
@@ -48,13 +48,13 @@ def check_unsupported_fields(place: str, value: Any, kind: type[Struct]) -> Iter
         if name in _SILENTLY_IGNORED or given == _DEFAULTS.get(name):
             continue
         if name in _REFUSED:
-            yield Note(f"{place}.{path}", _REFUSED[name], refused=True)
+            yield DeployNote(f"{place}.{path}", _REFUSED[name], refused=True)
         elif name in _ADVICE:
-            yield Note(f"{place}.{path}", f"ignored: {_ADVICE[name]}")
+            yield DeployNote(f"{place}.{path}", f"ignored: {_ADVICE[name]}")
         else:
             ignored.append(path)
     if ignored:
-        yield Note(place, f"ignored: {', '.join(ignored)}")
+        yield DeployNote(place, f"ignored: {', '.join(ignored)}")
 
 
 @cache
@@ -68,7 +68,7 @@ def _find_unknown_fields(value: Any, info: inspect.Type, path: str) -> Iterator[
     for each in info.types if isinstance(info, inspect.UnionType) else (info,):
         each = each.type if isinstance(each, inspect.Metadata) else each
         if isinstance(each, inspect.StructType) and isinstance(value, Mapping):
-            known = _map_fields(each.cls)
+            known = _map_struct_field_types(each.cls)
             for name, item in value.items():
                 inner = f"{path}.{name}".lstrip(".")
                 if name in known:
@@ -82,7 +82,7 @@ def _find_unknown_fields(value: Any, info: inspect.Type, path: str) -> Iterator[
 
 
 @cache
-def _map_fields(kind: type[Struct]) -> Mapping[str, inspect.Type]:
+def _map_struct_field_types(kind: type[Struct]) -> Mapping[str, inspect.Type]:
     info = inspect.type_info(kind)
     assert isinstance(info, inspect.StructType)
     return {field.encode_name: field.type for field in info.fields}

@@ -102,17 +102,17 @@ class Connection:
 
     async def run(self) -> None:
         try:
-            await self._run()
+            await self._serve_connection()
         except (OSError, trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError):
             return
         finally:
             self._socket.close()
             # Break reference cycles, so that the connection and its last request are freed immediately.
             if self._protocol is not None:
-                self._protocol.release()
+                self._protocol.break_reference_cycles()
                 self._protocol = None
 
-    async def _open(self, tls: TlsSettings) -> None:
+    async def _negotiate_tls(self, tls: TlsSettings) -> None:
         """Perform the TLS handshake, unless the client starts with plain HTTP and the port allows that."""
         if tls.also_plain and await self._socket.recv(1, socket.MSG_PEEK) != _TLS_HANDSHAKE:
             return
@@ -120,11 +120,11 @@ class Connection:
         self._stream = trio.SSLStream(self._stream, await tls.context(), server_side=True, https_compatible=True)
         await self._stream.do_handshake()
 
-    async def _run(self) -> None:
+    async def _serve_connection(self) -> None:
         if self._tls is not None:
             self._opening.deadline = trio.current_time() + self._limits.head_timeout_s
             with self._opening:
-                await self._open(self._tls)
+                await self._negotiate_tls(self._tls)
             if self._opening.cancel_called:
                 return
         # Do this outside the task group, which would wrap the OSError if the client has already reset the connection.
@@ -142,8 +142,8 @@ class Connection:
                 body_limit_bytes=self._limits.body_limit_bytes,
                 draining=self._start_drain_timeout,
             )
-            self._set_deadline(self._limits.head_timeout_s)
-            await self._read(self._protocol)
+            self._set_receive_deadline(self._limits.head_timeout_s)
+            await self._read_until_closed(self._protocol)
             # The app has been notified. Tasks that it leaves behind, such as a WebSocket's pings, end after `LINGER_S`.
             nursery = task_group._nursery
             if nursery is not None:
@@ -158,31 +158,31 @@ class Connection:
         """Close gracefully for a shutdown: now if the connection is idle, or else after the current response."""
         if self._idle:
             self._opening.cancel()
-            self._set_deadline(0)
+            self._set_receive_deadline(0)
 
     def abort(self) -> None:
         """Close the socket at once, which also ends a shielded send."""
         self._socket.close()
 
-    def _set_deadline(self, after_s: float) -> None:
+    def _set_receive_deadline(self, after_s: float) -> None:
         if not self._closing:
             self._receiving.deadline = trio.current_time() + after_s
 
     def _start_drain_timeout(self) -> None:
-        self._set_deadline(self._limits.drain_timeout_s)
+        self._set_receive_deadline(self._limits.drain_timeout_s)
 
-    async def _read(self, protocol: EarlyResponseProtocol) -> None:
+    async def _read_until_closed(self, protocol: EarlyResponseProtocol) -> None:
         with self._receiving:
             while data := await self._receive():
                 if self._closing:
                     continue
                 if self._idle and not self._in_head:
                     self._in_head = True
-                    self._set_deadline(self._limits.head_timeout_s)
+                    self._set_receive_deadline(self._limits.head_timeout_s)
                 await protocol.handle(RawData(data))
         in_head = self._idle and self._in_head and not self._closing
         if self._receiving.cancelled_caught and in_head and not self._context.terminated.is_set():
-            await protocol.refuse(408)
+            await protocol.reject_request_and_close(408)
         await protocol.handle(Closed())
 
     async def _receive(self) -> bytes:
@@ -196,16 +196,16 @@ class Connection:
         if isinstance(event, RawData):
             await self._send_bytes(event.data)
         elif isinstance(event, Closed):
-            await self._close()
+            await self._close_sending_side()
         elif isinstance(event, Updated):
             self._idle = event.idle
             self._in_head = False
             if not event.idle:
-                self._set_deadline(math.inf)
+                self._set_receive_deadline(math.inf)
             elif self._context.terminated.is_set():
-                self._set_deadline(0)
+                self._set_receive_deadline(0)
             else:
-                self._set_deadline(self._limits.idle_timeout_s)
+                self._set_receive_deadline(self._limits.idle_timeout_s)
 
     async def _send_bytes(self, data: bytes) -> None:
         if self._sent_bytes < BULK_BYTES <= self._sent_bytes + len(data):
@@ -228,11 +228,13 @@ class Connection:
         if self._protocol is not None:
             await self._protocol.handle(Closed())
 
-    async def _close(self) -> None:
-        """Close the sending side. `_read` continues until the client closes its side, for at most `LINGER_S`."""
+    async def _close_sending_side(self) -> None:
+        """Close the sending side. `_read_until_closed` continues until the client closes its side, for at most
+        `LINGER_S`.
+        """
         if self._closing:
             return
-        self._set_deadline(LINGER_S)
+        self._set_receive_deadline(LINGER_S)
         self._closing = True
         if self._protocol is not None:
             await self._protocol.handle(Closed())

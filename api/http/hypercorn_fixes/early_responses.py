@@ -23,7 +23,7 @@ from hypercorn.trio.task_group import TaskGroup
 from hypercorn.trio.worker_context import WorkerContext
 from hypercorn.typing import AppWrapper, ConnectionState, H11SendableEvent
 
-from api.http.errors import translate_status
+from api.http.errors import make_error_for_status
 from api.http.responses import JSON, encode_error
 
 MAX_DRAINED_BYTES = 256 * 1024 * 1024
@@ -77,7 +77,7 @@ class EarlyResponseProtocol(H11Protocol):
             await self.can_read.set()
             await self._close_stream()
 
-    def release(self) -> None:
+    def break_reference_cycles(self) -> None:
         """Break the reference cycles of a connection that has ended."""
         self.connection_state.clear()
         stream, self.stream, self._websocket = self.stream or self._websocket, None, None
@@ -93,7 +93,7 @@ class EarlyResponseProtocol(H11Protocol):
         if not self._closed:
             await self.send(RawData(data))
 
-    async def refuse(self, status_code: int) -> None:
+    async def reject_request_and_close(self, status_code: int) -> None:
         """Respond to a malformed or incomplete request with an error, and close the connection."""
         if self.stream is None and self.connection.our_state in (h11.IDLE, h11.SEND_RESPONSE):
             await self._send_error_response(status_code)
@@ -131,14 +131,14 @@ class EarlyResponseProtocol(H11Protocol):
             try:
                 event = self.connection.next_event()
             except h11.RemoteProtocolError as error:
-                await self.refuse(error.error_status_hint)
+                await self.reject_request_and_close(error.error_status_hint)
                 return
             if isinstance(event, h11.Request):
                 await self.send(Updated(idle=False))
                 if not event.target.startswith((b"/", b"http://", b"https://", b"*")):
-                    await self.refuse(400)
+                    await self.reject_request_and_close(400)
                     return
-                await self._begin(event)
+                await self._begin_request(event)
             elif event is h11.PAUSED:
                 await self.can_read.clear()
                 await self.can_read.wait()
@@ -161,11 +161,11 @@ class EarlyResponseProtocol(H11Protocol):
             headers = self.config.response_headers("h11")
             await self._send_h11_event(h11.InformationalResponse(status_code=100, headers=headers))
 
-    async def _begin(self, request: h11.Request) -> None:
-        self._withhold_continue = self.connection.they_are_waiting_for_100_continue and self._is_too_large(request)
+    async def _begin_request(self, request: h11.Request) -> None:
+        self._withhold_continue = self.connection.they_are_waiting_for_100_continue and self._is_body_too_large(request)
         await self._create_stream(request)
 
-    def _is_too_large(self, request: h11.Request) -> bool:
+    def _is_body_too_large(self, request: h11.Request) -> bool:
         length = next((value for name, value in request.headers if name == b"content-length"), b"0")
         limit = self._body_limit_bytes(request.method.decode(), urlsplit(request.target.decode(errors="replace")).path)
         return limit is not None and int(length) > limit
@@ -223,13 +223,13 @@ class EarlyResponseProtocol(H11Protocol):
             await stream.handle(StreamClosed(stream_id=STREAM_ID))
 
     async def _send_error_response(self, status_code: int) -> None:
-        body = encode_error(translate_status(status_code))
+        body = encode_error(make_error_for_status(status_code))
         headers = [
             (b"content-type", JSON.encode()),
             (b"content-length", str(len(body)).encode()),
             (b"connection", b"close"),
             *self.config.response_headers("h11"),
         ]
-        await self._send_h11_event(h11.Response(status_code=translate_status(status_code).status, headers=headers))
+        await self._send_h11_event(h11.Response(status_code=make_error_for_status(status_code).status, headers=headers))
         await self._send_h11_event(h11.Data(data=body))
         await self._send_h11_event(h11.EndOfMessage())

@@ -24,7 +24,7 @@ _CAPACITY_KEY = "hivemind.room"
 class Websocket(TrioWebsocket):
     async def receive(self) -> str | bytes:
         message = await super().receive()
-        _get_queue_capacity(self.scope).release()
+        _get_unread_queue_semaphore(self.scope).release()
         return message
 
 
@@ -39,7 +39,7 @@ class WebsocketConnection(TrioASGIWebsocketConnection):
                 connected.cancel()
                 await trio.sleep_forever()
             elif event["type"] == "websocket.receive":
-                await _get_queue_capacity(self.scope).acquire()
+                await _get_unread_queue_semaphore(self.scope).acquire()
                 if event.get("bytes") == b"":
                     # The library passes on the value of "text" without checking its type.
                     return {"type": "websocket.receive", "bytes": None, "text": b""}  # type: ignore[typeddict-item]
@@ -49,5 +49,5 @@ class WebsocketConnection(TrioASGIWebsocketConnection):
             await super().__call__(receive_next, send)
 
 
-def _get_queue_capacity(scope: Any) -> trio.Semaphore:
+def _get_unread_queue_semaphore(scope: Any) -> trio.Semaphore:
     return cast("trio.Semaphore", scope[_CAPACITY_KEY])

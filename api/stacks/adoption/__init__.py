@@ -1,9 +1,9 @@
 """Adoption of a running docker compose project as a stack, with its data.
 
 container_comparison.py  compares a compose container, field by field, with the stack service that replaces it
-cut_connections.py       finds the network connections that the adoption breaks
-data_plan.py             plans which of the project's data is copied to which volume of the stack
-images.py                pins the stack to the images that the project is already running
+broken_connections.py    finds the network connections that the adoption breaks
+data_copy_plan.py        plans which of the project's data is copied to which volume of the stack
+image_pinning.py         pins the stack to the images that the project is already running
 messages.py              request and response types
 planner.py               plans an adoption
 project_search.py        finds the compose project that a stack would adopt

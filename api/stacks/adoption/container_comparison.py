@@ -13,36 +13,36 @@ from typing import Any
 
 from msgspec import Struct
 
-from api.stacks.adoption.data_plan import ReplacementContainer
+from api.stacks.adoption.data_copy_plan import ReplacementContainer
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import Ulimit
-from consensus.model.container_values import device, normalize_capability, parse_security_option
+from consensus.model.container_value_parsers import normalize_capability, parse_device, parse_security_option
 from consensus.model.devices import is_cdi_name
 from consensus.model.mounts import normalize_path
-from consensus.model.quantity import duration_s, memory_bytes
 from consensus.model.secret_references import PREFIX
 from consensus.model.side_container import SideContainer
-from runtime.adoption.inspection import get_field, map_networks
-from runtime.engine.base import Inspection
+from consensus.model.sizes_and_durations import duration_s, memory_bytes
+from runtime.adoption.inspect_output import get_value_at_dotted_path, map_dns_names_by_network
+from runtime.engine.base import ContainerInspection
 from runtime.tasks.container_spec import resolve_command_and_args
 
 _DEFAULT_SHM_BYTES = 64 << 20
 _TOOL_LABELS = ("com.docker.", "desktop.docker.", "io.podman.", "hivemind.")
 
 
-class ContainerPair(Struct, frozen=True):
+class ContainerAndReplacement(Struct, frozen=True):
     """An existing container with its image, and the stack container that replaces it.
 
     `names` holds the DNS names of the replacement in the stack.
     """
 
-    old: Inspection
+    old: ContainerInspection
     new: ReplacementContainer
     names: frozenset[str] = frozenset()
 
-    def get_default(self, key: str) -> Any:
+    def get_image_default(self, key: str) -> Any:
         """Return a field of the image's configuration."""
-        return get_field(self.old.image, f"Config.{key}")
+        return get_value_at_dotted_path(self.old.image, f"Config.{key}")
 
 
 class PreservedField(Struct, frozen=True):
@@ -62,11 +62,11 @@ class HarmlessField(Struct, frozen=True):
 class ComparedField(Struct, frozen=True):
     """A field whose value can differ. `describe` receives the old value and yields each difference."""
 
-    describe: Callable[[Any, ContainerPair], Iterable[str]]
+    describe: Callable[[Any, ContainerAndReplacement], Iterable[str]]
 
 
 def _make_equality_rule(
-    key: str, wanted: Callable[[ContainerPair], Any], read: Callable[[Any], Any] = lambda value: value
+    key: str, wanted: Callable[[ContainerAndReplacement], Any], read: Callable[[Any], Any] = lambda value: value
 ) -> ComparedField:
     """Build a rule that reports a field if its value differs in the replacement container.
 
@@ -95,41 +95,41 @@ def _parse_env(entries: Iterable[str] | None) -> dict[str, str]:
     return dict(entry.split("=", 1) for entry in entries or () if "=" in entry)
 
 
-def _compare_env(value: Any, pair: ContainerPair) -> Iterator[str]:
+def _compare_env(value: Any, pair: ContainerAndReplacement) -> Iterator[str]:
     old, given = _parse_env(value), pair.new.container.env
     secret = sorted(name for name, text in given.items() if PREFIX in text)
-    new = _parse_env(pair.get_default("Env")) | given | {name: old[name] for name in secret if name in old}
+    new = _parse_env(pair.get_image_default("Env")) | given | {name: old[name] for name in secret if name in old}
     yield from _compare_maps("variables", old, new)
     if secret:
         yield f"variables from secrets of the stack, which were not compared: {', '.join(secret)}"
 
 
-def _compare_labels(value: Any, pair: ContainerPair) -> Iterator[str]:
+def _compare_labels(value: Any, pair: ContainerAndReplacement) -> Iterator[str]:
     def select(labels: Mapping[str, str] | None) -> dict[str, str]:
         return {name: text for name, text in (labels or {}).items() if not name.startswith(_TOOL_LABELS)}
 
-    new = select(pair.get_default("Labels")) | select(pair.new.workload.labels)
+    new = select(pair.get_image_default("Labels")) | select(pair.new.workload.labels)
     # An app also has the labels of its sidecars, and those under `deploy`.
     old = select(value)
     return _compare_maps("labels", old, {name: text for name, text in new.items() if name in old})
 
 
-def _find_entrypoint(pair: ContainerPair) -> list[str]:
+def _find_replacement_entrypoint(pair: ContainerAndReplacement) -> list[str]:
     entrypoint = resolve_command_and_args(pair.new.container)[0]
-    return list((pair.get_default("Entrypoint") or ()) if entrypoint is None else entrypoint)
+    return list((pair.get_image_default("Entrypoint") or ()) if entrypoint is None else entrypoint)
 
 
-def _find_command(pair: ContainerPair) -> list[str]:
+def _find_replacement_command(pair: ContainerAndReplacement) -> list[str]:
     """Return the replacement's command. An entrypoint in the compose file discards the image's command."""
     entrypoint, command = resolve_command_and_args(pair.new.container)
-    return list(command or (() if entrypoint else pair.get_default("Cmd") or ()))
+    return list(command or (() if entrypoint else pair.get_image_default("Cmd") or ()))
 
 
-def _compare_health(value: Any, pair: ContainerPair) -> Iterator[str]:
+def _compare_health_check(value: Any, pair: ContainerAndReplacement) -> Iterator[str]:
     container, old = pair.new.container, (value or {}).get("Test") or ["NONE"]
     check = container.health_check if isinstance(container, AppSpec | SideContainer) else None
     if check is None:
-        new = pair.get_default("Healthcheck.Test") or ["NONE"]
+        new = pair.get_image_default("Healthcheck.Test") or ["NONE"]
     elif isinstance(check.command, str):
         new = ["CMD-SHELL", check.command]
     else:
@@ -138,22 +138,22 @@ def _compare_health(value: Any, pair: ContainerPair) -> Iterator[str]:
         yield "`healthcheck` differs"
 
 
-def _has_own_network(pair: ContainerPair) -> bool:
+def _has_own_network_namespace(pair: ContainerAndReplacement) -> bool:
     """Return whether the container has its own network namespace, so its hostname and ports can be compared."""
-    mode = get_field(pair.old.container, "HostConfig.NetworkMode") or ""
+    mode = get_value_at_dotted_path(pair.old.container, "HostConfig.NetworkMode") or ""
     return not mode.startswith("container:") and pair.new.workload.network_mode != "host"
 
 
-def _compare_hostname(value: Any, pair: ContainerPair) -> Iterator[str]:
-    """Report a changed hostname. Docker's default hostname is preserved; see `list_hostnames`."""
+def _compare_hostname(value: Any, pair: ContainerAndReplacement) -> Iterator[str]:
+    """Report a changed hostname. Docker's default hostname is preserved; see `list_docker_default_hostnames`."""
     spec, is_default = pair.new.workload, value == pair.old.container.get("Id", "")[:12]
-    if _has_own_network(pair) and (None if is_default else value or None) != spec.hostname:
+    if _has_own_network_namespace(pair) and (None if is_default else value or None) != spec.hostname:
         yield "`hostname` differs"
 
 
-def _compare_ports(value: Any, pair: ContainerPair) -> Iterator[str]:
+def _compare_ports(value: Any, pair: ContainerAndReplacement) -> Iterator[str]:
     spec = pair.new.workload
-    if not _has_own_network(pair):
+    if not _has_own_network_namespace(pair):
         return
 
     def describe(address: str | None, published: object, target: str) -> str:
@@ -171,34 +171,34 @@ def _compare_ports(value: Any, pair: ContainerPair) -> Iterator[str]:
         yield f"other host ports are chosen for {', '.join(sorted(free))}"
 
 
-def _compare_networks(_: Any, pair: ContainerPair) -> Iterator[str]:
-    old = map_networks(pair.old.container)
+def _compare_networks(_: Any, pair: ContainerAndReplacement) -> Iterator[str]:
+    old = map_dns_names_by_network(pair.old.container)
     if lost := old.keys() - set(pair.new.workload.networks):
         yield f"removed networks: {', '.join(sorted(lost))}"
     if names := {name for each in old.values() for name in each} - pair.names:
         yield f"names that no longer resolve: {', '.join(sorted(names))}"
 
 
-def _compare_restart(value: Any, pair: ContainerPair) -> Iterator[str]:
+def _compare_restart_policy(value: Any, pair: ContainerAndReplacement) -> Iterator[str]:
     old, spec = ((value or {}).get("Name") or "no").replace("unless-stopped", "always"), pair.new.workload
     if isinstance(spec, AppSpec) and not pair.new.name and old != spec.restart.policy:
         yield "`restart` differs"
 
 
-def _compare_tmpfs(value: Any, pair: ContainerPair) -> Iterator[str]:
+def _compare_tmpfs(value: Any, pair: ContainerAndReplacement) -> Iterator[str]:
     if lost := set(map(normalize_path, value or ())) - {
         normalize_path(each.mount_path) for each in pair.new.container.scratch
     }:
         yield f"removed tmpfs mounts: {', '.join(sorted(lost))}"
 
 
-def _list_ulimits(pair: ContainerPair) -> set[tuple[str, int, int]]:
+def _list_replacement_ulimits(pair: ContainerAndReplacement) -> set[tuple[str, int, int]]:
     limits = pair.new.container.ulimits.items()
     return {(name, *((each.soft, each.hard) if isinstance(each, Ulimit) else (each, each))) for name, each in limits}
 
 
-def _list_devices(pair: ContainerPair) -> set[str]:
-    return {device(text).host_path for text in pair.new.container.devices if not is_cdi_name(text)}
+def _list_replacement_devices(pair: ContainerAndReplacement) -> set[str]:
+    return {parse_device(text).host_path for text in pair.new.container.devices if not is_cdi_name(text)}
 
 
 def _normalise_extra_host(entry: str) -> str:
@@ -208,7 +208,7 @@ def _normalise_extra_host(entry: str) -> str:
 def _normalise_namespace_mode(mode: str | None) -> str:
     """Return `mode` if it is "host" or "none", and "" otherwise.
 
-    Other modes are private, or join another container's namespace, which `cut_connections` checks.
+    Other modes are private, or join another container's namespace, which `broken_connections` checks.
     """
     return mode if mode in ("host", "none") else ""
 
@@ -245,18 +245,18 @@ FIELDS: Mapping[str, PreservedField | HarmlessField | ComparedField] = {
     "HostConfig.Links": PreservedField("`list_disconnections` refuses links to other projects"),
     "Config.Env": ComparedField(_compare_env),
     "Config.Labels": ComparedField(_compare_labels),
-    "Config.Entrypoint": _make_equality_rule("entrypoint", _find_entrypoint),
-    "Config.Cmd": _make_equality_rule("command", _find_command),
-    "Config.Healthcheck": ComparedField(_compare_health),
+    "Config.Entrypoint": _make_equality_rule("entrypoint", _find_replacement_entrypoint),
+    "Config.Cmd": _make_equality_rule("command", _find_replacement_command),
+    "Config.Healthcheck": ComparedField(_compare_health_check),
     "Config.Hostname": ComparedField(_compare_hostname),
-    "Config.User": _make_equality_rule("user", lambda pair: pair.new.container.user or pair.get_default("User")),
+    "Config.User": _make_equality_rule("user", lambda pair: pair.new.container.user or pair.get_image_default("User")),
     "Config.WorkingDir": _make_equality_rule(
         "working_dir",
-        lambda pair: normalize_path(pair.new.container.working_dir or pair.get_default("WorkingDir") or "/"),
+        lambda pair: normalize_path(pair.new.container.working_dir or pair.get_image_default("WorkingDir") or "/"),
         lambda value: normalize_path(value or "/"),
     ),
     "Config.StopSignal": _make_equality_rule(
-        "stop_signal", lambda pair: pair.new.container.stop_signal or pair.get_default("StopSignal")
+        "stop_signal", lambda pair: pair.new.container.stop_signal or pair.get_image_default("StopSignal")
     ),
     "Config.StopTimeout": ComparedField(
         lambda value, pair: (
@@ -278,7 +278,7 @@ FIELDS: Mapping[str, PreservedField | HarmlessField | ComparedField] = {
         "older engines report a generated address, and the translation notes a chosen one"
     ),
     "HostConfig.PortBindings": ComparedField(_compare_ports),
-    "HostConfig.RestartPolicy": ComparedField(_compare_restart),
+    "HostConfig.RestartPolicy": ComparedField(_compare_restart_policy),
     "HostConfig.Tmpfs": ComparedField(_compare_tmpfs),
     "HostConfig.NetworkMode": _make_equality_rule(
         "network_mode", lambda pair: pair.new.workload.network_mode, _normalise_namespace_mode
@@ -308,7 +308,7 @@ FIELDS: Mapping[str, PreservedField | HarmlessField | ComparedField] = {
         "group_add", lambda pair: set(map(str, pair.new.container.group_add)), _make_set_converter()
     ),
     "HostConfig.Devices": _make_equality_rule(
-        "devices", _list_devices, _make_set_converter(lambda each: each["PathOnHost"])
+        "devices", _list_replacement_devices, _make_set_converter(lambda each: each["PathOnHost"])
     ),
     "HostConfig.DeviceRequests": _make_equality_rule(
         "gpus", lambda pair: bool(pair.new.container.gpus) or any(map(is_cdi_name, pair.new.container.devices)), bool
@@ -323,7 +323,9 @@ FIELDS: Mapping[str, PreservedField | HarmlessField | ComparedField] = {
     ),
     "HostConfig.Sysctls": _make_equality_rule("sysctls", lambda pair: pair.new.workload.sysctls),
     "HostConfig.Ulimits": _make_equality_rule(
-        "ulimits", _list_ulimits, _make_set_converter(lambda each: (each["Name"], each["Soft"], each["Hard"]))
+        "ulimits",
+        _list_replacement_ulimits,
+        _make_set_converter(lambda each: (each["Name"], each["Soft"], each["Hard"])),
     ),
     "HostConfig.Memory": _make_equality_rule("mem_limit", lambda pair: pair.new.container.resources.memory_limit_bytes),
     "HostConfig.MemoryReservation": _make_equality_rule(
@@ -414,7 +416,7 @@ _SHARED_NETWORK_FIELDS = tuple(f"HostConfig.{name}" for name in ("Dns", "ExtraHo
 """Fields that a sidecar inherits from its app, because they share a network namespace."""
 
 
-def _security_options_differ(value: Any, pair: ContainerPair) -> bool:
+def _security_options_differ(value: Any, pair: ContainerAndReplacement) -> bool:
     """Return whether the security options differ, comparing only their names.
 
     Docker adds `label=disable` itself, replaces a seccomp file's path with its content, and drops `systempaths`.
@@ -429,13 +431,13 @@ def _security_options_differ(value: Any, pair: ContainerPair) -> bool:
     )
 
 
-def _swap_limit_differs(value: int, pair: ContainerPair) -> bool:
+def _swap_limit_differs(value: int, pair: ContainerAndReplacement) -> bool:
     """Return whether the swap limit differs.
 
     Losing Docker's default, twice the memory limit, does not count: the compose translation already warns about that.
     """
     limit = pair.new.container.memswap_limit
-    default = 2 * (get_field(pair.old.container, "HostConfig.Memory") or 0)
+    default = 2 * (get_value_at_dotted_path(pair.old.container, "HostConfig.Memory") or 0)
     return value not in (0, -1, default) if limit is None else value != memory_bytes(limit)
 
 
@@ -446,11 +448,11 @@ def flatten_inspect_fields(document: Mapping[str, Any]) -> Iterator[tuple[str, A
             yield from ((f"{key}.{name}", each) for name, each in (value or {}).items())
         else:
             yield key, value
-    for endpoint in (get_field(document, "NetworkSettings.Networks") or {}).values():
+    for endpoint in (get_value_at_dotted_path(document, "NetworkSettings.Networks") or {}).values():
         yield from ((_ENDPOINT + name, each) for name, each in endpoint.items())
 
 
-def list_differences(pair: ContainerPair) -> list[str]:
+def list_differences(pair: ContainerAndReplacement) -> list[str]:
     """List how the replacement differs from the existing container, ignoring the image and the mounts."""
     found: list[str] = []
     present = list(flatten_inspect_fields(pair.old.container))

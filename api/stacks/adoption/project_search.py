@@ -11,14 +11,14 @@ from collections.abc import Collection, Mapping, Sequence
 import trio
 from msgspec.structs import replace
 
-from api.containers.fan_out import NodeProblem, call_nodes
+from api.containers.fan_out import NodeProblem, call_service_on_nodes
 from api.dispatch.call import Call
 from api.http.errors import Conflict
 from consensus.queries.stacks.adoptions import has_services, map_adopted_projects
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 from runtime.adoption.inventory import FIND_PROJECT, FIND_VOLUMES, SURVEY_PROJECT, ProjectContainer, ProjectSurvey
-from runtime.adoption.restart_alert import advise_removal, list_shared_data
+from runtime.adoption.restart_alert import advise_removing_project_containers, list_data_shared_with_stack
 from runtime.container_access import GatewayError
 
 _WARNING_TIMEOUT_S = 2.0
@@ -26,7 +26,7 @@ _MAX_LISTED_NAMES = 5
 _RECREATE_HINT = "run `docker compose up --no-start`, and then `hivemind stack deploy --adopt`"
 
 
-async def inspect_project(
+async def find_and_inspect_project(
     call: Call, stack: str, directory: str, services: Collection[str]
 ) -> tuple[str, ProjectSurvey] | None:
     """Find and inspect the compose project to adopt, and return its node's ID and the inspection result.
@@ -35,12 +35,12 @@ async def inspect_project(
     the compose file. Returns None if the stack already has services. Raises Conflict if the project is missing,
     ambiguous or cannot be adopted.
     """
-    found, silent = await call_nodes(call.state, call.deps.nodes, None, FIND_PROJECT, stack)
+    found, silent = await call_service_on_nodes(call.state, call.deps.nodes, None, FIND_PROJECT, stack)
     if has_services(call.state, stack):
         _refuse_second_adoption(call.state, stack, directory, found)
         return None
     if not any(found.values()) and directory.startswith("/"):
-        found, _ = await call_nodes(call.state, call.deps.nodes, None, FIND_PROJECT, directory)
+        found, _ = await call_service_on_nodes(call.state, call.deps.nodes, None, FIND_PROJECT, directory)
     if not any(found.values()):
         raise Conflict(f"adopt: {await _explain_missing_project(call, stack, silent)}")
     running = [node_id for node_id, containers in found.items() if any(each.is_running for each in containers)]
@@ -80,8 +80,8 @@ def exclude_same_name_projects(survey: ProjectSurvey, directory: str, services: 
     groups: dict[str, set[str]] = {}
     for each in survey.containers:
         groups.setdefault(each.directory, set()).add(each.service.lower())
-    here, wanted = survey.locate(directory), set(map(str.lower, services))
-    own = {path for path, names in groups.items() if not path or survey.locate(path) == here or names <= wanted}
+    here, wanted = survey.get_real_path(directory), set(map(str.lower, services))
+    own = {path for path, names in groups.items() if not path or survey.get_real_path(path) == here or names <= wanted}
     own = own or {path for path, names in groups.items() if not (names.isdisjoint(wanted) and directory)}
     if not own:
         raise Conflict(
@@ -97,18 +97,18 @@ def exclude_same_name_projects(survey: ProjectSurvey, directory: str, services: 
 def _refuse_second_adoption(
     state: State, stack: str, directory: str, found: Mapping[str, Sequence[ProjectContainer]]
 ) -> None:
-    if directory and directory in _list_same_name_directories(state, stack):
+    if directory and directory in _list_same_name_project_dirs(state, stack):
         raise Conflict(
             f"adopt: stack {stack!r} has adopted another project of this name. Give this one its own, as in"
             " `hivemind stack deploy NAME --adopt`"
         )
     for node_id, containers in found.items():
         if running := [
-            it for it in containers if it.is_running and it.directory not in _list_same_name_directories(state, stack)
+            it for it in containers if it.is_running and it.directory not in _list_same_name_project_dirs(state, stack)
         ]:
-            if shared := list_shared_data(state, stack, running):
+            if shared := list_data_shared_with_stack(state, stack, running):
                 raise Conflict(
-                    f"adopt: the project runs beside stack {stack!r}. {advise_removal(stack, running, shared)}"
+                    f"adopt: the project runs beside stack {stack!r}. {advise_removing_project_containers(stack, running, shared)}"
                 )
             raise Conflict(
                 f"adopt: stack {stack!r} already has services. To replace its data with that of the compose project on"
@@ -116,13 +116,13 @@ def _refuse_second_adoption(
             )
 
 
-def _list_same_name_directories(state: State, stack: str) -> tuple[str, ...]:
+def _list_same_name_project_dirs(state: State, stack: str) -> tuple[str, ...]:
     project = map_adopted_projects(state).get(stack)
     return () if project is None else project.namesakes
 
 
 async def _explain_missing_project(call: Call, stack: str, silent: Collection[NodeProblem]) -> str:
-    volumes, _ = await call_nodes(call.state, call.deps.nodes, None, FIND_VOLUMES, stack)
+    volumes, _ = await call_service_on_nodes(call.state, call.deps.nodes, None, FIND_VOLUMES, stack)
     for node_id, names in volumes.items():
         if names:
             found = f"Docker volumes on node {node_id} ({_format_name_list(names)})"
@@ -141,7 +141,7 @@ def _choose_project_node(call: Call, stack: str, node_ids: Sequence[str]) -> str
             f"adopt: nodes {_format_name_list(node_ids)} each have a project {stack!r}: run this on the one to adopt"
         )
     node = call.state.nodes[node_id]
-    if not (node.schedulable and node.belongs_to(call.state.find_required_tenant_label(stack))):
+    if not (node.schedulable and node.is_dedicated_to_tenant(call.state.find_required_tenant_label(stack))):
         raise Conflict(f"adopt: node {node_id} has the project, but cannot run containers of stack {stack!r}")
     return node_id
 
@@ -149,7 +149,7 @@ def _choose_project_node(call: Call, stack: str, node_ids: Sequence[str]) -> str
 async def warn_about_competing_project(call: Call, stack: str) -> list[str]:
     """Return warnings about a compose project that a deploy without `adopt` would compete with."""
     state = call.state
-    if state.find_tenant(stack) is not None and not call.author.may_change_nodes:
+    if state.find_tenant(stack) is not None and not call.author.may_grant_node_access:
         return []
     is_first, warnings = not has_services(state, stack), dict[str, str]()
     # Later deploys do not query every node: the old project can only reappear where the stack has its data.
@@ -158,11 +158,13 @@ async def warn_about_competing_project(call: Call, stack: str) -> list[str]:
     project, homes = (stack, homes) if adopted is None else (adopted.name, homes | {adopted.node_id})
 
     async def ask(node_id: str) -> None:
-        found = (await call_nodes(state, call.deps.nodes, node_id, FIND_PROJECT, project))[0].get(node_id, [])
+        found = (await call_service_on_nodes(state, call.deps.nodes, node_id, FIND_PROJECT, project))[0].get(
+            node_id, []
+        )
         if containers := [each for each in found if adopted is None or each.directory not in adopted.namesakes]:
             warnings[node_id] = _describe_competing_project(state, stack, node_id, containers, is_first=is_first)
         elif is_first and (
-            names := (await call_nodes(state, call.deps.nodes, node_id, FIND_VOLUMES, stack))[0].get(node_id)
+            names := (await call_service_on_nodes(state, call.deps.nodes, node_id, FIND_VOLUMES, stack))[0].get(node_id)
         ):
             warnings[node_id] = (
                 f"compose project {stack} has Docker volumes on node {node_id}"
@@ -195,7 +197,7 @@ def _describe_competing_project(
         )
     if not running:
         return f"{start}. Remove it with `docker rm {shlex.join(each.name for each in named)}`, which keeps its data"
-    return f"{start}. {advise_removal(stack, running, list_shared_data(state, stack, running))}"
+    return f"{start}. {advise_removing_project_containers(stack, running, list_data_shared_with_stack(state, stack, running))}"
 
 
 def _format_name_list(names: Sequence[str]) -> str:

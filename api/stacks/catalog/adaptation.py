@@ -6,21 +6,21 @@ from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects
 from api.http.errors import translate_refusal
-from api.stacks.catalog.images import ImageMetadataCache
-from api.stacks.catalog.layout import ProjectDraft
-from api.stacks.catalog.model import TemplateInstallBody
-from api.stacks.catalog.mounts import correct_mounts, find_mount_corrections, map_service_storage
-from api.stacks.catalog.ports import check_ports, choose_route_ports, list_published_ports, remap_ports
-from api.stacks.catalog.protection import (
-    add_volume_default,
+from api.stacks.catalog.data_mount_checks import correct_mounts, find_mount_corrections, map_service_storage
+from api.stacks.catalog.data_protection import (
+    add_default_volume_setting,
     can_fail_over_volumes,
     enable_managed_databases,
-    has_replicas,
+    has_replicated_volumes,
 )
-from api.stacks.catalog.records import Record
-from consensus.log.features import ADAPTED_TEMPLATES
+from api.stacks.catalog.image_metadata import ImageMetadataCache
+from api.stacks.catalog.install_record import InstallRecord
+from api.stacks.catalog.model import TemplateInstallBody
+from api.stacks.catalog.ports import choose_route_ports, list_published_ports, remap_ports, require_published_ports
+from api.stacks.catalog.project_draft import ProjectDraft
+from consensus.log.feature_levels import ADAPTED_TEMPLATES
 from consensus.outcomes import refuse_feature_level
-from consensus.queries.volumes.volume_groups import count_pool_hosts
+from consensus.queries.volumes.volume_groups import count_pool_capable_nodes
 from consensus.store.state import State
 
 
@@ -32,9 +32,9 @@ def adapt_template_project(
     *,
     images: ImageMetadataCache,
     body: TemplateInstallBody,
-    record: Record,
+    record: InstallRecord,
     is_new: bool,
-) -> Record:
+) -> InstallRecord:
     """Adapt the template's compose project `layout` in place. Return the stack's install `record`, updated with the
     choices that later updates must repeat.
 
@@ -46,7 +46,7 @@ def adapt_template_project(
     can_record = state.feature_level >= ADAPTED_TEMPLATES
     if (body.ports or body.durable_responses) and not can_record:
         raise translate_refusal(refuse_feature_level(state.feature_level, ADAPTED_TEMPLATES))
-    check_ports(body.ports, list_published_ports(layout))
+    require_published_ports(body.ports, list_published_ports(layout))
     protect = record.protect if body.protect is None else body.protect
     protect = (can_fail_over_volumes(state, stack) or None) if protect is None else protect
     exposed = {name: ports for name, app in wanted.apps.items() if (ports := images.facts[app.image].ports)}
@@ -57,22 +57,22 @@ def adapt_template_project(
         record = replace(record, durable_responses=body.durable_responses)
     storage = map_service_storage(wanted, images.facts)
     if is_new and can_record:
-        pooled = count_pool_hosts(state, stack) > 0 and (protect is not False or body.backups is not None)
+        pooled = count_pool_capable_nodes(state, stack) > 0 and (protect is not False or body.backups is not None)
         record = replace(record, pooled=pooled, mounts=find_mount_corrections(storage))
 
     remap_ports(layout, record.ports)
     choose_route_ports(layout, record.exposed)
     layout.warnings += correct_mounts(layout, record.mounts)
     if record.durable_responses is not None:
-        layout.get_extension()["durable_responses"] = "true" if record.durable_responses else "false"
+        layout.get_hivemind_extension()["durable_responses"] = "true" if record.durable_responses else "false"
     if record.pooled:
-        add_volume_default(layout, wanted, "pooled", "true")
+        add_default_volume_setting(layout, wanted, "pooled", "true")
     if protect:
-        add_volume_default(layout, wanted, "copies", "2")
-    elif protect is False and record.pooled and not has_replicas(state, stack):
+        add_default_volume_setting(layout, wanted, "copies", "2")
+    elif protect is False and record.pooled and not has_replicated_volumes(state, stack):
         # Without an explicit replica count, the cluster would add replicas later. With an explicit count of 1, a deploy
         # would delete any existing replicas.
-        add_volume_default(layout, wanted, "copies", "1")
+        add_default_volume_setting(layout, wanted, "copies", "1")
     # Do this even on a single node, so that a later replica is synchronous without a restart, and backups keep their
     # format.
     if protect or (protect is None and record.pooled):

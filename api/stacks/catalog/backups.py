@@ -8,15 +8,15 @@ import msgspec
 from msgspec import Struct
 
 from api.dispatch.batch import Operation
+from api.stacks.catalog.data_mount_checks import ServiceStorage
+from api.stacks.catalog.data_protection import PlannedVolume
 from api.stacks.catalog.model import DEFAULT_KEEP, TemplateBackups
-from api.stacks.catalog.mounts import ServiceStorage
-from api.stacks.catalog.protection import PlannedVolume
-from api.views.backup import ScheduleBody, warn_of_missing_retention
-from consensus.log.features import ADAPTED_TEMPLATES
+from api.views.backup_schedule import ScheduleBody, warn_of_missing_retention
+from consensus.log.feature_levels import ADAPTED_TEMPLATES
 from consensus.model.backup import BackupSpec, DirectoryTarget, Dump
 from consensus.model.backup_policy import OFF
-from consensus.model.namespace import format_for_command, make_valid_name, qualified
-from consensus.queries.backups.stack_backups import explain_suspension, get_schedule, get_stack_backup
+from consensus.model.namespace import format_for_command, make_valid_name, qualify_name
+from consensus.queries.backups.stack_backups import explain_suspended_backups, get_schedule, get_stack_backup_state
 from consensus.store.state import State
 
 
@@ -31,7 +31,7 @@ class BackupPlan(Struct):
     warnings: list[str] = []
 
 
-def plan_backups(
+def plan_backup_schedules(
     state: State,
     stack: str,
     volumes: Mapping[str, PlannedVolume],
@@ -56,13 +56,13 @@ def plan_backups(
             ]
         elif backups is not None:
             body = ScheduleBody(
-                name=qualified(stack, make_valid_name(f"{stack}-{name}")),
-                volume=qualified(stack, name),
+                name=qualify_name(stack, make_valid_name(f"{stack}-{name}")),
+                volume=qualify_name(stack, name),
                 schedule=backups.schedule,
                 target=backups.target,
                 passphrase=backups.passphrase,
                 keep=backups.keep or DEFAULT_KEEP,
-                dump=_choose_dump(name, volume, storage),
+                dump=_choose_database_dump_settings(name, volume, storage),
                 # A WAL archive requests its own first backup.
                 run_now=state.feature_level >= ADAPTED_TEMPLATES and not (volume.database and volume.is_pooled),
             )
@@ -102,19 +102,21 @@ def _describe_backup_policy(state: State, stack: str, volumes: Collection[str], 
     """
     if state.feature_level < ADAPTED_TEMPLATES:
         return ""
-    schedule, reason = get_schedule(state, stack), explain_suspension(state)
+    schedule, reason = get_schedule(state, stack), explain_suspended_backups(state)
     if reason or schedule == OFF:
         reason = reason or "its schedule is off: `hivemind backup set` changes that"
         lack = " The volumes' own backups are taken separately, and lack the generated passwords and keys."
         return f"No backup policy covers this application, because {reason}.{lack if has_schedules else ''}"
-    excluded = sorted(set(volumes).intersection(get_stack_backup(state, stack).settings.exclude))
+    excluded = sorted(set(volumes).intersection(get_stack_backup_state(state, stack).settings.exclude))
     return (
         f"The cluster's backup policy covers this application ({schedule}): its settings, secrets and local volumes"
         f"{' except ' + ', '.join(excluded) if excluded else ''}. `hivemind backup run {stack}` backs it up now."
     )
 
 
-def _choose_dump(name: str, volume: PlannedVolume, storage: Mapping[str, ServiceStorage]) -> Dump | None:
+def _choose_database_dump_settings(
+    name: str, volume: PlannedVolume, storage: Mapping[str, ServiceStorage]
+) -> Dump | None:
     """Return the dump settings for the volume's database, or None if a file backup is the right choice."""
     if volume.database and volume.is_pooled:
         return None

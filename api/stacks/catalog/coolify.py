@@ -13,18 +13,24 @@ from collections.abc import Callable, Container, Iterator, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
-from api.stacks.catalog.layout import ProjectDraft, TemplateMetadata, list_environment_pairs, map_strings, split_mount
+from api.stacks.catalog.project_draft import (
+    ProjectDraft,
+    TemplateMetadata,
+    list_environment_pairs,
+    map_strings,
+    split_mount,
+)
 from api.stacks.catalog.values import (
     CENTURY_S,
     LETTERS,
-    Values,
-    make_base64,
-    make_hex,
+    TemplateValues,
+    make_random_base64,
+    make_random_hex,
     make_random_string,
     make_random_username,
-    sign_token,
+    sign_jwt,
 )
-from consensus.model.expansion import spend
+from consensus.model.expansion_limits import spend
 
 _DOMAIN = re.compile(r"SERVICE_(?P<kind>URL|FQDN)_(?P<name>[\w-]+?)(?:_(?P<port>[0-9]+))?")
 _USE = re.compile(r"\$\$|\$\{([A-Za-z_]\w*)(?::?([-?+])([^}$]*\}?))?|\$([A-Za-z_]\w*)", re.ASCII)
@@ -34,14 +40,14 @@ commands.
 """
 _SECRETS: Mapping[str, Callable[[], str]] = {
     **{f"BASE64_{size}": partial(make_random_string, size) for size in (32, 64, 128)},
-    **{f"REALBASE64_{size}": partial(make_base64, size) for size in (32, 64, 128)},
-    **{f"HEX_{size}": partial(make_hex, size) for size in (32, 64, 128)},
+    **{f"REALBASE64_{size}": partial(make_random_base64, size) for size in (32, 64, 128)},
+    **{f"HEX_{size}": partial(make_random_hex, size) for size in (32, 64, 128)},
     "PASSWORD_64": partial(make_random_string, 64),
     "PASSWORDWITHSYMBOLS_64": lambda: f"aA1-{make_random_string(60, _SYMBOLS)}",
     "PASSWORDWITHSYMBOLS": lambda: f"aA1-{make_random_string(28, _SYMBOLS)}",
     "PASSWORD": partial(make_random_string, 32),
     "BASE64": partial(make_random_string, 32),
-    "REALBASE64": partial(make_base64, 32),
+    "REALBASE64": partial(make_random_base64, 32),
 }
 """Secret generators, keyed by the word after ``SERVICE_``, longer words first. ``BASE64`` means letters and digits."""
 _ROLES = {"SUPABASEANON": "anon", "SUPABASESERVICE": "service_role"}
@@ -62,7 +68,7 @@ port).
 _CHECKED_PORT = re.compile(r"http://(?:localhost|127\.0\.0\.1|0\.0\.0\.0):([0-9]+)")
 
 
-class _Endpoint(NamedTuple):
+class _ImplicitRoute(NamedTuple):
     """An entry of `_ENDPOINTS` that applies to a service."""
 
     service: str
@@ -72,7 +78,7 @@ class _Endpoint(NamedTuple):
 
 
 def read_metadata(text: str) -> TemplateMetadata:
-    header = _read_header(text)
+    header = _parse_comment_header(text)
     return TemplateMetadata(
         description=header.get("slogan", ""),
         category=header.get("category", "").partition(",")[0],
@@ -82,7 +88,7 @@ def read_metadata(text: str) -> TemplateMetadata:
     )
 
 
-def build_layout(name: str, text: str, values: Values) -> ProjectDraft:
+def build_project_draft(name: str, text: str, values: TemplateValues) -> ProjectDraft:
     """Convert the template file `name`, with contents `text`, into a compose project. Raises BrokenTemplate."""
     layout = ProjectDraft(name, text, merges_lists=True)
     for key, service in layout.services.items():
@@ -90,12 +96,16 @@ def build_layout(name: str, text: str, values: Values) -> ProjectDraft:
         service.pop("exclude_from_hc", None)
         service.setdefault("restart", "unless-stopped")
         service.setdefault("env_file", ".env")
-        service["volumes"] = [_convert_mount(layout, mount) for mount in layout.get_service_list(key, "volumes")]
+        service["volumes"] = [
+            _convert_mount(layout, mount) for mount in layout.get_list_field_of_service(key, "volumes")
+        ]
     declared = list(_extract_domain_variables(layout))
     defaults, required = _find_variable_defaults(layout)
-    endpoints = list(_list_endpoints(layout, defaults))
-    addresses = _add_routes(layout, values, declared, endpoints, _read_header(text).get("port", "").partition(",")[0])
-    for variable, url in _add_endpoints(layout, values, endpoints, addresses).items():
+    endpoints = list(_list_implicit_routes(layout, defaults))
+    addresses = _add_routes(
+        layout, values, declared, endpoints, _parse_comment_header(text).get("port", "").partition(",")[0]
+    )
+    for variable, url in _add_implicit_routes(layout, values, endpoints, addresses).items():
         defaults[variable] = defaults[variable] or url
     for variable, default in defaults.items():
         if domain := _DOMAIN.fullmatch(variable):
@@ -106,14 +116,16 @@ def build_layout(name: str, text: str, values: Values) -> ProjectDraft:
             layout.variables[variable] = f"https://{address}" if domain["kind"] == "URL" else address
         elif (made := _generate_magic_variable(variable, layout, values)) is not None:
             layout.variables[variable] = made
-        elif value := values.choose(variable, default or "", is_required=variable in required and not default):
+        elif value := values.resolve_user_variable(
+            variable, default or "", is_required=variable in required and not default
+        ):
             layout.variables[variable] = value
         elif default is not None:
             layout.variables[variable] = ""
     return layout
 
 
-def _read_header(text: str) -> dict[str, str]:
+def _parse_comment_header(text: str) -> dict[str, str]:
     lines = re.findall(r"^#[ \t]*(\w+):(.*)", text.partition("\nservices:")[0], re.MULTILINE)
     return {key.lower(): value.strip() for key, value in reversed(lines)}
 
@@ -135,9 +147,9 @@ def _convert_mount(layout: ProjectDraft, mount: Any) -> Any:
 
 def _add_routes(
     layout: ProjectDraft,
-    values: Values,
+    values: TemplateValues,
     declared: list[tuple[str, re.Match[str], str]],
-    endpoints: list[_Endpoint],
+    endpoints: list[_ImplicitRoute],
     usual_port: str,
 ) -> dict[str, str]:
     """Add a route for each domain variable that a service declares. Return the domains with their paths, by name."""
@@ -175,23 +187,23 @@ def _add_routes(
 
 def _find_service_port(layout: ProjectDraft, service: str, usual_port: str, *, is_main: bool) -> str:
     """Return the service's own port for a domain that specifies none, or "" to use the image's port."""
-    exposed = [str(each).partition("/")[0] for each in layout.get_service_list(service, "expose")]
+    exposed = [str(each).partition("/")[0] for each in layout.get_list_field_of_service(service, "expose")]
     # A setting may have moved the app from the image's port to the header's.
     if is_main and usual_port and (exposed or usual_port in re.findall(r"\w+", str(layout.services[service]))):
         return usual_port
     return usual_port if usual_port in exposed else next(iter(exposed), "")
 
 
-def _list_endpoints(layout: ProjectDraft, used: Container[str]) -> Iterator[_Endpoint]:
+def _list_implicit_routes(layout: ProjectDraft, used: Container[str]) -> Iterator[_ImplicitRoute]:
     for name, service in layout.services.items():
         repository = re.split("[:@]", str(service.get("image")).rpartition("/")[2])[0]
-        endpoints = [_Endpoint(name, *each) for each in _ENDPOINTS.get(repository, ())]
+        endpoints = [_ImplicitRoute(name, *each) for each in _ENDPOINTS.get(repository, ())]
         if all(each.variable in used for each in endpoints):
             yield from endpoints
 
 
-def _add_endpoints(
-    layout: ProjectDraft, values: Values, endpoints: list[_Endpoint], addresses: dict[str, str]
+def _add_implicit_routes(
+    layout: ProjectDraft, values: TemplateValues, endpoints: list[_ImplicitRoute], addresses: dict[str, str]
 ) -> dict[str, str]:
     """Add the routes of `endpoints`, and add their domains to `addresses`. Return their URLs by variable."""
     if endpoints and not values.request_optional_domain():
@@ -230,7 +242,7 @@ def _get_domain_key(domain: re.Match[str]) -> str:
     return domain["name"].upper().replace("-", "_")
 
 
-def _choose_hostname(values: Values, name: str, is_main: bool) -> str:
+def _choose_hostname(values: TemplateValues, name: str, is_main: bool) -> str:
     return values.choose_hostname(f"SERVICE_FQDN_{name}", "" if is_main else name)
 
 
@@ -263,7 +275,7 @@ def _find_variable_defaults(layout: ProjectDraft) -> tuple[dict[str, str | None]
     return defaults, required
 
 
-def _generate_magic_variable(variable: str, layout: ProjectDraft, values: Values) -> str | None:
+def _generate_magic_variable(variable: str, layout: ProjectDraft, values: TemplateValues) -> str | None:
     """Generate the value of a magic variable such as ``SERVICE_PASSWORD_DB``; None for other variables."""
     if not variable.startswith("SERVICE_"):
         return None
@@ -272,13 +284,13 @@ def _generate_magic_variable(variable: str, layout: ProjectDraft, values: Values
     if word == "NAME":
         return next((each for each in layout.services if re.sub(r"\W", "_", each).upper() == name), None)
     if word in ("USER", "LOWERCASEUSER"):
-        return values.generate(variable, partial(make_random_username, 16), is_secret=False)
+        return values.resolve_generated_variable(variable, partial(make_random_username, 16), is_secret=False)
     if word in _ROLES:
         key, now_s = (
-            values.reveal(_generate_magic_variable("SERVICE_PASSWORD_JWT", layout, values) or ""),
+            values.expand_secret_references(_generate_magic_variable("SERVICE_PASSWORD_JWT", layout, values) or ""),
             int(values.now_s),
         )
         claims = {"iss": "supabase", "iat": now_s, "exp": now_s + CENTURY_S, "role": _ROLES[word]}
-        return values.generate(variable, partial(sign_token, claims, key))
+        return values.resolve_generated_variable(variable, partial(sign_jwt, claims, key))
     make = next((make for kind, make in _SECRETS.items() if f"{rest}_".startswith(f"{kind}_")), None)
-    return None if make is None else values.generate(variable, make)
+    return None if make is None else values.resolve_generated_variable(variable, make)

@@ -22,36 +22,33 @@ from api.formats import bounded_toml
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.interpolation import interpolate
 from api.formats.compose.stored.stored_variables import format_env_file
-from api.repeatable import RANDOM
-from api.stacks.catalog.addresses import move_hosts, rewrite_urls_to_https
-from api.stacks.catalog.folders import COMPOSE, INSTRUCTIONS, META, SETTINGS
-from api.stacks.catalog.layout import (
+from api.seeded_random import RANDOM
+from api.stacks.catalog.dokploy_addresses import move_routes_to_user_domain, rewrite_urls_to_https
+from api.stacks.catalog.project_draft import (
     BrokenTemplate,
     ProjectDraft,
     TemplateMetadata,
     convert_template_value,
     map_strings,
 )
+from api.stacks.catalog.template_files import COMPOSE, INSTRUCTIONS, META, SETTINGS
 from api.stacks.catalog.values import (
     CENTURY_S,
     LOWERCASE,
-    Values,
-    make_base64,
-    make_hex,
+    TemplateValues,
+    make_random_base64,
+    make_random_hex,
     make_random_string,
     make_random_username,
-    sign_token,
+    sign_jwt,
 )
-from consensus.model.expansion import (
-    check_depth,
-    get_allowance,
-)
+from consensus.model.expansion_limits import check_nesting_depth, get_expansion_budget
 
 _USE = re.compile(r"\$\{([^{}]+)\}")
 _SIZED_HELPERS: Mapping[str, tuple[Callable[[int], str], int]] = {
     "password": (partial(make_random_string, alphabet=LOWERCASE), 16),
-    "base64": (make_base64, 32),
-    "hash": (make_hex, 8),
+    "base64": (make_random_base64, 32),
+    "hash": (make_random_hex, 8),
 }
 """The generator helpers that take a size, each with its default size."""
 _MAX_GENERATED_SIZE = 4096
@@ -59,7 +56,7 @@ _COMMENTED = re.compile(r"""([ \t]*+(?:"[^"]*+"|'[^']*+')[ \t]*+|(?![ \t]*+["'])
 """Matches a value followed by a comment."""
 
 
-class _Meta(Struct, frozen=True):
+class _TemplateMetaJson(Struct, frozen=True):
     name: str = ""
     description: str = ""
     links: dict[str, str | None] = {}
@@ -93,7 +90,7 @@ class _TemplateToml(Struct, frozen=True):
 def read_metadata(files: Mapping[str, str]) -> TemplateMetadata:
     """Return a template's metadata from its `files`. Raises BrokenTemplate."""
     try:
-        meta = msgspec.json.decode(files.get(META, "{}"), type=_Meta)
+        meta = msgspec.json.decode(files.get(META, "{}"), type=_TemplateMetaJson)
     except (msgspec.DecodeError, RecursionError) as error:
         raise BrokenTemplate(f"{META}: {error}") from None
     return TemplateMetadata(
@@ -106,30 +103,30 @@ def read_metadata(files: Mapping[str, str]) -> TemplateMetadata:
     )
 
 
-def build_layout(files: Mapping[str, str], values: Values) -> ProjectDraft:
+def build_project_draft(files: Mapping[str, str], values: TemplateValues) -> ProjectDraft:
     """Convert a template's `files` into a compose project. Raises BrokenTemplate or TooLarge."""
     if COMPOSE not in files:
         raise BrokenTemplate(f"expected {COMPOSE} beside {SETTINGS}")
     settings, layout = _parse_template_toml(files[SETTINGS]), ProjectDraft(COMPOSE, files[COMPOSE])
-    config, filler = settings.config, _Substitutor(settings.variables, values)
+    config, filler = settings.config, _VariableSubstitutor(settings.variables, values)
     # Process the main domain first, because the first generated domain becomes the app's own.
     for domain in sorted(config.domains, key=lambda each: each.host != "${main_domain}"):
         if domain.service_name in layout.services:
             name = f"{domain.service_name}_domain"
-            host, port, path = (filler.fill(str(each), name) for each in (domain.host, domain.port, domain.path))
+            host, port, path = (filler.substitute(str(each), name) for each in (domain.host, domain.port, domain.path))
             layout.add_route(domain.service_name, host, port, path, strips=domain.strip_path)
     for name, text in _list_variables(config.env):
         layout.variables[name] = _resolve_env_variable(name, text, filler, layout, values)
     for mount in config.mounts if isinstance(config.mounts, list) else ():
         if mount.file_path:
-            path = filler.fill(mount.file_path, "file")
-            layout.add_file(f"files/{path}", filler.fill(mount.content, path))
-    _expose_compose_variables(layout, values)
+            path = filler.substitute(mount.file_path, "file")
+            layout.add_file(f"files/{path}", filler.substitute(mount.content, path))
+    _make_variables_configurable(layout, values)
     layout.document.update(
-        map_strings({key: layout.document.get(key) for key in ("configs", "secrets")}, _rewrite_files_path)
+        map_strings({key: layout.document.get(key) for key in ("configs", "secrets")}, _move_files_path_into_project)
     )
-    layout.transform_strings(_rewrite_files_path)
-    move_hosts(layout, values)
+    layout.transform_strings(_move_files_path_into_project)
+    move_routes_to_user_domain(layout, values)
     rewrite_urls_to_https(layout, values)
     return layout
 
@@ -159,11 +156,13 @@ def _list_variables(env: dict[str, Any] | list[Any]) -> Iterator[tuple[str, str]
                 yield found[1], found[2].rstrip()
 
 
-def _resolve_env_variable(name: str, text: str, filler: _Substitutor, layout: ProjectDraft, values: Values) -> str:
+def _resolve_env_variable(
+    name: str, text: str, filler: _VariableSubstitutor, layout: ProjectDraft, values: TemplateValues
+) -> str:
     """Return a variable's value for ``.env``. Any comment is stripped first, so a user's value may contain ``#``."""
 
     def fill(part: str) -> str:
-        value = filler.fill(part, name) if _USE.search(part) else values.choose(name, part)
+        value = filler.substitute(part, name) if _USE.search(part) else values.resolve_user_variable(name, part)
         return _parse_env_value(value, layout.variables)
 
     if "\n" in text or (commented := _COMMENTED.fullmatch(text)) is None:
@@ -187,7 +186,7 @@ def _parse_env_value(text: str, earlier: Mapping[str, str]) -> str:
         return text
 
 
-def _expose_compose_variables(layout: ProjectDraft, values: Values) -> None:
+def _make_variables_configurable(layout: ProjectDraft, values: TemplateValues) -> None:
     """Make the variables that appear only in the compose file configurable by the user."""
 
     def scan(text: str) -> str:
@@ -198,7 +197,7 @@ def _expose_compose_variables(layout: ProjectDraft, values: Values) -> None:
                 else name not in (*layout.variables, *values.variables)
             ):
                 default = word if operator == "-" else ""
-                if (value := values.choose(name, default, is_required=operator == "?")) != default:
+                if (value := values.resolve_user_variable(name, default, is_required=operator == "?")) != default:
                     layout.variables[name] = value
         return text
 
@@ -206,7 +205,7 @@ def _expose_compose_variables(layout: ProjectDraft, values: Values) -> None:
     map_strings(layout.document, scan)
 
 
-def _rewrite_files_path(text: str) -> str:
+def _move_files_path_into_project(text: str) -> str:
     """Rewrite ``../files`` to ``./files``.
 
     Dokploy keeps files outside the project directory, but an exported stack must contain all of its files.
@@ -214,22 +213,22 @@ def _rewrite_files_path(text: str) -> str:
     return text[1:] if text.startswith("../files") else text
 
 
-class _Substitutor:
+class _VariableSubstitutor:
     """Substitutes Dokploy's variables and generator helpers in strings. Unknown names are left unchanged."""
 
-    def __init__(self, variables: Mapping[str, Any], values: Values) -> None:
+    def __init__(self, variables: Mapping[str, Any], values: TemplateValues) -> None:
         self._declared = {name: _to_text(value) for name, value in variables.items()}
         self._values = values
         self._known: dict[str, str] = {}
-        self._allowance = get_allowance("variables")
+        self._allowance = get_expansion_budget("variables")
         self._main = ""
 
-    def fill(self, text: str, owner: str, depth: int = 0) -> str:
+    def substitute(self, text: str, owner: str, depth: int = 0) -> str:
         """Substitute the variables and helpers in `text`.
 
         Generated values are stored under the name `owner`, so that the next installation reuses them.
         """
-        check_depth(depth)
+        check_nesting_depth(depth)
         numbers = count(1)
 
         def replace(found: re.Match[str]) -> str:
@@ -253,7 +252,11 @@ class _Substitutor:
             text = self._declared[name]
             # A variable in a reference cycle is left unexpanded.
             self._known[name] = f"${{{name}}}"
-            self._known[name] = self.fill(text, name, depth + 1) if "${" in text else self._values.choose(name, text)
+            self._known[name] = (
+                self.substitute(text, name, depth + 1)
+                if "${" in text
+                else self._values.resolve_user_variable(name, text)
+            )
         return self._known[name]
 
     def _run_generator_helper(self, helper: str, name: Callable[[], str], depth: int) -> str | None:
@@ -268,12 +271,16 @@ class _Substitutor:
             raise BrokenTemplate(f"{SETTINGS}: ${{{helper}}}: expected a size of at most {_MAX_GENERATED_SIZE}")
         if kind in _SIZED_HELPERS:
             make, usual = _SIZED_HELPERS[kind]
-            return values.generate(name(), partial(make, (is_size and int(argument)) or usual))
+            return values.resolve_generated_variable(name(), partial(make, (is_size and int(argument)) or usual))
         if kind == "jwt":
-            make_token = partial(make_hex, 2 * int(argument)) if is_size else self._make_jwt_generator(argument, depth)
-            return values.generate(name(), make_token)
+            make_token = (
+                partial(make_random_hex, 2 * int(argument)) if is_size else self._make_jwt_generator(argument, depth)
+            )
+            return values.resolve_generated_variable(name(), make_token)
         if helper == "uuid":
-            return values.generate(name(), lambda: str(uuid.UUID(bytes=RANDOM.randbytes(16), version=4)))
+            return values.resolve_generated_variable(
+                name(), lambda: str(uuid.UUID(bytes=RANDOM.randbytes(16), version=4))
+            )
         if kind in ("timestamps", "timestampms") and argument:
             return str(_parse_time(argument) * (1 if kind == "timestamps" else 1000))
         plain: Mapping[str, Callable[[], str]] = {
@@ -284,7 +291,7 @@ class _Substitutor:
             # Dokploy invents an address at a real provider, where someone else could receive the password reset mail.
             "email": lambda: f"admin@{values.domain or 'example.com'}",
         }
-        return values.generate(name(), plain[helper], is_secret=False) if helper in plain else None
+        return values.resolve_generated_variable(name(), plain[helper], is_secret=False) if helper in plain else None
 
     def _make_jwt_generator(self, argument: str, depth: int) -> Callable[[], str]:
         """Return a function that signs a JWT for the `jwt` helper.
@@ -292,14 +299,17 @@ class _Substitutor:
         `argument` is empty, or gives the key and then the claims, each as a variable name or a literal.
         """
         names = (*argument.split(":"), "")[:2]
-        key, text = (self._values.reveal(self._resolve_variable(n, depth)) if n in self._declared else n for n in names)
+        key, text = (
+            self._values.expand_secret_references(self._resolve_variable(n, depth)) if n in self._declared else n
+            for n in names
+        )
         try:
             claims = msgspec.json.decode(text, type=dict[str, Any])
         except (msgspec.DecodeError, RecursionError):
             claims = {}  # As Dokploy does.
         now_s = int(self._values.now_s)
         usual = {"iss": "dokploy", "iat": now_s, "exp": now_s + CENTURY_S}
-        return partial(sign_token, usual | claims, key or make_hex(64))
+        return partial(sign_jwt, usual | claims, key or make_random_hex(64))
 
 
 def _parse_time(text: str) -> int:

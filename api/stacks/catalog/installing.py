@@ -12,26 +12,39 @@ import trio
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from api.admission.host_access.data import STACK_RECORDS
-from api.deploy_engine.clones import adapt_to_clone
+from api.admission.host_access.secret_and_config_writes import STACK_RECORDS
+from api.deploy_engine.clone_isolation import adapt_to_clone
 from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.settings_store import load_settings
+from api.deploy_engine.settings_store import load_settings_for_next_deploy
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.stored.stored_files import load_files
-from api.formats.compose.stored.stored_variables import load_variables, plan_variables_write
-from api.formats.compose.translation import list_existing_objects, translate_stack
+from api.formats.compose.stored.stored_variables import load_secret_variables, plan_secret_variables_write
+from api.formats.compose.translation import list_existing_stack_objects, translate_stack
 from api.formats.helm.releases import VIEW_VALUES_PERMISSION
-from api.http.errors import ApiError, Conflict, InvalidRequest, translate, translate_refusal
-from api.specs.parallel_image_lookup import run_for_each
-from api.specs.stored_inputs import limit_to_author_permissions
+from api.http.errors import ApiError, Conflict, InvalidRequest, to_api_error, translate_refusal
+from api.specs.parallel_image_lookup import run_concurrently_for_each
+from api.specs.stored_input_guard import limit_to_author_permissions
 from api.stacks.catalog.adaptation import adapt_template_project
-from api.stacks.catalog.backups import plan_backups
-from api.stacks.catalog.checks import list_template_problems
-from api.stacks.catalog.images import ImageMetadataCache
-from api.stacks.catalog.layout import BrokenTemplate, ProjectDraft
-from api.stacks.catalog.merging import make_unified_diff, merge_files
+from api.stacks.catalog.backups import plan_backup_schedules
+from api.stacks.catalog.data_mount_checks import map_service_storage, warn_of_data_outside_volumes, warn_of_moved_data
+from api.stacks.catalog.data_protection import (
+    describe_failover_data_loss,
+    describe_storage_pool_use,
+    describe_unprotected_paths,
+    describe_volume_replicas,
+    predict_volume_protection,
+)
+from api.stacks.catalog.host_access_and_logins import describe_required_host_access, list_initial_logins
+from api.stacks.catalog.image_metadata import ImageMetadataCache
+from api.stacks.catalog.image_upgrade import find_newer_images
+from api.stacks.catalog.install_record import (
+    InstallRecord,
+    add_template_version_comment,
+    load_install_record,
+    plan_install_record_write,
+)
 from api.stacks.catalog.model import (
     InstallationAnswer,
     TemplateDetail,
@@ -40,27 +53,19 @@ from api.stacks.catalog.model import (
     TemplateStack,
     TemplateStacksAnswer,
 )
-from api.stacks.catalog.mounts import map_service_storage, warn_of_data_outside_volumes, warn_of_moved_data
-from api.stacks.catalog.ports import has_port_conflict, list_published_ports, warn_of_old_ports
-from api.stacks.catalog.protection import (
-    describe_failover_data_loss,
-    describe_pool,
-    describe_unprotected_paths,
-    describe_volume_replicas,
-    plan_volumes,
-)
-from api.stacks.catalog.records import Record, add_version_marker, load_record, plan_record_write
-from api.stacks.catalog.requirements import list_initial_logins, list_requirements
-from api.stacks.catalog.sources import Catalog, list_sources
-from api.stacks.catalog.templates import Template, list_templates
-from api.stacks.catalog.upgrading import find_newer_images
-from api.stacks.catalog.values import Values, is_within_domain
-from api.stacks.deploying import StackBody, deploy_project
-from api.views.stack import list_stack_names, stack_has_members
+from api.stacks.catalog.ports import has_port_conflict, list_published_ports, warn_of_old_ports_in_env
+from api.stacks.catalog.project_draft import BrokenTemplate, ProjectDraft
+from api.stacks.catalog.sources import TemplateCache, list_sources
+from api.stacks.catalog.template_warnings import list_template_problems
+from api.stacks.catalog.templates import Template, parse_templates
+from api.stacks.catalog.three_way_merge import make_unified_diff, merge_files
+from api.stacks.catalog.values import TemplateValues, is_within_domain
+from api.stacks.compose_deploy import StackBody, deploy_project
+from api.views.stack import list_stack_names, stack_has_workloads_or_source
 from consensus.authorization.access import VIEW_ENV
-from consensus.log.features import CATALOG
-from consensus.model.expansion import TooLarge
-from consensus.model.http_route import WILDCARD, ascii_domain, validate_domain
+from consensus.log.feature_levels import CATALOG
+from consensus.model.expansion_limits import TooLarge
+from consensus.model.http_route import WILDCARD, normalize_domain_to_ascii, validate_domain
 from consensus.model.namespace import make_valid_name
 from consensus.model.secret_references import REFERENCE
 from consensus.outcomes import refuse_feature_level
@@ -84,7 +89,7 @@ async def describe_template(call: Call, template: Template) -> TemplateDetail:
     url, commit = ("", "") if source is None else (source.url, source.commit)
     detail = TemplateDetail(**asdict(template.item), source_url=url, commit=commit, instructions=template.instructions)
     stack = _make_default_stack_name(template)
-    values = Values(stack, "", call.now_s)
+    values = TemplateValues(stack, "", call.now_s)
     try:
         layout, wanted = await trio.to_thread.run_sync(_render_template, call.state, template, values)
     except InvalidRequest as error:
@@ -96,33 +101,33 @@ async def describe_template(call: Call, template: Template) -> TemplateDetail:
         variables=list(values.variables.values()),
         images={name: app.image for name, app in wanted.apps.items()},
         ports=list_published_ports(layout),
-        wants=list_requirements(call.state, stack, wanted),
+        wants=describe_required_host_access(call.state, stack, wanted),
     )
 
 
 async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     """Install or update a template with the user's permissions, or plan that in a dry run. Raises ApiError."""
     if body.name is not None:
-        call.identity.authorise_in(VIEW_ENV, body.name)
+        call.identity.authorise_in_namespace(VIEW_ENV, body.name)
     if call.state.feature_level < CATALOG:
         raise translate_refusal(refuse_feature_level(call.state.feature_level, CATALOG))
     template, stack, record = await _resolve_template(call, body)
     # Check again after each await, because another user may write between two reads.
-    _limit_to_record_authors(call, stack)
+    _cap_permissions_at_record_authors(call, stack)
     own = await _load_current_stack_files(call, stack, record)
-    _limit_to_record_authors(call, stack)
-    record = Record(template=template.item.id) if record is None else record.sync_with_files(own)
-    domain = record.domain if body.domain is None else _check_domain(body.domain)
-    stored, state = load_variables(call, stack), call.state
-    installed = record.describe_installed(own)
-    values = Values(
+    _cap_permissions_at_record_authors(call, stack)
+    record = InstallRecord(template=template.item.id) if record is None else record.with_values_from_files(own)
+    domain = record.domain if body.domain is None else _validate_and_normalise_domain(body.domain)
+    stored, state = load_secret_variables(call, stack), call.state
+    installed = record.get_installed_values(own)
+    values = TemplateValues(
         stack, domain, call.now_s, given=body.values, plain=record.values, secret=stored, installed=installed
     )
     try:
         layout, upstream = await trio.to_thread.run_sync(_render_template, state, template, values)
     except InvalidRequest as error:
         raise InvalidRequest(error.message + await _suggest_other_sources(call, template)) from None
-    _check_values(body.values, values)
+    _validate_variable_values(body.values, values)
     answer = InstallationAnswer(
         name=stack, message="Nothing was changed", template=template.item, revision=template.revision
     )
@@ -133,7 +138,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
         raise InvalidRequest(f"{', '.join(fields)}: required by template {template.item.id}")
 
     images, is_new = ImageMetadataCache(call, stack), not _has_apps_or_volumes(state, stack)
-    await images.read(upstream)
+    await images.fetch_missing_metadata(upstream)
     with _translate_template_errors(template, BrokenTemplate):
         record = await trio.to_thread.run_sync(
             partial(
@@ -148,45 +153,55 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
                 is_new=is_new,
             )
         )
-    new = add_version_marker(await trio.to_thread.run_sync(layout.write), template.item.id)
-    files, notes, base = new, list(_warn_of_changed_values(values, record, stored)), record.find_version(own)
+    new = add_template_version_comment(await trio.to_thread.run_sync(layout.write), template.item.id)
+    files, notes, base = (
+        new,
+        list(_warn_of_changed_generated_values(values, record, stored)),
+        record.find_files_version(own),
+    )
     if own is not None and base is not None:
         files, conflicts = await trio.to_thread.run_sync(merge_files, base.files, own, new)
         notes += conflicts
-    settings = load_settings(call, stack)
+    settings = load_settings_for_next_deploy(call, stack)
     # A template value and the stack variable of the same name are one setting, so the newer replaces the other.
     settings = replace(
         settings, variables={key: each for key, each in settings.variables.items() if key not in body.values}
     )
     secret_values = {**values.secret, **dict(settings.secret_variables)}
     project = await trio.to_thread.run_sync(
-        _read, state, stack, files, list_existing_objects(state, stack), settings.file_variables, secret_values
+        _parse_project,
+        state,
+        stack,
+        files,
+        list_existing_stack_objects(state, stack),
+        settings.interpolation_variables,
+        secret_values,
     )
     # Report only problems that are in both the template and the merged project, not problems that the user has fixed or
     # introduced.
     problems = await trio.to_thread.run_sync(list_template_problems, upstream, values, layout.hints)
     left = set(await trio.to_thread.run_sync(list_template_problems, project.wanted, values, layout.hints))
     notes += [*layout.warnings, *(each for each in problems if each in left)]
-    await images.read(project.wanted)
+    await images.fetch_missing_metadata(project.wanted)
     storage = await trio.to_thread.run_sync(map_service_storage, project.wanted, images.facts)
-    volumes = await trio.to_thread.run_sync(plan_volumes, state, stack, project.wanted, storage)
-    backups = plan_backups(state, stack, volumes, storage, body.backups)
+    volumes = await trio.to_thread.run_sync(predict_volume_protection, state, stack, project.wanted, storage)
+    backups = plan_backup_schedules(state, stack, volumes, storage, body.backups)
     notes += await trio.to_thread.run_sync(list, warn_of_moved_data(images.running, project.wanted, images.facts))
     notes += [
         *warn_of_data_outside_volumes(project.wanted, storage),
-        *warn_of_old_ports(project.wanted, body.ports),
+        *warn_of_old_ports_in_env(project.wanted, body.ports),
         *backups.warnings,
     ]
     changed = replace(record, template=template.item.id, domain=domain, values=values.plain)
     more = {
-        **plan_variables_write(call, stack, values.secret),
-        **plan_record_write(call, stack, changed.add_version(template.revision, new)),
+        **plan_secret_variables_write(call, stack, values.secret),
+        **plan_install_record_write(call, stack, changed.with_generated_files_version(template.revision, new)),
         **backups.operations,
     }
     order = StackBody(
         compose=project.read.compose,
         source=project.read.source,
-        variables=settings.file_variables,
+        variables=settings.interpolation_variables,
         dry_run=body.dry_run,
         stage=body.stage,
         atomic=body.atomic,
@@ -203,19 +218,19 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
             settings=settings if body.values else None,
         )
     # In a dry run for a new stack, the generated values are discarded.
-    known = Values(stack, domain, call.now_s, secret=stored if body.dry_run else values.secret)
+    known = TemplateValues(stack, domain, call.now_s, secret=stored if body.dry_run else values.secret)
     routes = [route for app in adapt_to_clone(state, stack, project.wanted).apps.values() for route in app.routes]
     return replace(
         answer,
         message=answer.message if body.dry_run else "Template installed successfully",
         addresses=sorted({each.address for each in routes}, key=lambda text: (f"//{domain}/" not in text, len(text))),
-        logins=list(_describe_logins(call, project.wanted, known, is_made=own is not None or not body.dry_run)),
+        logins=list(_describe_initial_logins(call, project.wanted, known, is_made=own is not None or not body.dry_run)),
         instructions=template.instructions,
-        wants=list_requirements(state, stack, project.wanted),
+        wants=describe_required_host_access(state, stack, project.wanted),
         protection=[
             *describe_volume_replicas(volumes, may_get_copies=record.protect is None),
             *describe_failover_data_loss(project.wanted, volumes),
-            *describe_pool(state, volumes),
+            *describe_storage_pool_use(state, volumes),
             *backups.sentences,
             *describe_unprotected_paths(project.wanted, storage),
         ],
@@ -230,18 +245,18 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
 
 async def list_template_stacks(call: Call, *, refresh: bool) -> TemplateStacksAnswer:
     """List the stacks installed from templates that the user may deploy. `refresh` bypasses cached lookups."""
-    templates = await call.services.get_shared(Catalog).list_templates(call, fetches=False)
+    templates = await call.services.get_or_create_singleton(TemplateCache).list_templates(call, fetches=False)
     offered, stacks, warnings = {each.item.id: each for each in templates}, [], []
-    for name in filter(call.identity.reach(VIEW_ENV).holds, list_stack_names(call.state)):
+    for name in filter(call.identity.get_allowed_namespaces(VIEW_ENV).holds, list_stack_names(call.state)):
         try:
-            if (record := load_record(call, name)) is None:
+            if (record := load_install_record(call, name)) is None:
                 continue
-            version, template = record.find_version(await load_files(call, name)), offered.get(record.template)
+            version, template = record.find_files_version(await load_files(call, name)), offered.get(record.template)
         except ApiError as error:
             warnings.append(f"stack {name}: {error.message}")
             continue
         is_outdated = None if template is None or version is None else version.revision != template.revision
-        domain = _find_domain(call.state, name, record)
+        domain = _find_stack_domain(call.state, name, record)
         stacks.append(TemplateStack(name=name, template=record.template, domain=domain, is_outdated=is_outdated))
 
     async def add_images(index: int) -> None:
@@ -250,27 +265,27 @@ async def list_template_stacks(call: Call, *, refresh: bool) -> TemplateStacksAn
         stacks[index] = replace(stack, new_images=None if problems and not images else images)
         warnings.extend(f"stack {stack.name}: {problem}" for problem in problems)
 
-    await run_for_each(add_images, range(len(stacks)))
+    await run_concurrently_for_each(add_images, range(len(stacks)))
     return TemplateStacksAnswer(stacks, sorted(warnings))
 
 
-async def _resolve_template(call: Call, body: TemplateInstallBody) -> tuple[Template, str, Record | None]:
+async def _resolve_template(call: Call, body: TemplateInstallBody) -> tuple[Template, str, InstallRecord | None]:
     """Return the requested template, the stack's name, and the stack's record. Raises ApiError."""
     if (body.template_files is None) == (body.template is None):
         raise InvalidRequest("template: expected either the name of a template or `template_files`")
-    catalog = call.services.get_shared(Catalog)
+    catalog = call.services.get_or_create_singleton(TemplateCache)
     if body.template_files is None:
         template = await catalog.find_template(call, body.template or "")
     else:
-        sent = await trio.to_thread.run_sync(list_templates, _INLINE_SOURCE, body.template_files)
+        sent = await trio.to_thread.run_sync(parse_templates, _INLINE_SOURCE, body.template_files)
         if len(sent) != 1:
             raise InvalidRequest(
                 f"template_files: expected one template, NAME.yaml or NAME/template.toml, got {len(sent)}"
             )
         template = sent[0]
     stack = body.name or _make_default_stack_name(template)
-    call.identity.authorise_in(VIEW_ENV, stack)
-    record = load_record(call, stack)
+    call.identity.authorise_in_namespace(VIEW_ENV, stack)
+    record = load_install_record(call, stack)
     if record is not None and record.template != template.item.id:
         source, _, name = record.template.partition("/")
         if body.template == name and source != _INLINE_SOURCE:
@@ -287,12 +302,15 @@ async def _resolve_template(call: Call, body: TemplateInstallBody) -> tuple[Temp
 
 async def _suggest_other_sources(call: Call, template: Template) -> str:
     """Return a hint that suggests same-named templates from other sources, or "" if there are none."""
-    known = (each.item for each in await call.services.get_shared(Catalog).list_templates(call, fetches=False))
+    known = (
+        each.item
+        for each in await call.services.get_or_create_singleton(TemplateCache).list_templates(call, fetches=False)
+    )
     others = [each.id for each in known if each.name == template.item.name and each != template.item]
     return f"; try {' or '.join(others)}" if others else ""
 
 
-async def _load_current_stack_files(call: Call, stack: str, record: Record | None) -> ComposeFiles | None:
+async def _load_current_stack_files(call: Call, stack: str, record: InstallRecord | None) -> ComposeFiles | None:
     """Return the stack's current files, or None if it does not exist.
 
     Raises Conflict if an install must not change the stack.
@@ -302,12 +320,12 @@ async def _load_current_stack_files(call: Call, stack: str, record: Record | Non
     if find_stack_pipeline(call.state, stack) is not None:
         raise Conflict(f"name: stack {stack!r} follows a repository, so change it there, or detach it first")
     own = await load_files(call, stack)
-    if own is None and stack_has_members(call.state, stack):
+    if own is None and stack_has_workloads_or_source(call.state, stack):
         raise Conflict(f"name: the last deploy of stack {stack!r} came without its files, so its changes would be lost")
     return own
 
 
-def _limit_to_record_authors(call: Call, stack: str) -> None:
+def _cap_permissions_at_record_authors(call: Call, stack: str) -> None:
     for name in STACK_RECORDS:
         limit_to_author_permissions(call, find_secret(call.state, stack, name), stack)
 
@@ -320,7 +338,7 @@ def _make_default_stack_name(template: Template) -> str:
     return make_valid_name(re.sub(r"[^a-z0-9_]+", "-", template.item.name.lower()))
 
 
-def _find_domain(state: State, stack: str, record: Record) -> str:
+def _find_stack_domain(state: State, stack: str, record: InstallRecord) -> str:
     """Return the domain in the stack's install record. A cloned stack has a copy of its original's record, so return ""
     if it does not serve that domain.
     """
@@ -332,9 +350,9 @@ def _find_domain(state: State, stack: str, record: Record) -> str:
     )
 
 
-def _check_domain(text: str) -> str:
+def _validate_and_normalise_domain(text: str) -> str:
     try:
-        domain = validate_domain(ascii_domain(text))
+        domain = validate_domain(normalize_domain_to_ascii(text))
     except ValueError:
         domain = WILDCARD
     if domain.startswith(WILDCARD):
@@ -342,7 +360,7 @@ def _check_domain(text: str) -> str:
     return domain
 
 
-def _check_values(given: Mapping[str, str], values: Values) -> None:
+def _validate_variable_values(given: Mapping[str, str], values: TemplateValues) -> None:
     for name, value in given.items():
         if name not in values.variables:
             similar = difflib.get_close_matches(name, values.variables, 3)
@@ -352,7 +370,9 @@ def _check_values(given: Mapping[str, str], values: Values) -> None:
             raise InvalidRequest(f"values.{name}: expected text without NUL")
 
 
-def _warn_of_changed_values(values: Values, record: Record, stored: Mapping[str, str]) -> Iterator[str]:
+def _warn_of_changed_generated_values(
+    values: TemplateValues, record: InstallRecord, stored: Mapping[str, str]
+) -> Iterator[str]:
     before, after = {**record.values, **stored}, {**values.plain, **values.secret}
     for name, variable in values.variables.items():
         if variable.is_generated and name in before and before[name] != after[name]:
@@ -376,17 +396,17 @@ def _add_port_hint_to_conflicts(state: State, stack: str, wanted: DesiredObjects
         if not has_port_conflict(state, stack, wanted):
             raise
         advice = "remap the ports that are taken with `ports`, as in `--port OLD=NEW`"
-        raise Conflict(f"{translate(errors).message}; {advice}") from None
+        raise Conflict(f"{to_api_error(errors).message}; {advice}") from None
 
 
-def _render_template(state: State, template: Template, values: Values) -> tuple[ProjectDraft, DesiredObjects]:
+def _render_template(state: State, template: Template, values: TemplateValues) -> tuple[ProjectDraft, DesiredObjects]:
     """Render the template's unmodified project. This blocks. Raises InvalidRequest."""
     with _translate_template_errors(template, BrokenTemplate, InvalidRequest, TooLarge):
-        layout = template.lay_out(values)
-        return layout, _read(state, values.stack, layout.write(), {}).wanted
+        layout = template.build_project(values)
+        return layout, _parse_project(state, values.stack, layout.write(), {}).wanted
 
 
-def _read(
+def _parse_project(
     state: State,
     stack: str,
     files: ComposeFiles,
@@ -394,14 +414,16 @@ def _read(
     variables: Mapping[str, str] = {},
     secret_values: Mapping[str, str] = {},
 ) -> _ParsedProject:
-    from api.formats.compose.reading import read_project
+    from api.formats.compose.server_side_parsing import read_project
 
     read = read_project(stack, files, present, is_whole=True, stack_variables=variables)
     return _ParsedProject(read, translate_stack(state, read.compose, stack, secret_values=secret_values))
 
 
-def _describe_logins(call: Call, wanted: DesiredObjects, known: Values, *, is_made: bool) -> Iterator[TemplateLogin]:
-    may_read = call.identity.reach(VIEW_VALUES_PERMISSION).holds(known.stack)
+def _describe_initial_logins(
+    call: Call, wanted: DesiredObjects, known: TemplateValues, *, is_made: bool
+) -> Iterator[TemplateLogin]:
+    may_read = call.identity.get_allowed_namespaces(VIEW_VALUES_PERMISSION).holds(known.stack)
     for service, name, text in list_initial_logins(wanted):
-        value = known.reveal(text) if may_read else text
+        value = known.expand_secret_references(text) if may_read else text
         yield TemplateLogin(service, name, value if is_made and not REFERENCE.search(value) else None)

@@ -8,7 +8,7 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-from api.stacks.catalog.folders import META, is_plain
+from api.stacks.catalog.template_files import META, exists_without_symlinks
 
 EMBEDDED = ".logo"
 """Suffix of embedded logos: among a source's files, ``NAME.logo`` holds a template's logo in base64."""
@@ -38,7 +38,7 @@ def detect_media_type(data: bytes) -> str | None:
     return next((name for pattern, name in _TYPES.items() if re.match(pattern, data, re.DOTALL)), None)
 
 
-def list_logo_paths(files: Mapping[str, str]) -> dict[str, list[str]]:
+def map_candidate_logo_paths(files: Mapping[str, str]) -> dict[str, list[str]]:
     """Return the candidate paths of each template's logo. `files` comes from `folders.read_templates`."""
     paths = {}
     for key, text in files.items():
@@ -57,8 +57,8 @@ def list_logo_paths(files: Mapping[str, str]) -> dict[str, list[str]]:
 def find_logos(folder: Path, files: Mapping[str, str], total_bytes: int) -> dict[str, Path]:
     """Return as many logos as fit into `total_bytes`, by template. Links are not followed. Raises OSError."""
     root, sized, logos = folder.resolve(), [], {}
-    for name, paths in list_logo_paths(files).items():
-        if (file := next(filter(is_plain, (root / path for path in paths)), None)) is not None:
+    for name, paths in map_candidate_logo_paths(files).items():
+        if (file := next(filter(exists_without_symlinks, (root / path for path in paths)), None)) is not None:
             sized.append((file.stat().st_size, name, file))
     for size, name, file in sorted(sized):
         if size <= min(MAX_BYTES, total_bytes):

@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 from api.deploy_engine.execution import DeployedObject
 from api.deploy_engine.stages import Stage
 from api.deploy_engine.submission import Timeout
-from api.views.backup import S3Body
+from api.views.backup_schedule import S3Body
 from consensus.model.backup import DirectoryTarget, Retention
 from consensus.model.namespace import Name
 

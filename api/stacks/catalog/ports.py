@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from api.deploy_engine.desired_state import DesiredObjects
 from api.http.errors import InvalidRequest
-from api.stacks.catalog.layout import ProjectDraft
+from api.stacks.catalog.project_draft import ProjectDraft
 from consensus.store.state import State
 
 _RANGE = r"(?P<first>[0-9]{1,5})(?:-(?P<last>[0-9]{1,5}))?"
@@ -27,20 +27,20 @@ class _PublishedPortEntry(NamedTuple):
     parts: re.Match[str]
 
 
-def _find_published_entries(layout: ProjectDraft) -> Iterator[_PublishedPortEntry]:
+def _find_published_port_entries(layout: ProjectDraft) -> Iterator[_PublishedPortEntry]:
     for name, service in layout.services.items():
-        for position, entry in enumerate(layout.get_service_list(name, "ports")):
+        for position, entry in enumerate(layout.get_list_field_of_service(name, "ports")):
             form, text = (_LONG, entry.get("published")) if isinstance(entry, dict) else (_SHORT, entry)
-            if (parts := form.fullmatch(layout.resolve(str(text)).strip())) and int(parts["first"]):
+            if (parts := form.fullmatch(layout.interpolate_variables(str(text)).strip())) and int(parts["first"]):
                 yield _PublishedPortEntry(service["ports"], position, parts)
 
 
 def list_published_ports(layout: ProjectDraft) -> list[int]:
     """Return the host ports that the template publishes. A port range is represented by its first port."""
-    return sorted({int(each.parts["first"]) for each in _find_published_entries(layout)})
+    return sorted({int(each.parts["first"]) for each in _find_published_port_entries(layout)})
 
 
-def check_ports(given: Collection[str], published: Sequence[int]) -> None:
+def require_published_ports(given: Collection[str], published: Sequence[int]) -> None:
     """Raise InvalidRequest unless the template publishes all `given` ports."""
     known = list(map(str, published))
     for port in given:
@@ -55,7 +55,7 @@ def remap_ports(layout: ProjectDraft, ports: Mapping[str, int]) -> None:
 
     A port range is shifted as a whole. Raises InvalidRequest.
     """
-    for entries, position, parts in _find_published_entries(layout):
+    for entries, position, parts in _find_published_port_entries(layout):
         old = int(parts["first"])
         if (first := ports.get(str(old), old)) == old:
             continue
@@ -72,7 +72,7 @@ def has_port_conflict(state: State, stack: str, wanted: DesiredObjects) -> bool:
     return any(state.apps[owner].spec.namespace != stack for owner in owners if owner is not None)
 
 
-def warn_of_old_ports(wanted: DesiredObjects, ports: Mapping[str, int]) -> Iterator[str]:
+def warn_of_old_ports_in_env(wanted: DesiredObjects, ports: Mapping[str, int]) -> Iterator[str]:
     """Yield a warning for each remapped port whose old number still appears in environment variables.
 
     Some apps tell their clients which port to connect to, as Gitea does in its clone URLs.
@@ -91,7 +91,7 @@ def choose_route_ports(layout: ProjectDraft, exposed: Mapping[str, Sequence[int]
     does.
     """
     for guess in layout.guesses:
-        routes = layout.get_extension(guess.service)["routes"]
+        routes = layout.get_hivemind_extension(guess.service)["routes"]
         route, ports = routes[guess.position], list(map(str, exposed.get(guess.service.lower(), ())))
         if ports and route["port"] not in ports:
             route["port"] = ports[0]

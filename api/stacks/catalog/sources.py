@@ -20,22 +20,22 @@ from api.deps import Deps
 from api.dispatch.call import Call
 from api.http.errors import ApiError, InvalidRequest, NotFound, translate_refusal
 from api.stacks.catalog import logo_files
-from api.stacks.catalog.folders import MAX_SOURCE_BYTES, PATTERNS, read_templates
 from api.stacks.catalog.model import CatalogSourceBody, CatalogSourceItem
-from api.stacks.catalog.templates import Template, detect_licence, list_templates, search_templates
+from api.stacks.catalog.template_files import MAX_SOURCE_BYTES, PATTERNS, read_templates
+from api.stacks.catalog.templates import Template, detect_licence, parse_templates, search_templates
 from api.views.container import format_optional_time
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import SetCatalogSource
 from consensus.log.errors import OutcomeUnknown, Unavailable
-from consensus.log.features import CATALOG
+from consensus.log.feature_levels import CATALOG
 from consensus.model.catalog_source import CatalogSource
 from consensus.model.namespace import DEFAULT, split
-from consensus.model.origin import Origin
 from consensus.model.pipeline import is_valid_git_ref
+from consensus.model.request_origin import Origin
 from consensus.model.secret import SecretUnavailable
 from consensus.outcomes import refuse_feature_level
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.store.names import find_key
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.store.name_resolution import find_row_key
 from runtime.pipelines.checkout import RefMissing, Repository
 from runtime.pipelines.git_urls import CheckoutFailed, check_url
 
@@ -48,7 +48,7 @@ Without this delay, every search on a cluster without internet access would wait
 """
 
 
-class Catalog:
+class TemplateCache:
     """A node's in-memory cache of the app catalog's templates, created on the first request."""
 
     def __init__(self, deps: Deps) -> None:
@@ -68,11 +68,14 @@ class Catalog:
         for source in (each for each in sources if only in ("", each.name)):
             known = self._templates.get(source.name)
             if known is None or known[0] != source:
-                known = self._templates[source.name] = source, await trio.to_thread.run_sync(_unpack, source)
+                known = self._templates[source.name] = (
+                    source,
+                    await trio.to_thread.run_sync(_load_source_templates, source),
+                )
             found += known[1]
         return found
 
-    def list_warnings(self, call: Call) -> list[str]:
+    def list_fetch_warnings(self, call: Call) -> list[str]:
         """Return a warning for each source that could not be fetched, with the reason."""
         missing = (each.name for each in list_sources(call) if not each.files and each.name in self._failures)
         return [f"source {name} cannot be fetched: {self._failures[name][1]}" for name in missing]
@@ -90,14 +93,14 @@ class Catalog:
             return broken[0]
         similar = [each.item.id for each in search_templates(seen, name) if not each.is_ignored][:5]
         hint = f"similar ones are {', '.join(similar)}" if similar else "`hivemind catalog search` lists them"
-        raise NotFound("; ".join([f"there is no template {reference!r}", hint, *self.list_warnings(call)]))
+        raise NotFound("; ".join([f"there is no template {reference!r}", hint, *self.list_fetch_warnings(call)]))
 
     async def _fetch_source_first_time(self, call: Call, source: CatalogSource) -> None:
         failed = self._failures.get(source.name)
         if failed is not None and trio.current_time() < failed[0]:
             return
         try:
-            command = SetCatalogSource((await read_source(call, source, None))[0], is_first=True)
+            command = SetCatalogSource((await read_source_templates(call, source, None))[0], is_first=True)
             # Don't use `call.propose`: every user who may search must be able to trigger this fetch, even with a role
             # limited to one namespace.
             origin = Origin(user_id=call.identity.user_id, address=call.address, action=call.route.name, target="")
@@ -148,7 +151,7 @@ def apply_source_settings(call: Call, name: str, body: CatalogSourceBody) -> Cat
     return CatalogSource(name=name, url=url, branch=branch, repository_secret=secret)
 
 
-async def read_source(
+async def read_source_templates(
     call: Call, source: CatalogSource, files: Mapping[str, str] | None
 ) -> tuple[CatalogSource, list[Template]]:
     """Read a catalog source, and return the updated source and its templates.
@@ -162,7 +165,7 @@ async def read_source(
     if files is None:
         try:
             check_url(source.url, ["https"])
-            repository = Repository(source.url, _read_credentials(call, source.repository_secret), call.deps.urls)
+            repository = Repository(source.url, _read_git_credentials(call, source.repository_secret), call.deps.urls)
             patterns = PATTERNS if source.is_public_repository else (*PATTERNS, *logo_files.PATTERNS)
             with tempfile.TemporaryDirectory(prefix="hivemind-catalog-") as folder:
                 commit = await repository.check_out_sparse(source.branch or "HEAD", Path(folder), patterns)
@@ -171,19 +174,19 @@ async def read_source(
                     files = await trio.to_thread.run_sync(logo_files.embed_logos, Path(folder), files)
         except (CheckoutFailed, OSError) as error:
             raise InvalidRequest(f"{'branch' if isinstance(error, RefMissing) else 'url'}: {error}") from None
-    templates = await trio.to_thread.run_sync(list_templates, source.name, files)
+    templates = await trio.to_thread.run_sync(parse_templates, source.name, files)
     if not templates:
         raise InvalidRequest(f"{field}: expected templates, as NAME.yaml for Coolify or NAME/template.toml for Dokploy")
     packed = await trio.to_thread.run_sync(_compress_source_files, files, field)
     return replace(source, commit=commit, licence=detect_licence(files), read_at_s=call.now_s, files=packed), templates
 
 
-def _read_credentials(call: Call, secret: str) -> str:
+def _read_git_credentials(call: Call, secret: str) -> str:
     if not secret:
         return ""
     namespace, name = split(secret)
-    call.identity.authorise_in(RequiredPermission(Access.OPERATE, "secrets:read"), namespace or DEFAULT)
-    key = find_key(make_namespace_lookup(call.state, "secrets"), namespace or DEFAULT, name)
+    call.identity.authorise_in_namespace(RequiredPermission(Access.OPERATE, "secrets:read"), namespace or DEFAULT)
+    key = find_row_key(make_namespace_lookup(call.state, "secrets"), namespace or DEFAULT, name)
     if key is None:
         raise InvalidRequest(f"repository_secret: there is no secret {secret!r}")
     try:
@@ -200,17 +203,17 @@ def _compress_source_files(files: Mapping[str, str], field: str) -> bytes:
     return packed
 
 
-def unpack_files(source: CatalogSource) -> dict[str, str]:
+def decompress_source_files(source: CatalogSource) -> dict[str, str]:
     return msgspec.msgpack.decode(zstandard.decompress(source.files), type=dict[str, str])
 
 
-def _unpack(source: CatalogSource) -> list[Template]:
-    files, prefix = unpack_files(source), f"/logos/{source.name}/{source.logo_key}/"
-    fetched = logo_files.list_logo_paths(files) if source.is_public_repository else {}
+def _load_source_templates(source: CatalogSource) -> list[Template]:
+    files, prefix = decompress_source_files(source), f"/logos/{source.name}/{source.logo_url_token}/"
+    fetched = logo_files.map_candidate_logo_paths(files) if source.is_public_repository else {}
 
     def add_logo(template: Template) -> Template:
         name = template.item.name
         has_logo = name in fetched or name + logo_files.EMBEDDED in files
         return replace(template, item=replace(template.item, logo=prefix + quote(name))) if has_logo else template
 
-    return list(map(add_logo, list_templates(source.name, files)))
+    return list(map(add_logo, parse_templates(source.name, files)))

@@ -10,11 +10,11 @@ import msgspec
 from msgspec import Struct
 
 from api.stacks.catalog import coolify, dokploy
-from api.stacks.catalog.folders import INSTRUCTIONS, LICENCE, META, SETTINGS, UNREADABLE
-from api.stacks.catalog.layout import BrokenTemplate, ProjectDraft, TemplateMetadata
 from api.stacks.catalog.model import TemplateItem
-from api.stacks.catalog.values import Values
-from consensus.model.expansion import TooLarge, limit_document_expansion
+from api.stacks.catalog.project_draft import BrokenTemplate, ProjectDraft, TemplateMetadata
+from api.stacks.catalog.template_files import INSTRUCTIONS, LICENCE, META, SETTINGS, UNREADABLE
+from api.stacks.catalog.values import TemplateValues
+from consensus.model.expansion_limits import TooLarge, limit_document_expansion
 
 _LICENCES = {
     r"\bMIT License": "MIT",
@@ -42,23 +42,23 @@ class Template(Struct, frozen=True, kw_only=True):
         texts = [text for name, text in sorted(self.files.items()) if name not in (META, INSTRUCTIONS)]
         return hashlib.sha256(msgspec.msgpack.encode(texts)).hexdigest()[:12]
 
-    def lay_out(self, values: Values) -> ProjectDraft:
+    def build_project(self, values: TemplateValues) -> ProjectDraft:
         """Build the template's compose project, using `values` for its variables. Raises BrokenTemplate."""
         if self.item.problem:
             raise BrokenTemplate(self.item.problem)
         try:
             with limit_document_expansion("variables, generated values and files"):
                 if SETTINGS in self.files:
-                    layout = dokploy.build_layout(self.files, values)
+                    layout = dokploy.build_project_draft(self.files, values)
                 else:
-                    layout = coolify.build_layout(*next(iter(self.files.items())), values)
-                layout.finish()
+                    layout = coolify.build_project_draft(*next(iter(self.files.items())), values)
+                layout.adapt_single_host_settings()
         except TooLarge as error:
             raise BrokenTemplate(f"it has {error}") from None
         return layout
 
 
-def list_templates(source: str, files: Mapping[str, str]) -> list[Template]:
+def parse_templates(source: str, files: Mapping[str, str]) -> list[Template]:
     """Return the templates in `files`, which must have the format that `folders.read_templates` returns."""
     grouped: dict[str, dict[str, str]] = {}
     for path, text in sorted(files.items()):
@@ -78,10 +78,10 @@ def detect_licence(files: Mapping[str, str]) -> str:
     """
     text = files.get(LICENCE, "").strip()[:200]
     known = (name for pattern, name in _LICENCES.items() if re.search(pattern, text))
-    return next(known, clean_line(text.partition("\n")[0], 80))
+    return next(known, sanitise_to_one_line(text.partition("\n")[0], 80))
 
 
-def clean_line(text: str, longest: int) -> str:
+def sanitise_to_one_line(text: str, longest: int) -> str:
     """Sanitise untrusted text: collapse it to one line, strip terminal control characters, and truncate it."""
     line = " ".join(text[: 2 * longest].split())
     return (line if line.isprintable() else "".join(filter(str.isprintable, line)))[:longest]
@@ -95,21 +95,21 @@ def _parse_template(source: str, name: str, files: Mapping[str, str], licence: s
                 raise BrokenTemplate(f"{file}: {text[1:]}")
         about = dokploy.read_metadata(files) if SETTINGS in files else coolify.read_metadata(next(iter(files.values())))
     except BrokenTemplate as error:
-        problem = clean_line(str(error), 300)
-    name, website = clean_line(name, 100), clean_line(about.website, 300)
+        problem = sanitise_to_one_line(str(error), 300)
+    name, website = sanitise_to_one_line(name, 100), sanitise_to_one_line(about.website, 300)
     item = TemplateItem(
         id=f"{source}/{name}",
         name=name,
         source=source,
-        title=clean_line(about.title, 100) or name,
-        description=clean_line(about.description, 500),
-        category=clean_line(about.category, 40).lower(),
-        tags=[tag for each in about.tags[:30] if (tag := clean_line(each, 40).lower())],
+        title=sanitise_to_one_line(about.title, 100) or name,
+        description=sanitise_to_one_line(about.description, 500),
+        category=sanitise_to_one_line(about.category, 40).lower(),
+        tags=[tag for each in about.tags[:30] if (tag := sanitise_to_one_line(each, 40).lower())],
         website=website if re.fullmatch(r"https?://\S+", website) else "",
         licence=licence,
         problem="its collection marks it as ignored" if about.is_ignored else problem,
     )
-    lines = (clean_line(line, 500) for line in about.instructions.splitlines()[:200])
+    lines = (sanitise_to_one_line(line, 500) for line in about.instructions.splitlines()[:200])
     words = " ".join((item.id, item.title, item.description, item.category, *item.tags)).lower()
     return Template(item=item, files=files, instructions="\n".join(lines), is_ignored=about.is_ignored, words=words)
 

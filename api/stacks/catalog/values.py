@@ -11,10 +11,10 @@ from typing import Any
 
 import msgspec
 
-from api.repeatable import RANDOM, branch_sequence
+from api.seeded_random import RANDOM, use_derived_sequence
 from api.stacks.catalog.model import TemplateVariable
-from consensus.model.expansion import spend
-from consensus.model.secret_references import MIN_SECRET_LENGTH, PREFIX, expand
+from consensus.model.expansion_limits import spend
+from consensus.model.secret_references import MIN_SECRET_LENGTH, PREFIX, expand_references
 
 LETTERS = string.ascii_letters + string.digits
 LOWERCASE = string.ascii_lowercase + string.digits
@@ -39,7 +39,7 @@ class InstalledValues(msgspec.Struct, frozen=True):
     variables: frozenset[str] = frozenset()
 
 
-class Values:
+class TemplateValues:
     """Supplies variable values to a template parser, and records which variables the parser requested.
 
     For a secret variable, the returned text is a reference to the secret (see `consensus.model.secret_references`), so
@@ -72,14 +72,14 @@ class Values:
         self.installed = installed or InstalledValues()
         self._given = given
 
-    def generate(self, name: str, make: Callable[[], str], *, is_secret: bool = True) -> str:
+    def resolve_generated_variable(self, name: str, make: Callable[[], str], *, is_secret: bool = True) -> str:
         """Return the text for a generated variable, calling `make` if the variable has no value yet."""
         self.variables[name] = TemplateVariable(name=name, is_generated=True, is_secret=is_secret)
-        known = self._find(name, is_secret)
-        with branch_sequence(f"{self.stack}/{name}"):
-            return self._store(name, make(), is_secret) if known is None else known
+        known = self._find_value(name, is_secret)
+        with use_derived_sequence(f"{self.stack}/{name}"):
+            return self._store_value(name, make(), is_secret) if known is None else known
 
-    def choose(self, name: str, default: str, *, is_required: bool = False) -> str:
+    def resolve_user_variable(self, name: str, default: str, *, is_required: bool = False) -> str:
         """Return the text for a user-configurable variable: its given or stored value, or else `default`.
 
         A required variable without a value gets a placeholder, and is listed in `missing`.
@@ -88,13 +88,13 @@ class Values:
         variable = TemplateVariable(name=name, default=default, is_required=is_required, is_secret=is_secret)
         if is_required or name not in self.variables:
             self.variables[name] = variable
-        known = self._find(name, is_secret)
+        known = self._find_value(name, is_secret)
         return (known or "1") if is_required else default if known is None else known
 
     def choose_hostname(self, name: str, label: str) -> str:
         """Return the hostname for the variable `name`: the app's domain, or a subdomain if `label` is given."""
         label = re.sub(r"[^a-z0-9]+", "-", label.lower())[:63].strip("-")
-        host = self.choose(name, f"{label}.{self.shown_domain}") if label else self.shown_domain
+        host = self.resolve_user_variable(name, f"{label}.{self.shown_domain}") if label else self.shown_domain
         self.hosts.add(host)
         return host
 
@@ -103,27 +103,27 @@ class Values:
         self.can_use_domain = True
         return bool(self.domain or self.hosts)
 
-    def reveal(self, text: str) -> str:
+    def expand_secret_references(self, text: str) -> str:
         """Return `text` with its secret references replaced by the secret values."""
-        return expand(text, {PREFIX + name: value for name, value in self.secret.items()})
+        return expand_references(text, {PREFIX + name: value for name, value in self.secret.items()})
 
     @property
     def missing(self) -> list[TemplateVariable]:
         """The required variables that have no value. ``domain`` comes first if it is needed and was not given."""
         domain = [TemplateVariable(name="domain", is_required=True)] if self.hosts and not self.domain else []
         required = (each for each in self.variables.values() if each.is_required)
-        return [*domain, *(each for each in required if not self._find(each.name, each.is_secret))]
+        return [*domain, *(each for each in required if not self._find_value(each.name, each.is_secret))]
 
-    def _find(self, name: str, is_secret: bool) -> str | None:
+    def _find_value(self, name: str, is_secret: bool) -> str | None:
         spend(size=len(name), values=_VALUES_PER_VARIABLE)
         if name in self._given:
-            return self._store(name, self._given[name], is_secret)
-        key = _make_key(name)
+            return self._store_value(name, self._given[name], is_secret)
+        key = _normalise_variable_name(name)
         return f"$({PREFIX}{key})" if key in self.secret else self.plain.get(key)
 
-    def _store(self, name: str, value: str, is_secret: bool) -> str:
+    def _store_value(self, name: str, value: str, is_secret: bool) -> str:
         spend(size=len(value))
-        key = _make_key(name)
+        key = _normalise_variable_name(name)
         if is_secret and len(value) >= MIN_SECRET_LENGTH:
             self.plain.pop(key, None)
             self.secret[key] = value
@@ -138,7 +138,7 @@ def is_within_domain(host: str, domain: str) -> bool:
     return f".{host}".endswith(f".{domain}")
 
 
-def _make_key(name: str) -> str:
+def _normalise_variable_name(name: str) -> str:
     return re.sub(r"\W", "_", name, flags=re.ASCII)
 
 
@@ -152,15 +152,15 @@ def make_random_username(length: int, alphabet: str = LOWERCASE) -> str:
     return RANDOM.choice(string.ascii_lowercase) + make_random_string(length - 1, alphabet)
 
 
-def make_base64(size: int) -> str:
+def make_random_base64(size: int) -> str:
     return base64.b64encode(RANDOM.randbytes(size)).decode()
 
 
-def make_hex(length: int) -> str:
+def make_random_hex(length: int) -> str:
     return make_random_string(length, "0123456789abcdef")
 
 
-def sign_token(claims: Mapping[str, Any], key: str) -> str:
+def sign_jwt(claims: Mapping[str, Any], key: str) -> str:
     """Return a JWT signed with HS256.
 
     PyJWT is not used because it objects to the short keys that some templates have.

@@ -11,36 +11,40 @@ from itertools import islice
 import trio
 from msgspec.structs import asdict, replace
 
-from api.deploy_engine.added_databases import fill_database_defaults, keep_database_images
-from api.deploy_engine.deploying import check_deploy_allowed, commit, prepare
+from api.deploy_engine.added_databases import with_database_defaults, with_images_matching_data
+from api.deploy_engine.deploying import check_deploy_allowed, commit_plan, prepare_plan
 from api.deploy_engine.desired_state import DesiredObjects, Owner
-from api.deploy_engine.execution import Deployed, dry_run_plan, execute
-from api.deploy_engine.expansions import check_variable_references, uses_newer_variable_fields
+from api.deploy_engine.execution import DeployResult, dry_run_plan, execute_plan
 from api.deploy_engine.settings_patch import (
     StackSettingsChange,
     VariableChanges,
-    describe_changes,
+    describe_changed_settings,
     patch_settings,
 )
-from api.deploy_engine.settings_store import limit_to_settings_author, load_settings, plan_settings
+from api.deploy_engine.settings_store import (
+    limit_permissions_to_settings_author,
+    load_settings_for_next_deploy,
+    plan_settings_update,
+)
 from api.deploy_engine.submission import SubmitOptions, retry_on_stack_change
+from api.deploy_engine.variable_validation import check_variable_references, uses_newer_variable_fields
 from api.dispatch.call import Call, raise_for_problems
-from api.formats.compose.stored.renderings import collect_deployed_objects, load_rendering
+from api.formats.compose.stored.rendered_specs import collect_deployed_objects, load_source_and_rendered_specs
 from api.formats.compose.stored.secret_variables import mark_secret_overrides
 from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
-from api.stacks.deploying import StackAnswer
+from api.stacks.compose_deploy import StackAnswer
 from api.stacks.settings.rendering import render_settings_change
 from api.views.stack import LABEL
-from consensus.log.features import BUILD_SETTINGS, DATABASE_VARIABLES, FIELD_SETTINGS, STACK_SETTINGS
+from consensus.log.feature_levels import BUILD_SETTINGS, DATABASE_VARIABLES, FIELD_SETTINGS, STACK_SETTINGS
 from consensus.model.app_spec import AppSpec
-from consensus.model.http_route import matches_route
-from consensus.model.operation import Step
+from consensus.model.http_route import selector_matches_route
+from consensus.model.operation import OperationStep
 from consensus.model.secret_references import MIN_SECRET_LENGTH
 from consensus.model.stack_deploy import DeploySource
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import SETTINGS_SECRET, ServiceSettings, StackSettings
 from consensus.outcomes import refuse_feature_level
-from consensus.queries.stacks.operations import explain_refusal
+from consensus.queries.stacks.operation_conflicts import explain_step_refusal
 from consensus.queries.stacks.stack_deploys import find_newest_deploy
 
 _MAX_NAMED_CHANGES = 20
@@ -57,59 +61,59 @@ async def change_settings(call: Call, stack: str, body: StackSettingsChange) -> 
     return StackAnswer(name=stack, message="Nothing was changed" if body.dry_run else message, **asdict(done))
 
 
-async def _attempt_settings_change(call: Call, stack: str, body: StackSettingsChange) -> Deployed:
-    from api.deploy_engine.field_changes import resolve_field_edits
-    from api.deploy_engine.field_checks import check_patches_and_extends
-    from api.stacks.build_settings import validate_build_settings, warn_of_next_build
+async def _attempt_settings_change(call: Call, stack: str, body: StackSettingsChange) -> DeployResult:
+    from api.deploy_engine.settings_patch_resolution import resolve_field_edits
+    from api.deploy_engine.settings_patch_validation import check_patches_and_extends
+    from api.stacks.build_settings import list_rebuild_hints, validate_build_settings
 
     state = call.state
-    if reason := explain_refusal(state, Step.SETTINGS_CHANGE, stack):
+    if reason := explain_step_refusal(state, OperationStep.SETTINGS_CHANGE, stack):
         raise Conflict(reason)
-    call.depend_on_name("secrets", stack, SETTINGS_SECRET)
+    call.require_named_row_unchanged("secrets", stack, SETTINGS_SECRET)
     newest = find_newest_deploy(state, stack)
     submission = SubmitOptions(
         atomic=True, timeout_s=body.timeout or 0.0, follows=0 if newest is None else newest.number
     )
     check_deploy_allowed(call, stack, submission)
-    present = keep_database_images(state, stack, load_settings(call, stack))
-    limit_to_settings_author(call, stack, present)
-    previous = await load_rendering(call, stack)
+    present = with_images_matching_data(state, stack, load_settings_for_next_deploy(call, stack))
+    limit_permissions_to_settings_author(call, stack, present)
+    previous = await load_source_and_rendered_specs(call, stack)
     running = await trio.to_thread.run_sync(collect_deployed_objects, state, stack)
-    _check_removals("variables", body.variables, present.variables)
+    _require_removed_settings_exist("variables", body.variables, present.variables)
     body = resolve_field_edits(body, present, previous.source)
     if any(each.has_field_settings for each in body.services.values()) and state.feature_level < FIELD_SETTINGS:
         raise translate_refusal(refuse_feature_level(state.feature_level, FIELD_SETTINGS))
     if uses_newer_variable_fields(body) and state.feature_level < DATABASE_VARIABLES:
         raise translate_refusal(refuse_feature_level(state.feature_level, DATABASE_VARIABLES))
-    if body.build.list_fields() and state.feature_level < BUILD_SETTINGS:
+    if body.build.list_changed_fields() and state.feature_level < BUILD_SETTINGS:
         raise translate_refusal(refuse_feature_level(state.feature_level, BUILD_SETTINGS))
-    if body.is_database_empty:
-        return Deployed([], ["the edit changes no field"])
+    if body.changes_nothing:
+        return DeployResult([], ["the edit changes no field"])
     raise_for_problems(body.problems())
-    body = fill_database_defaults(state, stack, body, present, running)
-    _check_services(stack, body, present, running, {*previous.apps, *previous.jobs})
+    body = with_database_defaults(state, stack, body, present, running)
+    _check_changes_fit_services(stack, body, present, running, {*previous.apps, *previous.jobs})
     body = await mark_secret_overrides(call, stack, body, present, running)
     settings = _record_removed_db_images(present, patch_settings(present, body), running)
     check_patches_and_extends(body, settings, running)
     check_variable_references(body, present, settings)
     validate_build_settings(body, settings)
     warnings = list(_warn_about_short_secrets(settings, body.variables))
-    warnings += warn_of_next_build(call, stack, body, (present, settings), previous.source)
+    warnings += list_rebuild_hints(call, stack, body, (present, settings), previous.source)
     has_services = running.workloads or any(isinstance(each.spec, AppSpec) for each in body.services.values())
     if not (has_services and body.needs_deploy):
-        await (dry_run_plan if body.dry_run else execute)(call, [], plan_settings(call, stack, settings))
+        await (dry_run_plan if body.dry_run else execute_plan)(call, [], plan_settings_update(call, stack, settings))
         warnings += [] if has_services else [f"stack {stack} has no services yet; its first deploy gets the settings"]
-        return Deployed([], warnings)
+        return DeployResult([], warnings)
 
     if any(each.database for each in body.services.values()) and not _has_non_database_services(running, settings):
         warnings.append(f"stack {stack} has no other services yet; they get the URL at its first deploy")
     wanted, notes = await render_settings_change(call, stack, body, (present, settings), previous, running)
     submission = replace(submission, source=_make_deploy_source(previous.source, body))
-    owner, more = Owner(LABEL, stack), plan_settings(call, stack, wanted.settings or settings)
-    plan, of_images = await prepare(
+    owner, more = Owner(LABEL, stack), plan_settings_update(call, stack, wanted.settings or settings)
+    plan, of_images = await prepare_plan(
         call, stack, wanted, state, owner=owner, prune=True, dry_run=body.dry_run, submission=submission
     )
-    done = await commit(call, plan, of_images, more, owner=owner, submission=submission, dry_run=body.dry_run)
+    done = await commit_plan(call, plan, of_images, more, owner=owner, submission=submission, dry_run=body.dry_run)
     return replace(done, warnings=[*warnings, *notes, *done.warnings])
 
 
@@ -122,12 +126,12 @@ def _record_removed_db_images(
     return replace(settings, retained_images=images | {spec.name: spec.image for spec in specs})
 
 
-def _check_removals(place: str, changes: VariableChanges, known: Collection[str]) -> None:
+def _require_removed_settings_exist(place: str, changes: VariableChanges, known: Collection[str]) -> None:
     for name in (name for name, given in changes.items() if given is None and name not in known):
         raise NotFound(f"{place}: there is no setting {name[:80]!r}; `hivemind env ls` shows where variables come from")
 
 
-def _check_services(
+def _check_changes_fit_services(
     stack: str, body: StackSettingsChange, settings: StackSettings, running: DesiredObjects, rendered: Collection[str]
 ) -> None:
     """Check that each change applies to the service it names. Raises NotFound, InvalidRequest or Conflict.
@@ -137,12 +141,14 @@ def _check_services(
     """
     for name, change in body.services.items():
         place, own = f"services.{name}", settings.get_service(name)
-        if change.spec is None and not own.is_added and running.has_service(name):
+        if change.spec is None and not own.is_added_through_settings and running.has_service(name):
             raise InvalidRequest(f"{place}.spec: {name} was not added by a setting; remove it from the stack's files")
         is_new = isinstance(change.spec, AppSpec) or change.extends is not None
-        if (is_new and not own.is_added and running.has_service(name)) or (change.extends and own.spec is not None):
+        if (is_new and not own.is_added_through_settings and running.has_service(name)) or (
+            change.extends and own.spec is not None
+        ):
             field = "extends" if change.extends else "spec"
-            is_removable = own.is_added and own.database is None
+            is_removable = own.is_added_through_settings and own.database is None
             advice = f", or first run `hivemind unset {name} -n {stack} --all`" * is_removable
             raise Conflict(
                 f"{place}.{field}: stack {stack!r} already has a service {name!r}; choose another name{advice}"
@@ -151,7 +157,7 @@ def _check_services(
         if _has_non_database_services(running, settings) and not is_known:
             known = ", ".join(sorted(running.specs)[:20])
             raise NotFound(f"{place}: stack {stack!r} has no service {name!r}; its services are {known}")
-        _check_removals(f"{place}.variables", change.variables, own.variables)
+        _require_removed_settings_exist(f"{place}.variables", change.variables, own.variables)
         if change.database is not None and isinstance(clients := change.database.services, tuple):
             _check_database_clients(f"{place}.database.services", clients, own, settings, running)
         if (change.database or own.database) and isinstance(change.replicas, int) and change.replicas > 1:
@@ -166,7 +172,8 @@ def _check_services(
             raise InvalidRequest(f"{place}.replicas: {name} is global or autoscaled, so it has no fixed replica count")
         for text in change.remove_routes:
             if not any(
-                matches_route(text, route.domain, route.path) for route in (*own.routes, *(app.routes if app else ()))
+                selector_matches_route(text, route.domain, route.path)
+                for route in (*own.routes, *(app.routes if app else ()))
             ):
                 raise NotFound(f"{place}.remove_routes: {name} has no domain {text[:300]!r}")
 
@@ -204,5 +211,5 @@ def _make_deploy_source(source: StoredSource, body: StackSettingsChange) -> Depl
         kind="git" if source.commit else "template" if source.template else "files",
         commit=source.commit,
         template=source.template,
-        settings=tuple(islice(dict.fromkeys(describe_changes(body)), _MAX_NAMED_CHANGES)),
+        settings=tuple(islice(dict.fromkeys(describe_changed_settings(body)), _MAX_NAMED_CHANGES)),
     )

@@ -12,14 +12,14 @@ from msgspec.structs import replace
 from api.deploy_engine.database_specs import make_password_mount
 from api.deploy_engine.desired_state import DesiredObjects
 from api.formats.compose.files import ComposeFiles, LocalFile
-from api.formats.compose.stored.secret_variables import parse_dot_env, select_referenced_variables
+from api.formats.compose.stored.secret_variables import parse_stored_dot_env, select_used_database_variables
 from api.formats.compose.stored.stored_variables import format_env_file, quote_variable
 from api.formats.text_files import decode_file
 from consensus.model.app_spec import AppSpec
-from consensus.model.database_logins import format_password_reference, make_url, name_password_reference
+from consensus.model.database_connections import format_password_reference, make_password_reference_name, make_url
 from consensus.model.database_variables import FALLBACK_PREFIX, expand_variable_references
-from consensus.model.quantity import memory_bytes
 from consensus.model.secret_references import PREFIX
+from consensus.model.sizes_and_durations import memory_bytes
 from consensus.model.spec_patch import apply_patch, format_dotted_path
 from consensus.model.stack_settings import ServiceSettings, StackSettings, Variable
 
@@ -39,16 +39,18 @@ _DATABASE_FIELDS = {"secrets", "image_volumes"}
 """Fields of an added database that the export does not report as omitted. A variable replaces the password's secret."""
 
 
-class _Reset:
+class _YamlResetTag:
     """Marker for YAML's `!reset` tag, which removes a key that an earlier compose document set."""
 
 
-class _Dumper(yaml.SafeDumper):
+class _QuotingYamlDumper(yaml.SafeDumper):
     """YAML dumper that quotes all strings, because YAML 1.1 and 1.2 disagree on which ones are numbers."""
 
 
-_Dumper.add_representer(str, lambda dumper, text: dumper.represent_scalar("tag:yaml.org,2002:str", text, '"'))
-_Dumper.add_representer(_Reset, lambda dumper, _: dumper.represent_scalar("!reset", "null"))
+_QuotingYamlDumper.add_representer(
+    str, lambda dumper, text: dumper.represent_scalar("tag:yaml.org,2002:str", text, '"')
+)
+_QuotingYamlDumper.add_representer(_YamlResetTag, lambda dumper, _: dumper.represent_scalar("!reset", "null"))
 
 
 def export_settings_to_files(files: ComposeFiles, settings: StackSettings, running: DesiredObjects) -> ComposeFiles:
@@ -61,14 +63,14 @@ def export_settings_to_files(files: ComposeFiles, settings: StackSettings, runni
     if variables := _select_dot_env_variables(files, settings):
         text = files.variables + "\n" * (files.variables[-1:] not in ("", "\n"))
         environment = {name: value for name, value in files.environment.items() if name not in variables}
-        files = replace(files, variables=_write_dot_env(text, variables, settings), environment=environment)
+        files = replace(files, variables=_add_variables_to_dot_env(text, variables, settings), environment=environment)
     containers = {each.name: each for spec in running.workloads for _, each in spec.containers}
     known = containers.keys()
     services = {name: each for name, each in settings.services.items() if name in known}
     clients = {name: settings.get_service(name) for name in sorted(known) if settings.get_database_connections(name)}
-    overriding = _map_url_overrides(settings, running)
+    overriding = _map_database_url_overrides(settings, running)
     services = {name: settings.get_service(name) for name in overriding} | clients | services
-    known_variables = settings.file_variables
+    known_variables = settings.interpolation_variables
     services = {
         name: _expand_variables(each, overriding.get(name, {}), known_variables) for name, each in services.items()
     }
@@ -89,7 +91,7 @@ def export_settings_to_files(files: ComposeFiles, settings: StackSettings, runni
         _add_database_connections(document["services"][name], name, settings, running)
     text += "\n" * (not text.endswith("\n")) + "---\n" + "".join(f"# {line}\n" for line in remarks)
     written = yaml.dump(
-        _escape_dollar_signs(document), Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 30
+        _escape_dollar_signs(document), Dumper=_QuotingYamlDumper, sort_keys=False, allow_unicode=True, width=1 << 30
     )
     for password in map(make_password_mount, settings.databases):
         variable = (password.env or "").removeprefix(PREFIX)
@@ -104,17 +106,17 @@ def export_settings_to_files(files: ComposeFiles, settings: StackSettings, runni
 
 def _select_dot_env_variables(files: ComposeFiles, settings: StackSettings) -> dict[str, str]:
     """Return the stack variables, plus the added databases' variables that the files use but do not set."""
-    variables, of_databases = settings.file_variables, settings.database_variables
+    variables, of_databases = settings.interpolation_variables, settings.database_variables
     own = {name: text for name, text in variables.items() if name not in of_databases or name in settings.all_variables}
-    given = {*parse_dot_env(files), *files.environment}
+    given = {*parse_stored_dot_env(files), *files.environment}
     named = {
         name.removeprefix(FALLBACK_PREFIX): of_databases[name]
-        for name in select_referenced_variables(files, of_databases)
+        for name in select_used_database_variables(files, of_databases)
     }
     return {name: text for name, text in named.items() if name not in given} | own
 
 
-def _write_dot_env(text: str, variables: dict[str, str], settings: StackSettings) -> str:
+def _add_variables_to_dot_env(text: str, variables: dict[str, str], settings: StackSettings) -> str:
     """Return the ``.env`` text with `variables` added.
 
     Database variables are put first, because the existing lines may refer to them.
@@ -124,7 +126,7 @@ def _write_dot_env(text: str, variables: dict[str, str], settings: StackSettings
         if not any(format_password_reference(database) in value for database in settings.databases):
             return format_env_file({name: value})
         quoted = quote_variable(value)
-        for reference in map(name_password_reference, settings.databases):
+        for reference in map(make_password_reference_name, settings.databases):
             quoted = quoted.replace(f"\\$({reference})", f"${{{reference.removeprefix(PREFIX)}:-}}")
         return f"{name}={quoted}\n"
 
@@ -133,9 +135,9 @@ def _write_dot_env(text: str, variables: dict[str, str], settings: StackSettings
     return "".join([*first, text, *last])
 
 
-def _map_url_overrides(settings: StackSettings, running: DesiredObjects) -> dict[str, dict[str, Variable]]:
+def _map_database_url_overrides(settings: StackSettings, running: DesiredObjects) -> dict[str, dict[str, Variable]]:
     """Return the stack variables that override a database's URL, keyed by the service that uses them."""
-    known, found = settings.file_variables, dict[str, dict[str, Variable]]()
+    known, found = settings.interpolation_variables, dict[str, dict[str, Variable]]()
     for name in (name for name, each in settings.variables.items() if each.overrides_database):
         for spec in (spec for spec in running.workloads if spec.env.get(name) == known[name]):
             found.setdefault(spec.name, {})[name] = Variable(known[name])
@@ -178,7 +180,7 @@ def _export_service_fields(name: str, settings: ServiceSettings, running: Any) -
         return service, [field for field in lost if settings.database is None or field not in _DATABASE_FIELDS]
     for each in settings.patch:
         if each.value is None and each.path[0] == "env" and each.path[1:]:
-            service.setdefault("environment", {})[each.path[1]] = _Reset()
+            service.setdefault("environment", {})[each.path[1]] = _YamlResetTag()
         elif each.value is None or each.value == msgspec.to_builtins(getattr(base, each.path[0], None)):
             # An appended document only adds to the files, so it cannot express a reset to the default.
             lost += [format_dotted_path(each.path)] * (each.path != ("image",))
@@ -202,7 +204,7 @@ def _export_service_settings(
             memory_bytes(amount) if key == "memory" else amount
         )
     replaced = (_SHORT_KEYS.get(name) for name in (*amounts, *deploy))
-    service |= {key: _Reset() for key in replaced if key is not None and key in texts}
+    service |= {key: _YamlResetTag() for key in replaced if key is not None and key in texts}
     routes = {"routes": msgspec.to_builtins(app.routes)} if settings.routes and app is not None else None
     parts = {"environment": environment, "deploy": deploy, "x-hivemind": routes}
     return service | {key: value for key, value in parts.items() if value}

@@ -15,38 +15,38 @@ import trio
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import name_data_volume
+from api.deploy_engine.database_specs import make_data_volume_name
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.expansions import warn_of_kept_urls
-from api.deploy_engine.losses import warn_of_unmounted_volumes
-from api.deploy_engine.render.manual import keep_manual_changes, keep_running_versions
-from api.deploy_engine.render.stack import Rendered
-from api.deploy_engine.rendering import choose_settings_to_store, finalize_rendered_objects, make_rendering_record
+from api.deploy_engine.loss_warnings import warn_of_unmounted_volumes
+from api.deploy_engine.render.manual_changes import keep_manual_changes, keep_secret_and_config_versions
+from api.deploy_engine.render.stack import RenderResult
+from api.deploy_engine.rendering import apply_isolation_and_databases, choose_settings_to_store, make_rendering_record
 from api.deploy_engine.route_guards import format_route
 from api.deploy_engine.secret_rows import find_secret
+from api.deploy_engine.secret_substitution import map_secret_references
 from api.deploy_engine.settings_patch import StackSettingsChange
 from api.deploy_engine.settings_store import load_settings_version
-from api.deploy_engine.substitutions import map_secret_references
 from api.deploy_engine.variable_secrets import find_referenced_secrets
+from api.deploy_engine.variable_validation import warn_of_database_url_conflicts
 from api.dispatch.call import Call
-from api.formats.compose.stored.stored_stack import StoredStack
+from api.formats.compose.stored.stored_stack import StoredStackRenderer
 from api.http.errors import InvalidRequest
-from api.specs.secret_values import secret_has_value
-from api.specs.stored_inputs import limit_to_author_permissions
-from api.stacks.rollbacks import limit_to_mounted_data_authors
-from api.views.stack import LABEL, find_files_secret
-from consensus.apply.manual_changes import strip_cluster_filled_fields, unpin_versions
+from api.specs.secret_comparison import secret_has_value
+from api.specs.stored_input_guard import limit_to_author_permissions
+from api.stacks.rollbacks import cap_permissions_at_data_authors
+from api.views.stack import LABEL, find_stack_files_secret
+from consensus.apply.manual_changes import strip_cluster_filled_fields, unpin_secret_and_config_versions
 from consensus.apply.stack_objects import list_stack_members
 from consensus.model.app_spec import AppSpec
-from consensus.model.namespace import format_for_command, short
+from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.secret_references import PREFIX
-from consensus.model.spec_merge import Path, list_differences, make_route_key
+from consensus.model.spec_merge import Path, list_differing_paths, make_route_key
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.stack_rendering import Rendering, StoredSource
 from consensus.model.stack_settings import StackSettings
-from consensus.queries.apps.data_uses import FIELDS, list_data_mounts
-from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_settings_version
+from consensus.queries.apps.secret_and_config_usage import FIELDS, list_secret_or_config_mounts
+from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_newest_settings_version
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
@@ -70,15 +70,15 @@ async def render_settings_change(
     """
     present, changed = settings
     previous = _add_manual_services_to_source(previous, running, body, present)
-    stored = StoredStack(call, stack, previous.source)
+    stored = StoredStackRenderer(call, stack, previous.source)
     is_pending = any(each.kind in ("update", "setting") for each in previous.unapplied)
     is_pending = is_pending or _has_undeployed_variables(call, stack, present)
     follows_secrets = bool(find_referenced_secrets(call.state, stack, present))
     has_contents = bool(body.variables) or is_pending or follows_secrets
     new = await stored.render(changed, has_contents=has_contents)
-    old = await stored.describe(present, has_contents=has_contents)
+    old = await stored.render_with_fallback(present, has_contents=has_contents)
     notes = tuple(note for note in new.objects.notes if note.refused or note not in old.objects.notes)
-    rendered = await finalize_rendered_objects(call, stack, replace(new.objects, notes=notes))
+    rendered = await apply_isolation_and_databases(call, stack, replace(new.objects, notes=notes))
     others = [old]
     if body.variables and _has_manual_changes(previous, running):
         # A field that uses a variable counts as set by the request, even if the variable keeps its value or only its
@@ -94,27 +94,27 @@ async def render_settings_change(
     elif follows_secrets:
         outdated = _list_outdated_secrets(call, stack, rendered, new.derived)
     if is_pending or outdated or (follows_secrets and previous.source.revealed):
-        stored.limit_to_input_authors(call, present)
+        stored.cap_permissions_at_input_authors(call, present)
     elif body.variables or stored.uses_new_database_variables(changed):
-        limit_to_author_permissions(call, find_files_secret(call.state, stack), stack)
+        limit_to_author_permissions(call, find_stack_files_secret(call.state, stack), stack)
     merge = _ManualChangeMerger(call.state, stack, body, previous, running, outdated)
-    wanted = await trio.to_thread.run_sync(merge.select_changes, rendered, new, others)
+    wanted = await trio.to_thread.run_sync(merge.select_objects_to_deploy, rendered, new, others)
     unproven = {name: spec for name, spec in wanted.apps.items() if name in merge.unapplied or name not in running.apps}
-    limit_to_mounted_data_authors(call, stack, ReplacedObjects(apps=dict(unproven)))
+    cap_permissions_at_data_authors(call, stack, ReplacedObjects(apps=dict(unproven)))
 
-    deferred = dict(new.deferred) | await _find_stale_secrets(stored, present, changed)
+    deferred = dict(new.deferred) | await _find_unupdatable_secrets(stored, present, changed)
     source = replace(
         previous.source, deferred=tuple(sorted({*previous.source.deferred, *deferred.keys() - new.deferred.keys()}))
     )
     warnings = [
         f"{name} takes effect at the next deploy: {deferred[name]}" for name in body.variables if name in deferred
     ]
-    warnings += warn_of_kept_urls(body, new.settings)
+    warnings += warn_of_database_url_conflicts(body, new.settings)
     if body.variables and not warnings and present.variables != changed.variables and _renders_same_objects(old, new):
         warnings.append("no service changes; for a variable that the files do not use, name the service with --service")
     warnings += [
         *merge.warnings,
-        *_warn_about_disconnections(stack, old.settings, new.settings, new.objects.specs),
+        *_warn_of_database_disconnections(stack, old.settings, new.settings, new.objects.specs),
         *warn_of_unmounted_volumes(call.state, stack, old.objects.specs, new.objects.specs),
     ]
     rendering = make_rendering_record(source, new, rendered, Rendering())
@@ -126,7 +126,7 @@ async def render_settings_change(
 def _has_undeployed_variables(call: Call, stack: str, settings: StackSettings) -> bool:
     """Return whether stack variables changed without being deployed, such as by the flags of a failed pipeline run."""
     current = find_current_deploy(call.state, stack) or find_newest_deploy(call.state, stack)
-    if current is None or current.objects.settings_version == find_settings_version(call.state, stack):
+    if current is None or current.objects.settings_version == find_newest_settings_version(call.state, stack):
         return False
     deployed = load_settings_version(call, stack, current.objects.settings_version)
     return deployed is not None and deployed.all_variables != settings.all_variables
@@ -151,7 +151,9 @@ def _add_manual_services_to_source(
     """
     named = body.services.keys() - settings.added_services - {*previous.apps, *previous.jobs, *previous.obsolete}
     own = running.select(named)
-    apps, jobs = ({name: unpin_versions(spec) for name, spec in specs.items()} for specs in (own.apps, own.jobs))
+    apps, jobs = (
+        {name: unpin_secret_and_config_versions(spec) for name, spec in specs.items()} for specs in (own.apps, own.jobs)
+    )
     source: StoredSource = replace(previous.source, apps=apps | previous.source.apps, jobs=jobs | previous.source.jobs)
     return replace(previous, source=source, apps=previous.apps | apps, jobs=previous.jobs | jobs)
 
@@ -160,19 +162,21 @@ def _has_manual_changes(previous: Rendering, running: DesiredObjects) -> bool:
     live = running.specs
     applied = (previous.apps | previous.jobs).items()
     return any(
-        any(list_differences(strip_cluster_filled_fields(spec), strip_cluster_filled_fields(live[name])))
+        any(list_differing_paths(strip_cluster_filled_fields(spec), strip_cluster_filled_fields(live[name])))
         for name, spec in applied
         if name in live
     )
 
 
-def _renders_same_objects(old: Rendered, new: Rendered) -> bool:
+def _renders_same_objects(old: RenderResult, new: RenderResult) -> bool:
     return all(
         getattr(old.objects, name) == getattr(new.objects, name) for name in ("apps", "jobs", "secrets", "configs")
     )
 
 
-async def _find_stale_secrets(stored: StoredStack, present: StackSettings, changed: StackSettings) -> dict[str, str]:
+async def _find_unupdatable_secrets(
+    stored: StoredStackRenderer, present: StackSettings, changed: StackSettings
+) -> dict[str, str]:
     """Return the changed secret variables that cannot be updated everywhere they are used, each with the reason."""
     before, after = (map_secret_references(each.secret_variables) for each in (present, changed))
     names = [name.removeprefix(PREFIX) for name, value in before.items() if after.get(name) != value]
@@ -205,7 +209,9 @@ class _ManualChangeMerger:
         self._state, self._stack, self._body, self._previous = state, stack, body, previous
         self._applied, self._running = previous.apps | previous.jobs, running.specs
 
-    def select_changes(self, rendered: DesiredObjects, new: Rendered, others: Collection[Rendered]) -> DesiredObjects:
+    def select_objects_to_deploy(
+        self, rendered: DesiredObjects, new: RenderResult, others: Collection[RenderResult]
+    ) -> DesiredObjects:
         """Return the objects that the deploy must change or wait for. The stack's other objects are left alone.
 
         `new` is the stack rendered with the settings change. `rendered` holds the same objects, converted for
@@ -216,18 +222,22 @@ class _ManualChangeMerger:
             named = {
                 path
                 for each in others
-                for path in _list_differing_paths(each.objects.specs.get(name), new.objects.specs[name])
+                for path in _list_differing_spec_fields(each.objects.specs.get(name), new.objects.specs[name])
             }
-            if (merged := self._merge_service(name, spec, named)) is not None:
+            if (merged := self._reapply_manual_changes(name, spec, named)) is not None:
                 specs[name] = merged
-        renewed = self._list_data_to_write(rendered, new, next(iter(others)), specs)
+        renewed = self._list_secrets_and_configs_to_write(rendered, new, next(iter(others)), specs)
         for name in specs.keys() & self._running.keys() - self.unapplied:
-            specs[name] = keep_running_versions(specs[name], self._running[name], renewed)
+            specs[name] = keep_secret_and_config_versions(specs[name], self._running[name], renewed)
         newest = find_newest_deploy(self._state, self._stack)
         # After an unfinished or failed deploy, include all services, so that success means the whole stack is serving.
         is_proven = newest is None or newest.status in (StackDeployStatus.SUCCEEDED, StackDeployStatus.ROLLED_BACK)
         # The deploy also dismisses the failed rollouts of services that already have the desired spec.
-        failed = {short(app.name) for app in list_stack_members(self._state, "apps", self._stack) if app.failed_rollout}
+        failed = {
+            strip_namespace(app.name)
+            for app in list_stack_members(self._state, "apps", self._stack)
+            if app.failed_rollout
+        }
         chosen = {
             name: spec
             for name, spec in specs.items()
@@ -239,7 +249,7 @@ class _ManualChangeMerger:
         dropped = {*self._applied, *self._previous.obsolete} - rendered.specs.keys()
         spared = {(kind, name) for kind in ("app", "job") for name in self._running.keys() - dropped - chosen.keys()}
         policies = list_rows_by_label(self._state, "network_policies", self._stack, LABEL, self._stack)
-        mounted = {mount.name for spec in chosen.values() for mount in spec.all_volumes}
+        mounted = {mount.name for spec in chosen.values() for mount in spec.all_volume_mounts}
         return replace(
             rendered,
             apps={name: spec for name, spec in chosen.items() if name in rendered.apps},
@@ -253,7 +263,7 @@ class _ManualChangeMerger:
             pins=True,
         )
 
-    def _merge_service(self, name: str, spec: Any, named: set[Path]) -> Any:
+    def _reapply_manual_changes(self, name: str, spec: Any, named: set[Path]) -> Any:
         """Return a service's spec with its manual changes reapplied, or None if a user has deleted the service."""
         live, applied, change = self._running.get(name), self._applied.get(name), self._body.services.get(name)
         if (change is not None and change.spec is not UNSET) or applied is None:
@@ -267,7 +277,7 @@ class _ManualChangeMerger:
         if isinstance(live, AppSpec) and not live.replicas:
             # A variable that sets the replica count must not start a stopped service.
             named.discard(("replicas",))
-        merged = keep_manual_changes(spec, applied, live, named.union(self._list_requested_paths(spec)))
+        merged = keep_manual_changes(spec, applied, live, named.union(self._list_requested_field_paths(spec)))
         if change is None or not isinstance(merged, AppSpec):
             return merged
         self.warnings += [
@@ -275,21 +285,21 @@ class _ManualChangeMerger:
             " serves it again,"
             f" with only their guards. To prevent that, run `hivemind set {name} -n {self._stack} --remove"
             f" routes.{make_route_key(route)}`"
-            for route in filter(change.removes, merged.routes)
+            for route in filter(change.removes_route, merged.routes)
         ]
-        return replace(merged, routes=[route for route in merged.routes if not change.removes(route)])
+        return replace(merged, routes=[route for route in merged.routes if not change.removes_route(route)])
 
-    def _list_requested_paths(self, spec: Any) -> Iterator[Path]:
+    def _list_requested_field_paths(self, spec: Any) -> Iterator[Path]:
         """Yield the field paths that the request sets for a service, even if the values equal those in the files."""
         prefixes: dict[str, Path] = {side.name: ("sidecars", side.name) for side in spec.sidecars} | {spec.name: ()}
         for service, change in self._body.services.items():
             # Each domain and path belongs to only one service.
             yield from (("routes", make_route_key(route)) for route in change.routes)
             if (prefix := prefixes.get(service)) is not None:
-                yield from ((*prefix, *path) for path in change.list_paths())
+                yield from ((*prefix, *path) for path in change.list_patched_field_paths())
 
-    def _list_data_to_write(
-        self, rendered: DesiredObjects, new: Rendered, old: Rendered, specs: Mapping[str, Any]
+    def _list_secrets_and_configs_to_write(
+        self, rendered: DesiredObjects, new: RenderResult, old: RenderResult, specs: Mapping[str, Any]
     ) -> set[_DataKey]:
         """Return the secrets and config files to write.
 
@@ -311,19 +321,19 @@ class _ManualChangeMerger:
         }
 
 
-def _list_differing_paths(old: Any, new: Any) -> Iterator[Path]:
+def _list_differing_spec_fields(old: Any, new: Any) -> Iterator[Path]:
     return (
         iter(())
         if old is None
-        else list_differences(strip_cluster_filled_fields(old), strip_cluster_filled_fields(new))
+        else list_differing_paths(strip_cluster_filled_fields(old), strip_cluster_filled_fields(new))
     )
 
 
 def _list_secrets_and_configs(spec: Any) -> set[_DataKey]:
-    return {(table, mount.name) for table in FIELDS for mount in list_data_mounts(spec, table)}
+    return {(table, mount.name) for table in FIELDS for mount in list_secret_or_config_mounts(spec, table)}
 
 
-def _warn_about_disconnections(
+def _warn_of_database_disconnections(
     stack: str, old: StackSettings, new: StackSettings, names: Collection[str]
 ) -> Iterator[str]:
     for name in sorted(names):
@@ -331,7 +341,7 @@ def _warn_about_disconnections(
             if database not in new.get_database_connections(name):
                 yield f"{name} no longer gets the URL of {database} as {each.variable}"
     for name in sorted(old.databases.keys() - new.databases.keys()):
-        volume = name_data_volume(name)
+        volume = make_data_volume_name(name)
         yield (
             f"volume {volume} keeps the data of {name}, and adding the database again finds it;"
             f" `hivemind volume delete {format_for_command(volume, stack)}` deletes it"

@@ -9,11 +9,11 @@ import trio
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from api.deploy_engine.added_databases import keep_database_images
+from api.deploy_engine.added_databases import with_images_matching_data
 from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
-from api.deploy_engine.render.manual import keep_manual_changes, keep_running_versions
+from api.deploy_engine.render.manual_changes import keep_manual_changes, keep_secret_and_config_versions
 from api.deploy_engine.render.settings import map_generated_secrets
-from api.deploy_engine.rendering import choose_settings_to_store, finalize_rendered_objects, make_rendering_record
+from api.deploy_engine.rendering import apply_isolation_and_databases, choose_settings_to_store, make_rendering_record
 from api.deploy_engine.rollback_settings import (
     list_changed_settings,
     list_changed_variables,
@@ -21,33 +21,33 @@ from api.deploy_engine.rollback_settings import (
     merge_rollback_settings,
 )
 from api.deploy_engine.secret_rows import find_secret
+from api.deploy_engine.secret_substitution import make_secret_variable_mount
 from api.deploy_engine.settings_store import (
-    find_git_config,
-    limit_to_settings_author,
+    find_stack_pipeline_config,
+    limit_permissions_to_settings_author,
     load_initial_settings,
     load_own_settings,
-    load_settings,
+    load_settings_for_next_deploy,
     load_settings_version,
-    plan_settings,
+    plan_settings_update,
 )
-from api.deploy_engine.substitutions import make_variable_mount
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.compose.stored.import_0_7 import import_legacy_rollback_target
-from api.formats.compose.stored.renderings import collect_deployed_objects, load_rendering
+from api.formats.compose.stored.legacy_stack_import import import_legacy_rollback_target
+from api.formats.compose.stored.rendered_specs import collect_deployed_objects, load_source_and_rendered_specs
 from api.formats.compose.stored.stored_files import load_files
-from api.formats.compose.stored.stored_stack import StoredStack
-from api.specs.secret_values import secret_has_value
-from api.views.stack import find_files_secret
+from api.formats.compose.stored.stored_stack import StoredStackRenderer
+from api.specs.secret_comparison import secret_has_value
+from api.views.stack import find_stack_files_secret
 from consensus.apply.manual_changes import list_changed_fields
-from consensus.log.features import STACK_SETTINGS, STORED_SOURCES
-from consensus.model.spec_merge import apply_changes, make_route_key
+from consensus.log.feature_levels import STACK_SETTINGS, STORED_SOURCES
+from consensus.model.spec_merge import make_route_key, merge_three_way
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_rendering import Rendering, Unapplied
 from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings, Variable
-from consensus.queries.security.authors import find_author_permissions
-from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_settings_version
+from consensus.queries.security.version_authors import find_author_permission_level
+from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_newest_settings_version
 from consensus.store.state import State
 
 _NOT_STORED_WARNING = "the earlier settings are no longer stored, so today's are kept"
@@ -74,7 +74,7 @@ class RestoredSettings(Struct, frozen=True):
     kept: frozenset[str] = frozenset()
 
 
-async def restore_settings(
+async def plan_settings_rollback(
     call: Call, stack: str, objects: ReplacedObjects, row: StackDeploy | None = None, *, restores_added: bool = False
 ) -> RestoredSettings:
     """Compute the objects and settings that a user-requested rollback restores. Raises ApiError.
@@ -82,19 +82,19 @@ async def restore_settings(
     The stack definition, settings and manual changes are restored from `objects`. Some settings keep their current
     values; `merge_rollback_settings` decides which. `row` is the deploy to roll back to, if known.
     """
-    if not _has_settings(call.state, stack):
+    if not _uses_stored_settings(call.state, stack):
         return RestoredSettings(objects)
-    if (earlier := await _load_target_settings(call, stack, objects)) is None:
+    if (earlier := await _load_rollback_target_settings(call, stack, objects)) is None:
         return RestoredSettings(objects, warnings=[_NOT_STORED_WARNING])
-    today = keep_database_images(call.state, stack, load_own_settings(call, stack))
-    limit_to_settings_author(call, stack, earlier, objects.settings_version)
-    limit_to_settings_author(call, stack, today)
+    today = with_images_matching_data(call.state, stack, load_own_settings(call, stack))
+    limit_permissions_to_settings_author(call, stack, earlier, objects.settings_version)
+    limit_permissions_to_settings_author(call, stack, today)
     target = objects.rendering or await import_legacy_rollback_target(call.copy_for_next_command(), stack, objects, row)
     settings, kept = merge_rollback_settings(earlier, today, target.source, restores_added=restores_added)
-    previous = await load_rendering(call, stack)
-    stored = StoredStack(call.copy_for_next_command(), stack, target.source, objects.files_version)
-    rendered = await stored.describe(settings)
-    base = (await stored.describe(earlier)).objects
+    previous = await load_source_and_rendered_specs(call, stack)
+    stored = StoredStackRenderer(call.copy_for_next_command(), stack, target.source, objects.files_version)
+    rendered = await stored.render_with_fallback(settings)
+    base = (await stored.render_with_fallback(earlier)).objects
     if rendered.deferred:
         # The files may no longer be stored. The values that came from variables are then kept, as manual changes.
         target = replace(target, apps=dict(base.apps), jobs=dict(base.jobs))
@@ -103,8 +103,8 @@ async def restore_settings(
         list_changed_fields(applied.get(name, spec), spec) for name, spec in own.items()
     )
     if is_unadmitted or stored.uses_new_database_variables(settings):
-        stored.limit_to_input_authors(call, earlier, objects.settings_version)
-    specs = await finalize_rendered_objects(call, stack, replace(rendered.objects, notes=()))
+        stored.cap_permissions_at_input_authors(call, earlier, objects.settings_version)
+    specs = await apply_isolation_and_databases(call, stack, replace(rendered.objects, notes=()))
     # A worker that the rollback keeps cannot go on running the current code if the earlier version lacks the service
     # that the worker extends.
     skipped = kept.intersection(specs.specs) | (earlier.added_services - settings.added_services)
@@ -121,19 +121,22 @@ async def restore_settings(
     sized = {name for each in (today, settings) for name, own in each.services.items() if own.replicas is not None}
     warnings = [f"the rollback changes these variables: {changed}"] * bool(changed)
     warnings += map(str, rendered.unused)
-    operations, secrets = plan_settings(call, stack, settings), _list_secrets_to_reset(call, stack, objects, settings)
+    operations, secrets = (
+        plan_settings_update(call, stack, settings),
+        _list_secrets_to_reset(call, stack, objects, settings),
+    )
     return RestoredSettings(objects, operations, warnings, frozenset(sized), settings, secrets, kept)
 
 
-async def restore_exact_settings(call: Call, stack: str, objects: ReplacedObjects) -> RestoredSettings:
+async def plan_exact_settings_restore(call: Call, stack: str, objects: ReplacedObjects) -> RestoredSettings:
     """Plan to restore the settings that `objects` were deployed with, keeping none of the current settings.
 
     The specs in `objects` already reflect those settings, so they are not recomputed. Raises ApiError.
     """
     state, version = call.state, objects.settings_version
-    if not _has_settings(state, stack) or find_secret(state, stack, SETTINGS_SECRET) is None:
+    if not _uses_stored_settings(state, stack) or find_secret(state, stack, SETTINGS_SECRET) is None:
         return RestoredSettings(objects)
-    if (earlier := await _load_target_settings(call, stack, objects)) is None:
+    if (earlier := await _load_rollback_target_settings(call, stack, objects)) is None:
         return RestoredSettings(objects, warnings=[_NOT_STORED_WARNING])
     failed = find_newest_deploy(state, stack)
     if state.feature_level < STORED_SOURCES and not (failed and failed.source.settings):
@@ -144,7 +147,9 @@ async def restore_exact_settings(call: Call, stack: str, objects: ReplacedObject
     return RestoredSettings(objects, _plan_settings_version_write(call, stack, earlier, version), secrets=secrets)
 
 
-async def revert_deploy_settings(call: Call, objects: ReplacedObjects, failed: StackDeploy) -> RestoredSettings:
+async def plan_failed_deploy_settings_revert(
+    call: Call, objects: ReplacedObjects, failed: StackDeploy
+) -> RestoredSettings:
     """Plan the settings changes for automatically rolling back the deploy `failed`. Raises ApiError.
 
     `objects` is the state that the rollback returns to.
@@ -153,7 +158,7 @@ async def revert_deploy_settings(call: Call, objects: ReplacedObjects, failed: S
     are marked as unapplied.
     """
     stack, version = failed.stack, failed.previous_settings
-    if not _has_settings(call.state, stack):
+    if not _uses_stored_settings(call.state, stack):
         return RestoredSettings(objects)
     settings, operations = load_own_settings(call, stack), {}
     if version is not None:
@@ -163,11 +168,13 @@ async def revert_deploy_settings(call: Call, objects: ReplacedObjects, failed: S
         if before is None or after is None:
             return RestoredSettings(objects, warnings=[_NOT_STORED_WARNING])
         # A git-deployed stack's variables can change without a deploy. Keep such later changes.
-        fields = apply_changes(asdict(settings), asdict(after), asdict(before), lambda _, is_conflict: not is_conflict)
-        is_newest = failed.objects.settings_version == find_settings_version(call.state, stack)
+        fields = merge_three_way(
+            asdict(settings), asdict(after), asdict(before), lambda _, is_conflict: not is_conflict
+        )
+        is_newest = failed.objects.settings_version == find_newest_settings_version(call.state, stack)
         settings = StackSettings(**fields)
         operations = _plan_settings_version_write(call, stack, settings, version if is_newest else 0)
-    earlier = await _load_target_settings(call, stack, objects)
+    earlier = await _load_rollback_target_settings(call, stack, objects)
     kept = [Unapplied(kind="setting")] if earlier is None else list(list_changed_settings(earlier, settings))
     if objects.rendering is not None:
         unapplied = tuple(sorted({*objects.rendering.unapplied, *kept}))
@@ -188,7 +195,9 @@ def _list_secrets_to_reset(
     """
     if earlier is None or call.state.feature_level < STORED_SOURCES:
         return {}
-    frozen = {make_variable_mount(name).name for name in objects.rendering.source.frozen} if objects.rendering else ()
+    frozen = (
+        {make_secret_variable_mount(name).name for name in objects.rendering.source.frozen} if objects.rendering else ()
+    )
     today = map_generated_secrets(load_own_settings(call, stack))
     return {
         name: ComposeContent(content=value)
@@ -198,26 +207,28 @@ def _list_secrets_to_reset(
     }
 
 
-def _has_settings(state: State, stack: str) -> bool:
-    has_store = find_secret(state, stack, SETTINGS_SECRET) is not None or find_git_config(state, stack) is not None
+def _uses_stored_settings(state: State, stack: str) -> bool:
+    has_store = (
+        find_secret(state, stack, SETTINGS_SECRET) is not None or find_stack_pipeline_config(state, stack) is not None
+    )
     return has_store and state.feature_level >= STACK_SETTINGS and stack not in state.previews
 
 
 def _plan_settings_version_write(call: Call, stack: str, settings: StackSettings, version: int) -> dict[str, Operation]:
     """Return the operations that store an earlier `version` of the settings again, with its author's permissions."""
     row = find_secret(call.state, stack, SETTINGS_SECRET)
-    return plan_settings(
-        call, stack, settings, find_author_permissions(call.state, row, version) if row and version else None
+    return plan_settings_update(
+        call, stack, settings, find_author_permission_level(call.state, row, version) if row and version else None
     )
 
 
-async def list_newer_variables(call: Call, stack: str, objects: ReplacedObjects) -> list[str]:
+async def list_variables_changed_since_deploy(call: Call, stack: str, objects: ReplacedObjects) -> list[str]:
     """Return the variables whose values have changed since the deploy of `objects`. Raises ApiError."""
-    earlier = await _load_target_settings(call, stack, objects)
-    return [] if earlier is None else list(list_changed_variables(load_settings(call, stack), earlier))
+    earlier = await _load_rollback_target_settings(call, stack, objects)
+    return [] if earlier is None else list(list_changed_variables(load_settings_for_next_deploy(call, stack), earlier))
 
 
-async def _load_target_settings(call: Call, stack: str, objects: ReplacedObjects) -> StackSettings | None:
+async def _load_rollback_target_settings(call: Call, stack: str, objects: ReplacedObjects) -> StackSettings | None:
     """Return the settings that `objects` were deployed with, or None if they are unknown."""
     if call.state.feature_level < STACK_SETTINGS:
         return None
@@ -233,8 +244,12 @@ async def _reconstruct_initial_settings(
 
     The only settings that existed then were the variables of a git-deployed stack.
     """
-    variables, files_row = applied.first_git_variables, find_files_secret(call.state, stack)
-    if find_git_config(call.state, stack) and files_row is not None and objects.files_version in files_row.versions:
+    variables, files_row = applied.first_git_variables, find_stack_files_secret(call.state, stack)
+    if (
+        find_stack_pipeline_config(call.state, stack)
+        and files_row is not None
+        and objects.files_version in files_row.versions
+    ):
         files = await load_files(call, stack, objects.files_version)
         variables = {name: files.environment.get(name, text) if files else text for name, text in variables.items()}
     first = load_initial_settings(call, stack)
@@ -267,7 +282,7 @@ def _merge_rollback_target(
             applied = getattr(renderings[name not in specs], field).get(name)
             if live is not None and applied is not None:
                 merged = keep_manual_changes(spec, applied, live, routes.union(volumes.get(name, ())))
-                merged = keep_running_versions(merged, live)
+                merged = keep_secret_and_config_versions(merged, live)
                 specs |= {name: merged} if name in specs or merged != live else {}
         return specs
 

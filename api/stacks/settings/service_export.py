@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import OWNER_LABELS
 from api.formats.compose.extensions.routes import EXTENSION, SCHEDULE_FIELDS
-from api.specs.image_pins import strip_image_digests
+from api.specs.image_digest_pinning import strip_image_digests
 from consensus.model.app_spec import AppSpec
 from consensus.model.health_check import HealthCheck
 from consensus.model.job import JobSpec
-from consensus.model.quantity import duration_s
 from consensus.model.secret_references import PREFIX
 from consensus.model.side_container import SideContainer
+from consensus.model.sizes_and_durations import duration_s
 from runtime.tasks.container_spec import resolve_command_and_args
 
 PROJECT_NAME = "${COMPOSE_PROJECT_NAME}"

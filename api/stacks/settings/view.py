@@ -10,13 +10,13 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import make_password_mount, name_data_volume
+from api.deploy_engine.database_specs import make_data_volume_name, make_password_mount
 from api.deploy_engine.desired_state import DesiredObjects
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import GENERATED_MARKER, has_build_settings
-from api.formats.compose.stored.renderings import collect_deployed_objects, load_settings_and_rendering
-from api.formats.compose.stored.secret_variables import parse_dot_env
+from api.formats.compose.stored.rendered_specs import collect_deployed_objects, load_settings_and_rendering
+from api.formats.compose.stored.secret_variables import parse_stored_dot_env
 from api.formats.compose.stored.stored_files import load_files
 from api.formats.compose.stored.stored_variables import list_secret_variables
 from consensus.model.app_spec import AppSpec
@@ -26,8 +26,8 @@ from consensus.model.http_route import HttpRoute
 from consensus.model.secret_references import MIN_SECRET_LENGTH, PREFIX, REFERENCE
 from consensus.model.side_container import SideContainer
 from consensus.model.spec_patch import format_dotted_path
-from consensus.model.stack_build import StackBuild
-from consensus.model.stack_settings import Amount, Engine, FileValues, StackSettings, Variable
+from consensus.model.stack_build_settings import StackBuild
+from consensus.model.stack_settings import Amount, Engine, OverriddenFileValues, StackSettings, Variable
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.stacks.stack_deploys import find_row_by_name
 
@@ -176,7 +176,7 @@ async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
                     services=sorted(
                         one.name for one in running.workloads if name in settings.get_database_connections(one.name)
                     ),
-                    volume=name_data_volume(name),
+                    volume=make_data_volume_name(name),
                     password_secret=make_password_mount(name).name,
                 )
                 for name, each in settings.databases.items()
@@ -189,11 +189,11 @@ async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
 def _describe_stack_variables(
     settings: StackSettings, files: ComposeFiles | None, origin: Source, hidden: set[str]
 ) -> dict[str, StackVariable]:
-    from api.formats.compose.loader.sources import find_variable_names
+    from api.formats.compose.loader.source_files import find_variable_names
 
     given, used = {}, None
     if files is not None:
-        given = parse_dot_env(files)
+        given = parse_stored_dot_env(files)
         texts = [files.file, files.variables, *(each.content for each in files.files.values())]
         if not any("env_file" in text and ".env" in text for text in texts):
             used = {name for text in texts for name in find_variable_names(text)} | {"COMPOSE_PROFILES", "COMPOSE_FILE"}
@@ -245,7 +245,7 @@ def _describe_service_variables(
     containers.update((spec.name, spec) for spec in running.workloads)
     for service in sorted({*settings.services, *containers}):
         container = containers.get(service)
-        own, hidden = settings.get_service(service), settings.hidden.get(service, FileValues())
+        own, hidden = settings.get_service(service), settings.hidden.get(service, OverriddenFileValues())
         source: Source = "database" if own.database else origin if own.spec is None else "setting"
         source = "extends" if own.extends else source
         urls = {each.variable: each for each in hidden.connections.values()}

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from consensus.log.features import MEASURED_STATES
+from consensus.log.feature_levels import MEASURED_STATES
 from consensus.model.app import revision_to_log_index
 from consensus.model.app_spec import AppSpec
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import ComingPorts
 from consensus.model.task import Task
 from consensus.store.state import State
@@ -46,7 +46,7 @@ def find_awaited_ports(state: State, task: Task) -> AwaitedPorts | None:
     upgrade = state.upgrades.get(str(MEASURED_STATES))
     holds_traffic = upgrade is None or revision_to_log_index(task.revision) > upgrade.index
     checkpoint = state.last_deploys.get(spec.namespace)
-    coming = _NONE if checkpoint is None else checkpoint.coming_ports.get(short(task.app), _NONE)
+    coming = _NONE if checkpoint is None else checkpoint.coming_ports.get(strip_namespace(task.app), _NONE)
     if routed := spec.routed_ports.union(coming.routed):
         return AwaitedPorts(replica=task.name, tcp=routed, is_routed=True, holds_traffic=holds_traffic)
     tcp, udp = (spec.published_container_ports.get(protocol, frozenset()) for protocol in ("tcp", "udp"))

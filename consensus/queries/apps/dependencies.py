@@ -7,30 +7,30 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from consensus.log.features import STACK_DEPLOYS, STACK_STATES
+from consensus.log.feature_levels import STACK_DEPLOYS, STACK_STATES
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
+from consensus.model.container_findings import MAX_RESTARTS
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Deployment, DeploymentStatus
-from consensus.model.findings import MAX_RESTARTS
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import NodeStatus
 from consensus.model.stack_deploy import MigrationStatus, StackDeployStatus
-from consensus.model.strategy import RollingUpdate, Simple
 from consensus.model.task import Task, TaskState
-from consensus.model.wait import AwaitedApp
-from consensus.queries.stacks.inferred_state import infer_migrations_done
+from consensus.model.task_wait_reasons import AwaitedApp
+from consensus.model.update_strategy import RollingUpdate, Simple
+from consensus.queries.stacks.legacy_state_inference import infer_migrations_done
 from consensus.queries.stacks.stack_state import has_passed_migrations, is_removed_by_deploy, list_migration_records
-from consensus.store import lookups
-from consensus.store.indexes import list_apps_to_complete_first
+from consensus.store import secondary_indexes
+from consensus.store.index_rebuild import list_apps_to_complete_first
 from consensus.store.state import State
 
 
-def is_stopped(state: State, app: App) -> bool:
+def is_app_stopped(state: State, app: App) -> bool:
     """Return whether a user has stopped the app or scaled it to zero, and no deployment is about to add replicas."""
     if app.spec.is_global:
         return app.name in state.stopped_apps
-    deployment = _find_forward_deployment(state, app)
+    deployment = _find_deployment_unless_rolling_back(state, app)
     return not app.spec.replicas and (deployment is None or not deployment.replicas)
 
 
@@ -40,7 +40,7 @@ def count_replicas_before_stop(state: State, app: App) -> int:
     return 0 if stopped is None else stopped.replicas
 
 
-def has_ended(task: Task) -> bool:
+def will_never_serve(task: Task) -> bool:
     """Return whether the replica will never serve: it has exited for good, cannot start, or keeps crashing."""
     status = task.status
     is_stuck = status.started_at_s is None or status.unexpected_restarts >= MAX_RESTARTS
@@ -49,10 +49,14 @@ def has_ended(task: Task) -> bool:
 
 def list_ended_replicas(state: State, app: App) -> list[Task]:
     """Return the ended replicas that starting the app replaces. Empty while a deployment is replacing all replicas."""
-    deployment = _find_forward_deployment(state, app)
+    deployment = _find_deployment_unless_rolling_back(state, app)
     if deployment is not None and not deployment.in_place:
         return []
-    return [task for task in _list_replicas(state, app) if has_ended(task) or _is_lost_migration(state, app, task)]
+    return [
+        task
+        for task in _list_desired_active_replicas(state, app)
+        if will_never_serve(task) or _is_lost_migration(state, app, task)
+    ]
 
 
 def _is_lost_migration(state: State, app: App, task: Task) -> bool:
@@ -71,7 +75,9 @@ def is_one_shot(state: State, app: App, spec: AppSpec) -> bool:
     """
     if spec.restart.policy == "always":
         return False
-    runs = any(task.node_id is not None and not has_ended(task) for task in _list_replicas(state, app))
+    runs = any(
+        task.node_id is not None and not will_never_serve(task) for task in _list_desired_active_replicas(state, app)
+    )
     return not runs or is_completion_awaited(state, app)
 
 
@@ -80,12 +86,12 @@ def is_completion_awaited(state: State, app: App) -> bool:
     # An app remains a migration until it ends, even if the update that waits for it is aborted.
     if any(each.revision == get_next_revision(state, app) for each in list_migration_records(state, app)):
         return True
-    for job in state.get_indexed_keys(lookups.JOBS_BY_DEPENDENCY, app.name):
+    for job in state.get_indexed_keys(secondary_indexes.JOBS_BY_DEPENDENCY, app.name):
         if any((each.app, each.condition) == (app.name, "completed") for each in state.jobs[job].spec.depends_on):
             return True
     names = {name for name, _ in state.specs_by_awaited_app.get(app.name, ())}
     others = (state.apps[name] for name in names if name in state.apps)
-    specs = (_get_spec(state, other, get_next_revision(state, other)) for other in others)
+    specs = (_get_revision_spec(state, other, get_next_revision(state, other)) for other in others)
     return any(app.name in list_apps_to_complete_first(spec) for spec in specs)
 
 
@@ -96,7 +102,7 @@ def list_unmet_dependencies(state: State, name: str, revision: int) -> list[Awai
     even if a dependency has since failed.
     """
     app = state.apps.get(name)
-    spec = state.specs.get((name, revision)) if app is None else _get_spec(state, app, revision)
+    spec = state.specs.get((name, revision)) if app is None else _get_revision_spec(state, app, revision)
     if spec is None or not spec.depends_on:
         return []
     if any(task.revision == revision and state.serves(task) for task in state.list_app_tasks(name)):
@@ -115,9 +121,9 @@ def list_unmet_dependencies(state: State, name: str, revision: int) -> list[Awai
     return [awaited for awaited in measured if awaited is not None]
 
 
-def keeps_old_revision(state: State, app: App, revision: int) -> bool:
+def replaces_lost_with_old_revision(state: State, app: App, revision: int) -> bool:
     """Return whether lost replicas are replaced with the old revision, because the update awaits a migration."""
-    deployment = _find_forward_deployment(state, app)
+    deployment = _find_deployment_unless_rolling_back(state, app)
     if deployment is None or revision != app.revision or not has_passed_migrations(state, app, revision):
         return False
     return any(
@@ -143,8 +149,8 @@ def _find_pending_migration(state: State, app: App | None, dependency: Dependenc
     """
     if app is None or dependency.condition != "completed" or (other := state.apps.get(dependency.app)) is None:
         return None
-    name = short(other.name)
-    for key in state.get_indexed_keys(lookups.OPEN_DEPLOYS, other.spec.namespace):
+    name = strip_namespace(other.name)
+    for key in state.get_indexed_keys(secondary_indexes.OPEN_DEPLOYS, other.spec.namespace):
         row = state.stack_deploys[key]
         migration = row.migrations.get(name)
         if migration is None or row.rollback_changes is not None or name in row.overridden:
@@ -155,7 +161,9 @@ def _find_pending_migration(state: State, app: App | None, dependency: Dependenc
             continue
         # A queued deploy aborts the rollouts of the apps that it updates, or waits for their end.
         is_queued = row.status is StackDeployStatus.QUEUED and bool(app.rollout)
-        if not (is_queued and any((each.name, each.change) == (short(app.name), "update") for each in row.changes)):
+        if not (
+            is_queued and any((each.name, each.change) == (strip_namespace(app.name), "update") for each in row.changes)
+        ):
             return AwaitedApp(other.name, 0, 1, dependency.condition)
     return None
 
@@ -165,7 +173,7 @@ def was_one_shot(state: State, app: App) -> bool:
 
     The current state cannot be used for this, because a crashed server looks like a one-shot.
     """
-    last = state.find_deployment(app) or state.deployments.get(app.failed_rollout or "")
+    last = state.find_active_deployment(app) or state.deployments.get(app.failed_rollout or "")
     return is_completion_awaited(state, app) or (last is not None and last.one_shot)
 
 
@@ -183,7 +191,9 @@ def list_awaited_apps(state: State, app: App, revision: int) -> list[App]:
 def list_dependency_replicas(state: State, app: App) -> list[Task]:
     """Return the replicas of all apps that the app's next revision depends on, directly or transitively."""
     names = dict.fromkeys(each.app for each in list_transitive_dependencies(state, [app.name]))
-    return [task for name in names if name in state.apps for task in _list_replicas(state, state.apps[name])]
+    return [
+        task for name in names if name in state.apps for task in _list_desired_active_replicas(state, state.apps[name])
+    ]
 
 
 def list_transitive_dependencies(state: State, names: Iterable[str]) -> Iterator[Dependency]:
@@ -193,7 +203,7 @@ def list_transitive_dependencies(state: State, names: Iterable[str]) -> Iterator
     while unvisited:
         if (app := state.apps.get(unvisited.pop())) is None:
             continue
-        for dependency in _get_spec(state, app, get_next_revision(state, app)).depends_on:
+        for dependency in _get_revision_spec(state, app, get_next_revision(state, app)).depends_on:
             yield dependency
             if dependency.app not in seen:
                 seen.add(dependency.app)
@@ -213,9 +223,11 @@ def find_failed_dependency(state: State, name: str, revision: int) -> Task | Non
             # A deployment may yet repair the dependency, or be rolled back.
             if app is None or app.rollout:
                 continue
-            current = (task for task in _list_replicas(state, app) if not state.is_outdated(task))
+            current = (task for task in _list_desired_active_replicas(state, app) if not state.is_outdated(task))
             failed = [
-                task for task in current if has_ended(task) and not _meets_condition(state, task, awaited.condition)
+                task
+                for task in current
+                if will_never_serve(task) and not _meets_condition(state, task, awaited.condition)
             ]
             if failed and app.spec.replicas - len(failed) < awaited.needed:
                 return failed[0]
@@ -228,7 +240,7 @@ def find_failed_dependency(state: State, name: str, revision: int) -> Task | Non
 def describe_failed_dependency(task: Task) -> str:
     """Return the error message for an app whose dependency, `task`, has ended or failed."""
     verb = "has ended" if task.has_completed else "has failed"
-    return f"{short(task.app)}, which it depends on, {verb}: {task.message or task.status.state.word}"
+    return f"{strip_namespace(task.app)}, which it depends on, {verb}: {task.message or task.status.state.api_name}"
 
 
 def evaluate_dependency(state: State, dependency: Dependency, *, awaits_updates: bool) -> AwaitedApp | None:
@@ -236,18 +248,18 @@ def evaluate_dependency(state: State, dependency: Dependency, *, awaits_updates:
     app = state.apps.get(dependency.app)
     if app is None:
         return AwaitedApp(dependency.app)
-    tasks, needed = _list_replicas(state, app), app.spec.min_available_count
+    tasks, needed = _list_desired_active_replicas(state, app), app.spec.min_available_count
     if dependency.condition == "completed":
         # The run of the last migration says nothing about the next one.
         revision = get_next_revision(state, app)
         tasks = [task for task in tasks if task.revision == revision and task.generation == app.generation]
-    elif awaits_updates and (update := _find_automatic_replacement(state, app)) is not None:
+    elif awaits_updates and (update := _find_unattended_deployment(state, app)) is not None:
         # The old replicas are about to stop, and many programs exit if their database is down when they start.
         tasks = [task for task in tasks if task.revision == update.new_revision]
         needed = min(needed, 1)
     elif awaits_updates and _is_rolling_back(state, app):
         tasks = [task for task in tasks if task.revision == app.revision]
-    if not app.spec.replicas and (deployment := _find_forward_deployment(state, app)) is not None:
+    if not app.spec.replicas and (deployment := _find_deployment_unless_rolling_back(state, app)) is not None:
         needed = min(1, deployment.replicas)
     ready = sum(_meets_condition(state, task, dependency.condition) for task in tasks)
     return None if ready >= needed else AwaitedApp(app.name, ready, needed, dependency.condition)
@@ -262,35 +274,39 @@ def _meets_condition(state: State, task: Task, condition: str) -> bool:
     return state.serves(task)
 
 
-def _list_replicas(state: State, app: App) -> list[Task]:
+def _list_desired_active_replicas(state: State, app: App) -> list[Task]:
     return [task for task in state.list_app_tasks(app.name) if task.wanted and not state.is_on_standby(task)]
 
 
-def _find_forward_deployment(state: State, app: App) -> Deployment | None:
-    deployment = state.find_deployment(app)
+def _find_deployment_unless_rolling_back(state: State, app: App) -> Deployment | None:
+    deployment = state.find_active_deployment(app)
     return None if deployment is None or deployment.status is DeploymentStatus.ROLLING_BACK else deployment
 
 
 def _is_rolling_back(state: State, app: App) -> bool:
-    return state.feature_level >= STACK_STATES and bool(app.rollout) and _find_forward_deployment(state, app) is None
+    return (
+        state.feature_level >= STACK_STATES
+        and bool(app.rollout)
+        and _find_deployment_unless_rolling_back(state, app) is None
+    )
 
 
-def _find_automatic_replacement(state: State, app: App) -> Deployment | None:
+def _find_unattended_deployment(state: State, app: App) -> Deployment | None:
     """Return the app's deployment if it replaces replicas without a canary phase or manual approval.
 
     Those steps may take days.
     """
-    deployment = state.find_deployment(app)
+    deployment = state.find_active_deployment(app)
     if deployment is None or deployment.status is not DeploymentStatus.IN_PROGRESS or deployment.promoted:
         return None
     return deployment if isinstance(deployment.strategy, RollingUpdate | Simple) and not deployment.in_place else None
 
 
 def get_next_revision(state: State, app: App) -> int:
-    deployment = _find_forward_deployment(state, app)
+    deployment = _find_deployment_unless_rolling_back(state, app)
     return app.revision if deployment is None else deployment.new_revision
 
 
-def _get_spec(state: State, app: App, revision: int) -> AppSpec:
+def _get_revision_spec(state: State, app: App, revision: int) -> AppSpec:
     # Changes that do not replace the replicas, such as to `depends_on`, do not create a new revision.
     return app.spec if app.revision == revision else state.specs[app.name, revision]

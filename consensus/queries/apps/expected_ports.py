@@ -10,12 +10,12 @@ import math
 
 from msgspec import Struct
 
-from consensus.log.features import INFERRED_PORTS
+from consensus.log.feature_levels import INFERRED_PORTS
 from consensus.model.app_spec import STACK_LABEL, AppSpec
-from consensus.model.findings import MAX_RESTARTS, FindingKind
+from consensus.model.container_findings import MAX_RESTARTS, FindingKind
 from consensus.model.task import Task, TaskState
-from consensus.queries.stacks.stack_deploys import find_open_deploy
-from consensus.store import lookups
+from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 
@@ -48,7 +48,7 @@ def find_expected_ports(state: State, task: Task) -> ExpectedPorts | None:
     spec = state.specs[task.app, task.revision]
     if task.run or state.feature_level < INFERRED_PORTS or not (STACK_LABEL in spec.labels or spec.database):
         return None
-    observed, deploy = state.observed_ports.get(task.app), find_open_deploy(state, spec.namespace)
+    observed, deploy = state.observed_ports.get(task.app), find_deploy_in_progress(state, spec.namespace)
     declared, previous = collect_declared_ports(spec), None
     if observed is not None:
         # A port that was removed from the spec is probably closed now. If the spec lists no ports at all, nothing can
@@ -78,7 +78,7 @@ def _may_be_worker(state: State, spec: AppSpec) -> bool:
     That is assumed if no app depends on it and another service has the same image and command. Such images select their
     role with an environment variable.
     """
-    if state.get_indexed_keys(lookups.APPS_BY_DEPENDENCY, spec.name):
+    if state.get_indexed_keys(secondary_indexes.APPS_BY_DEPENDENCY, spec.name):
         return False
-    others = (state.apps[key].spec for key in state.get_indexed_keys(lookups.APPS_BY_STACK, spec.namespace))
+    others = (state.apps[key].spec for key in state.get_indexed_keys(secondary_indexes.APPS_BY_STACK, spec.namespace))
     return any(each.name != spec.name and each.image == spec.image and each.has_same_command(spec) for each in others)

@@ -10,11 +10,11 @@ from __future__ import annotations
 import hashlib
 import re
 
-from consensus.log.features import SAFE_RESTARTS
-from consensus.model.anonymous_volume import slot_key
-from consensus.model.namespace import short
+from consensus.log.feature_levels import SAFE_RESTARTS
+from consensus.model.anonymous_volume import get_replica_slot_key
+from consensus.model.namespace import strip_namespace
 from consensus.model.task import NETWORK_HOLDER, Task
-from consensus.queries.volumes.writers import list_single_writer_volumes
+from consensus.queries.volumes.single_writer_rule import list_single_writer_volumes
 from consensus.store.anonymous_volumes import find_slot_volumes
 from consensus.store.state import State
 
@@ -24,7 +24,7 @@ _ENGINE_ID = re.compile("[0-9a-f]{64}")
 _ENGINE_SOCKETS = ("docker.sock", "podman.sock")
 
 
-def find_hostname(state: State, task: Task) -> str | None:
+def find_stable_hostname(state: State, task: Task) -> str | None:
     """Return the task's stable hostname, or None if its spec or the container engine chooses the hostname."""
     return (
         get_slot_hostname(state, task)
@@ -39,11 +39,11 @@ def get_slot_hostname(state: State, task: Task) -> str:
     The name depends only on data that backups include. The engine resolves hostnames for all containers on its node, so
     they must differ between namespaces.
     """
-    app, key = state.apps.get(task.app), slot_key(task)
+    app, key = state.apps.get(task.app), get_replica_slot_key(task)
     if app is not None and key in app.hostnames:
         return app.hostnames[key]
     namespace = state.specs[task.app, task.revision].namespace
-    return hashlib.sha256(f"{namespace}/{short(task.app)}/{key}".encode()).hexdigest()[:_DIGITS]
+    return hashlib.sha256(f"{namespace}/{strip_namespace(task.app)}/{key}".encode()).hexdigest()[:_DIGITS]
 
 
 def needs_stable_hostname(state: State, task: Task) -> bool:
@@ -52,7 +52,7 @@ def needs_stable_hostname(state: State, task: Task) -> bool:
     Such a task never runs at the same time as its successor. Containers that mount the engine's socket are excluded:
     they find their own container by hostname, which must therefore be the container id.
     """
-    app, spec = state.apps.get(task.app), state.resolve_spec(task)
+    app, spec = state.apps.get(task.app), state.resolve_task_spec(task)
     if app is None or task.run or spec.hostname or spec.stable_names or spec.network_mode == "host":
         return False
     if any(path.endswith(_ENGINE_SOCKETS) for path in spec.host_paths):
@@ -63,11 +63,11 @@ def needs_stable_hostname(state: State, task: Task) -> bool:
 
 
 def map_engine_hostnames(state: State, app: str) -> dict[str, str]:
-    """Return the engine-assigned hostnames of the app's replicas that need a stable one, by `slot_key`."""
+    """Return the engine-assigned hostnames of the app's replicas that need a stable one, by `get_replica_slot_key`."""
     found = {}
     # The serving replica of a slot is sorted last, so its hostname wins.
     for task in sorted(state.list_app_tasks(app), key=lambda task: (task.serving, task.created_at_s, task.id)):
         engine_id = task.containers.get(NETWORK_HOLDER, task.status).engine_id
         if engine_id and _ENGINE_ID.fullmatch(engine_id) and needs_stable_hostname(state, task):
-            found[slot_key(task)] = engine_id[:_DIGITS]
+            found[get_replica_slot_key(task)] = engine_id[:_DIGITS]
     return found

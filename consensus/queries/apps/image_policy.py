@@ -20,9 +20,9 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change
 from consensus.model.image import image_fields, pinned
 from consensus.model.image_pin import list_strategy_images
-from consensus.model.image_scan import LOCAL, Finding, ImageScan, registry_of, scan_key
+from consensus.model.image_scan import LOCAL, ImageScan, ImageVulnerability, registry_of, scan_key
 from consensus.model.security_policy import BUILT_IN, DEFAULT, SecurityPolicy
-from consensus.model.strategy import Strategy
+from consensus.model.update_strategy import Strategy
 from consensus.model.workload import WorkloadSpec
 from consensus.store.state import State
 
@@ -37,7 +37,7 @@ class PolicyViolation(Struct, frozen=True):
     blocks: bool
 
 
-def list_policies(state: State, namespace: str) -> list[SecurityPolicy]:
+def list_namespace_security_policies(state: State, namespace: str) -> list[SecurityPolicy]:
     """Return the policies that apply to `namespace`, sorted by id. `default` applies only if no other does."""
     own = [
         policy
@@ -57,7 +57,9 @@ def list_images(spec: WorkloadSpec, strategy: Strategy | None = None) -> list[st
     return list(dict.fromkeys([*images, *list_strategy_images(strategy or own)]))
 
 
-def drop_ignored_findings(policy: SecurityPolicy, findings: Iterable[Finding], now_s: float) -> list[Finding]:
+def drop_ignored_findings(
+    policy: SecurityPolicy, findings: Iterable[ImageVulnerability], now_s: float
+) -> list[ImageVulnerability]:
     """Return the findings that the policy does not ignore."""
     accepted = {exception.id.upper() for exception in policy.exceptions if exception.holds(now_s)}
     return [
@@ -82,7 +84,7 @@ def find_violations(
     found = drop_ignored_findings(policy, scan.findings, now_s)
     blocked_from = policy.min_blocked_severity
     blocking = [] if blocked_from is None else [one for one in found if one.severity >= blocked_from]
-    excess = blocking or [one for one in found if one.severity > policy.worst_allowed]
+    excess = blocking or [one for one in found if one.severity > policy.max_allowed_severity]
     if excess:
         yield PolicyViolation(policy.id, describe_findings(excess), policy.enforce and bool(blocking))
     if scan.unidentified is not None and scan.is_partial and policy.unscanned == "block":
@@ -90,27 +92,27 @@ def find_violations(
         yield PolicyViolation(policy.id, text, policy.enforce)
 
 
-def describe_findings(findings: Sequence[Finding]) -> str:
+def describe_findings(findings: Sequence[ImageVulnerability]) -> str:
     """Describe findings, as in "it has 12 vulnerabilities, such as CVE-2023-4911 (High)"."""
     worst = sorted(findings, key=lambda one: (-one.severity, not one.fixable, one.id))[:_MAX_SHOWN]
-    names = ", ".join(f"{one.id} ({one.severity.word})" for one in worst)
+    names = ", ".join(f"{one.id} ({one.severity.display_name})" for one in worst)
     if len(findings) == 1:
         return f"it has the vulnerability {names}"
     return f"it has {len(findings)} vulnerabilities{', such as' if len(findings) > _MAX_SHOWN else ':'} {names}"
 
 
-def evaluate_images(
+def list_image_policy_violations(
     state: State, images: Iterable[str], namespace: str, now_s: float, *, scans: Mapping[str, ImageScan] = {}
 ) -> Iterator[tuple[str, PolicyViolation]]:
     """Yield (image, violation) for each violation of the policies of `namespace`.
 
     `scans` holds scan results that `state` may not have yet, by `scan_key`.
     """
-    policies = list_policies(state, namespace)
+    policies = list_namespace_security_policies(state, namespace)
     for image in images:
         scan = scans.get(scan_key(image)) or state.image_scans.get(scan_key(image))
         # An image that was pushed to the cluster also has a digest, but does not come from an external registry.
-        registry = LOCAL if state.find_held_image(image, namespace) is not None else registry_of(image)
+        registry = LOCAL if state.find_registry_image(image, namespace) is not None else registry_of(image)
         for policy in policies:
             for objection in find_violations(policy, registry, scan, now_s):
                 yield image, objection

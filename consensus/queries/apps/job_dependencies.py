@@ -15,27 +15,27 @@ import msgspec
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.job import Job, JobSpec
-from consensus.model.namespace import short
-from consensus.model.wait import AwaitsApps, format_wait_reason
+from consensus.model.namespace import strip_namespace
+from consensus.model.task_wait_reasons import AwaitsApps, format_wait_reason
 from consensus.queries.apps.dependencies import evaluate_dependency, list_transitive_dependencies
-from consensus.queries.backups.restores import is_closed
-from consensus.store import lookups
+from consensus.queries.backups.restores import is_paused_by_restore
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 
-def hash_containers(spec: JobSpec) -> str:
+def hash_job_container_spec(spec: JobSpec) -> str:
     """Return a fingerprint of the job's containers, excluding its schedule and run settings."""
     return hashlib.blake2b(msgspec.json.encode(spec.task_spec, order="sorted"), digest_size=12).hexdigest()
 
 
 def has_pending_dependencies(job: Job) -> bool:
     """Return whether the job has dependencies that have not yet been satisfied for its current version."""
-    return bool(job.spec.depends_on) and job.released_for != hash_containers(job.spec)
+    return bool(job.spec.depends_on) and job.released_for != hash_job_container_spec(job.spec)
 
 
 def explain_run_blocker(state: State, job: Job) -> str:
     """Return why the job may not start a run, or "" if it may."""
-    if is_closed(state, job.spec):
+    if is_paused_by_restore(state, job.spec):
         return "waits for the restore of its stack"
     if not has_pending_dependencies(job):
         return ""
@@ -44,7 +44,7 @@ def explain_run_blocker(state: State, job: Job) -> str:
     )
     if awaited := tuple(each for each in measured if each is not None):
         return format_wait_reason(AwaitsApps(awaited), job.name)
-    failed = [short(each.app) for each in job.spec.depends_on if _has_failed_update(state, job, each.app)]
+    failed = [strip_namespace(each.app) for each in job.spec.depends_on if _has_failed_update(state, job, each.app)]
     return f"waits for a successful update of {', '.join(failed)}" if failed else ""
 
 
@@ -54,10 +54,10 @@ def list_dependent_jobs(state: State, apps: frozenset[str]) -> set[str]:
         return set()
     reached, unvisited = set(apps), list(apps)
     while unvisited:
-        new = set(state.get_indexed_keys(lookups.APPS_BY_DEPENDENCY, unvisited.pop())) - reached
+        new = set(state.get_indexed_keys(secondary_indexes.APPS_BY_DEPENDENCY, unvisited.pop())) - reached
         reached |= new
         unvisited += new
-    return {job for app in reached for job in state.get_indexed_keys(lookups.JOBS_BY_DEPENDENCY, app)}
+    return {job for app in reached for job in state.get_indexed_keys(secondary_indexes.JOBS_BY_DEPENDENCY, app)}
 
 
 def _list_required_dependencies(state: State, job: Job) -> Iterator[Dependency]:
@@ -74,7 +74,7 @@ def _list_required_dependencies(state: State, job: Job) -> Iterator[Dependency]:
 def _has_failed_update(state: State, job: Job, name: str) -> bool:
     """Return whether the app is still at its old version because the update deployed with the job has failed."""
     app = state.apps[name]
-    last = state.find_deployment(app) or state.deployments.get(app.failed_rollout or "")
+    last = state.find_active_deployment(app) or state.deployments.get(app.failed_rollout or "")
     if last is None or last.created_at_s < job.updated_at_s:
         return False
     return last.id == app.failed_rollout or last.status is DeploymentStatus.ROLLING_BACK

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from consensus.log.features import AWAITED_REPLICAS
+from consensus.log.feature_levels import AWAITED_REPLICAS
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.store.state import State
@@ -15,7 +15,7 @@ def is_on_lost_node(state: State, task: Task) -> bool:
     return node is not None and node.status is NodeStatus.LOST
 
 
-def is_stranded(state: State, task: Task) -> bool:
+def is_stuck_on_unusable_node(state: State, task: Task) -> bool:
     """Return whether a task should run but is not serving, on a node that cannot start containers."""
     node = state.nodes.get(task.node_id or "")
     return node is not None and node.evacuated and task.wanted and not (state.serves(task) or task.status.final)

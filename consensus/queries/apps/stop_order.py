@@ -10,15 +10,15 @@ from msgspec import Struct
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.task import Task
-from consensus.queries.apps.dependencies import is_stopped
-from consensus.store import lookups
+from consensus.queries.apps.dependencies import is_app_stopped
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 SLACK_S = 10.0
 """Extra time allowed for stopping one app beyond its own timeouts, to cover the engine and the node's reports."""
 
 
-class Dependents(Struct, frozen=True):
+class StoppingDependents(Struct, frozen=True):
     """The replicas of dependent apps that must stop before an app's own replicas.
 
     Attributes:
@@ -31,11 +31,11 @@ class Dependents(Struct, frozen=True):
 
 def has_dependents(state: State, spec: AppSpec) -> bool:
     """Return whether an app of the same namespace depends on the app."""
-    others = state.get_indexed_keys(lookups.APPS_BY_DEPENDENCY, spec.name)
+    others = state.get_indexed_keys(secondary_indexes.APPS_BY_DEPENDENCY, spec.name)
     return any(state.apps[name].spec.namespace == spec.namespace for name in others)
 
 
-def find_stopping_dependents(state: State, spec: AppSpec) -> Dependents:
+def find_stopping_dependents(state: State, spec: AppSpec) -> StoppingDependents:
     """Return the still running replicas of stopped and deleted apps that depend on the app, even transitively."""
     dependents: dict[str, set[str]] = {}
     longest_s: dict[str, float] = {}
@@ -54,18 +54,22 @@ def find_stopping_dependents(state: State, spec: AppSpec) -> Dependents:
         found |= wave
         bound_s += max((longest_s[name] for name in wave), default=0.0)
     tasks = (task for name in found for task in state.list_app_tasks(name))
-    return Dependents(frozenset(task.id for task in tasks if may_be_running(state, task)), bound_s)
+    return StoppingDependents(frozenset(task.id for task in tasks if may_be_running(state, task)), bound_s)
 
 
 def _map_dependent_stop_times(state: State, needed: str, namespace: str) -> dict[str, float]:
     """Map each stopped or deleted app in `namespace` that depends on `needed` to its maximum stop time."""
-    stopped = (name for name in state.find(lookups.APPS_BY_DEPENDENCY, needed) if is_stopped(state, state.apps[name]))
+    stopped = (
+        name
+        for name in state.find(secondary_indexes.APPS_BY_DEPENDENCY, needed)
+        if is_app_stopped(state, state.apps[name])
+    )
     # A deleted app has no row, but its specs stay as long as its replicas.
-    keys = (key for key in state.find(lookups.SPECS_BY_DEPENDENCY, needed) if key[0] not in state.apps)
+    keys = (key for key in state.find(secondary_indexes.SPECS_BY_DEPENDENCY, needed) if key[0] not in state.apps)
     deleted = (key[0] for key in keys if state.specs[key].namespace == namespace)
     longest_s = {}
     for name in {*stopped, *deleted}:
-        specs = (state.specs[key] for key in state.find(lookups.SPECS_BY_OWNER, name))
+        specs = (state.specs[key] for key in state.find(secondary_indexes.SPECS_BY_OWNER, name))
         if times_s := [compute_max_stop_s(s) for s in specs if s.depends_on and s.namespace == namespace]:
             longest_s[name] = max(times_s)
     return longest_s
@@ -74,7 +78,7 @@ def _map_dependent_stop_times(state: State, needed: str, namespace: str) -> dict
 def may_be_running(state: State, task: Task) -> bool:
     """Return whether the replica has a container that has not ended, on a node that can report its end."""
     node = None if task.node_id is None else state.nodes.get(task.node_id)
-    if task.run or node is None or not node.has_live_tasks:
+    if task.run or node is None or not node.tasks_count_as_alive:
         return False
     return not all(status.state.terminal for status in (task.status, *task.containers.values()))
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Literal
 
-from consensus.log.features import RECORDED_CHECKS
+from consensus.log.feature_levels import RECORDED_CHECKS
 from consensus.model.backup_policy import CheckReport, StackBackup
-from consensus.queries.backups.stack_backups import get_stack_backup
+from consensus.queries.backups.stack_backups import get_stack_backup_state
 from consensus.store.state import State
 
 CheckStatus = Literal["passed", "damaged", "unchecked"]
 _MAX_LISTED = 3
 
 
-def get_point_status(row: StackBackup, point: str) -> tuple[CheckStatus, str]:
+def get_recovery_point_check_status(row: StackBackup, point: str) -> tuple[CheckStatus, str]:
     """Return the check status of one recovery point, and a description of any damage."""
     report = row.check.report
     if point in report.damaged:
@@ -27,10 +27,10 @@ def get_point_status(row: StackBackup, point: str) -> tuple[CheckStatus, str]:
 def list_damaged_points(row: StackBackup) -> set[str]:
     """Return the IDs of the recovery points whose status is `damaged`."""
     known = [*row.check.report.damaged, *([] if row.lost is None else [row.lost.result.point])]
-    return {point for point in known if get_point_status(row, point)[0] == "damaged"}
+    return {point for point in known if get_recovery_point_check_status(row, point)[0] == "damaged"}
 
 
-def get_stack_status(row: StackBackup) -> CheckStatus:
+def get_stack_backup_check_status(row: StackBackup) -> CheckStatus:
     """Return the overall check status of a stack's backups.
 
     If the latest check could not be completed, earlier damage is still reported, but an earlier pass is not.
@@ -38,17 +38,17 @@ def get_stack_status(row: StackBackup) -> CheckStatus:
     if row.check.report.damaged or (row.lost is not None and not row.check.error):
         return "damaged"
     if row.last_good is not None:
-        return get_point_status(row, row.last_good.point)[0]
+        return get_recovery_point_check_status(row, row.last_good.point)[0]
     return "passed" if row.check.report.points and not row.check.error else "unchecked"
 
 
 def has_testable_backup(state: State, stack: str) -> bool:
     """Return whether the stack has a backup for a restore test. A damaged one counts, so that the test reports it."""
-    row = get_stack_backup(state, stack)
+    row = get_stack_backup_state(state, stack)
     return row.last_good is not None or (row.lost is not None and state.feature_level >= RECORDED_CHECKS)
 
 
-def explain_unchecked(state: State, row: StackBackup) -> str:
+def explain_missing_check_result(state: State, row: StackBackup) -> str:
     """Return why the stack's backups have no current check result, or "" if they have one or none exist."""
     if row.check.error:
         return f"the recovery points are not checked: {row.check.error}"
@@ -59,7 +59,7 @@ def explain_unchecked(state: State, row: StackBackup) -> str:
     return "the last backup has not been checked yet"
 
 
-def describe_damage(row: StackBackup) -> str:
+def describe_damaged_recovery_points(row: StackBackup) -> str:
     """Return a message about the stack's damaged recovery points, or "" if there are none.
 
     Damage to the last good backup is left out, because it is reported as the stack's status `failed`.

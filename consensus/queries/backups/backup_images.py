@@ -6,12 +6,12 @@ from collections.abc import Iterable
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster_image import find_image_version, tagged
-from consensus.model.image import digest_in
-from consensus.model.image_pin import images_of
+from consensus.model.image import get_digest_from_reference
+from consensus.model.image_pin import iter_pinned_images
 from consensus.model.job import JobSpec
 from consensus.model.recovery_point import RecoveryPoint
 from consensus.model.restore import RestoreStatus
-from consensus.model.stack_contents import StackContents
+from consensus.model.stack_backup_contents import StackContents
 from consensus.queries.backups.restores import find_newest_restore
 from consensus.store.state import State
 
@@ -25,7 +25,7 @@ def list_external_images(contents: StackContents) -> list[str]:
     """Return the images used in the backup contents that are not from the cluster's own registry."""
 
     def is_held(image: str) -> bool:
-        if digest_in(image):
+        if get_digest_from_reference(image):
             return find_image_version(iter(contents.images), image) is not None
         return any(row.name == tagged(image) and row.digest for row in contents.images)
 
@@ -33,12 +33,12 @@ def list_external_images(contents: StackContents) -> list[str]:
 
 
 def list_images(specs: Iterable[AppSpec | JobSpec]) -> list[str]:
-    return sorted({image for spec in specs for image in images_of(spec)})
+    return sorted({image for spec in specs for image in iter_pinned_images(spec)})
 
 
 def describe_missing_contents(point: RecoveryPoint, images: Iterable[str]) -> list[str]:
     """Return a warning for everything missing from the recovery point. `images` are the external images needed."""
-    stored = {each.name for each in point.engine_images}
+    stored = {each.name for each in point.images_outside_cluster_registry}
     # If no image was stored although the backup covers images, either the nodes had no container engine or `uncovered`
     # already lists all the images.
     missing = [each for each in images if each not in stored] if stored or not point.covers_images else []
@@ -46,7 +46,7 @@ def describe_missing_contents(point: RecoveryPoint, images: Iterable[str]) -> li
     return [f"not in the recovery point: {what} ({why})" for what, why in gaps.items()]
 
 
-def advise_other_image(state: State, stack: str) -> str:
+def advise_on_missing_restore_image(state: State, stack: str) -> str:
     """Return advice for a restore that is blocked by a missing image, or "" if a normal deploy can fix it.
 
     The advice avoids a second restore once the data is in place, because that would discard the database commits that

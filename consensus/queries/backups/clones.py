@@ -6,9 +6,14 @@ import math
 
 from consensus.model.backup_policy import OFF, StackBackup
 from consensus.model.clone import Clone
-from consensus.model.schedule import next_due_s
-from consensus.queries.backups.restores import find_open_restore
-from consensus.queries.backups.stack_backups import get_schedule, get_stack_backup, is_covered_by_policy, is_removed
+from consensus.model.cron_schedule import next_due_s
+from consensus.queries.backups.restores import find_restore_in_progress
+from consensus.queries.backups.stack_backups import (
+    get_schedule,
+    get_stack_backup_state,
+    is_covered_by_policy,
+    is_removed,
+)
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -18,10 +23,10 @@ _RETRY_SKIPPED_S = 86_400.0
 def is_namespace_in_use(state: State, namespace: str) -> bool:
     """Return whether the namespace has workloads, volumes or a restore in progress."""
     has_rows = any(list_keys(state, table, namespace) for table in ("apps", "jobs", "volumes"))
-    return has_rows or find_open_restore(state, namespace) is not None
+    return has_rows or find_restore_in_progress(state, namespace) is not None
 
 
-def is_namespace_occupied(state: State, namespace: str) -> bool:
+def is_namespace_in_use_or_stopping(state: State, namespace: str) -> bool:
     """Return whether the namespace is in use, or has containers that are still stopping."""
     if is_namespace_in_use(state, namespace):
         return True
@@ -31,10 +36,10 @@ def is_namespace_occupied(state: State, namespace: str) -> bool:
 
 def is_leftover_test_clone(state: State, clone: Clone) -> bool:
     """Return whether the clone is left over from a restore test that has ended."""
-    return clone.is_test and get_stack_backup(state, clone.source).tests.namespace != clone.namespace
+    return clone.is_test and get_stack_backup_state(state, clone.source).tests.namespace != clone.namespace
 
 
-def compute_test_due_s(state: State, row: StackBackup, now_s: float) -> float:
+def compute_restore_test_due_s(state: State, row: StackBackup, now_s: float) -> float:
     """Return the Unix time of the stack's next scheduled restore test, or infinity if none is scheduled."""
     policy, tests = state.backup_policy, row.tests
     if (
@@ -44,8 +49,8 @@ def compute_test_due_s(state: State, row: StackBackup, now_s: float) -> float:
     ):
         return math.inf
     if (
-        state.is_rehearsal
-        or state.is_suspended(row.stack)
+        state.is_restore_rehearsal
+        or state.is_namespace_suspended(row.stack)
         or not is_covered_by_policy(state, row.stack)
         or is_removed(state, row.stack)
     ):

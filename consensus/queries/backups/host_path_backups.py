@@ -9,8 +9,8 @@ from consensus.model.backup_selection import split_node_and_path
 from consensus.model.mounts import normalize_path
 from consensus.model.node import strip_id_suffix
 from consensus.queries.backups.restores import list_workloads
-from consensus.queries.security.owners import may_change_nodes
-from consensus.queries.volumes.copy_records import is_lost_or_removed, is_member
+from consensus.queries.security.owner_authorization import may_change_nodes
+from consensus.queries.volumes.copy_records import is_member, is_node_lost_or_removed
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -26,7 +26,7 @@ def map_host_paths_to_nodes(state: State, stack: str) -> dict[str, set[str]]:
         if volume.type == "hostpath" and volume.path:
             nodes[normalize_path(volume.path)].update(filter(None, [volume.node_id]))
             nodes[normalize_path(volume.path)].update(
-                each.node_id for each in state.list_volume_users(volume.name) if each.node_id
+                each.node_id for each in state.list_tasks_mounting_volume(volume.name) if each.node_id
             )
     for spec in list_workloads(state, stack):
         for path in spec.host_paths:
@@ -54,12 +54,12 @@ def find_host_path_node(state: State, stack: str, choice: str, last: str = "") -
         )
     if len(found) != 1:
         raise NoHolder(f"it may be on any of the nodes {', '.join(sorted(found)[:5])}: name one, as NODE:{path}")
-    if is_lost_or_removed(state, found[0]):
+    if is_node_lost_or_removed(state, found[0]):
         raise NoHolder(f"node {found[0]} is not available")
     return found[0]
 
 
-def plan_host_paths(state: State, row: StackBackup, now_s: float) -> tuple[dict[str, str], dict[str, str]]:
+def locate_included_host_paths(state: State, row: StackBackup, now_s: float) -> tuple[dict[str, str], dict[str, str]]:
     """Return two maps by included host path: the node of each readable path, and the problem of each other path."""
     homes, problems = dict[str, str](), dict[str, str]()
     mounted = map_host_paths_to_nodes(state, row.stack) if row.settings.include else {}

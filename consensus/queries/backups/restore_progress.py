@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.ownership import Person
 from consensus.model.restore import Restore, RestoreStatus
 from consensus.model.stack_deploy import DeployAuthor, ObjectChange, StackDeploy
@@ -18,7 +18,7 @@ def measure_restore_progress(state: State, row: Restore, now_s: float) -> list[S
     """Return the progress of the services that the restore's current stage is waiting for."""
     if row.status not in (RestoreStatus.LOADING, RestoreStatus.STARTING):
         return []
-    names = (name for name in map(short, list_keys(state, "apps", row.stack)) if name not in row.spared)
+    names = (name for name in map(strip_namespace, list_keys(state, "apps", row.stack)) if name not in row.spared)
     changes = tuple(ObjectChange(kind="app", name=name, change="start") for name in names if not row.holds(name))
     start = StackDeploy(stack=row.stack, number=0, author=SYSTEM, step_at_s=row.step_at_s, changes=changes)
     return measure_service_progress(state, start, now_s, watch_s=0.0)

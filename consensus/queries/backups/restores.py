@@ -13,17 +13,17 @@ from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, STACK_LABEL
 from consensus.model.backup_selection import paths_overlap
 from consensus.model.cluster_image import ClusterImage, ImageVersion
 from consensus.model.mounts import normalize_path
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.recovery_point import RecoveryPoint
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore, make_restore_id
 from consensus.model.stack_deploy import DeployAuthor, StackDeploy
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
-from consensus.store import lookups
-from consensus.store.names import find_or_make_key
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed
+from consensus.store import secondary_indexes
+from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -32,7 +32,7 @@ _TRIAL_S = 86400.0
 
 def list_restores(state: State, stack: str) -> list[Restore]:
     """Return the retained restores of a stack, the oldest first."""
-    rows = (state.restores[key] for key in state.get_indexed_keys(lookups.RESTORES_BY_STACK, stack))
+    rows = (state.restores[key] for key in state.get_indexed_keys(secondary_indexes.RESTORES_BY_STACK, stack))
     return sorted(rows, key=lambda row: row.number)
 
 
@@ -41,16 +41,16 @@ def find_newest_restore(state: State, stack: str) -> Restore | None:
     return rows[-1] if rows else None
 
 
-def find_open_restore(state: State, stack: str) -> Restore | None:
+def find_restore_in_progress(state: State, stack: str) -> Restore | None:
     row = find_newest_restore(state, stack)
     return None if row is None or row.status.is_final else row
 
 
-def list_open_restores(state: State) -> list[Restore]:
-    return [state.restores[key] for key in state.find(lookups.RESTORES_BY_TRAIT, "open")]
+def list_restores_in_progress(state: State) -> list[Restore]:
+    return [state.restores[key] for key in state.find(secondary_indexes.RESTORES_BY_TRAIT, "open")]
 
 
-def explain_restoring(state: State, stack: str) -> str:
+def explain_stop_by_restore(state: State, stack: str) -> str:
     """Return an error message if a restore is keeping the stack stopped, otherwise ""."""
     row = find_newest_restore(state, stack)
     if row is None or not row.blocks_containers:
@@ -72,27 +72,27 @@ def was_restored_while_queued(state: State, deploy: StackDeploy) -> bool:
 def is_held(state: State, spec: WorkloadSpec) -> bool:
     """Return whether a restore currently prevents the containers of `spec` from running."""
     row = find_newest_restore(state, spec.namespace)
-    return row is not None and row.holds(short(spec.name))
+    return row is not None and row.holds(strip_namespace(spec.name))
 
 
 def is_task_blocked_by_restore(state: State, task: Task) -> bool:
     return bool(state.restores) and is_held(state, state.specs[task.app, task.revision])
 
 
-def is_closed(state: State, spec: WorkloadSpec) -> bool:
+def is_paused_by_restore(state: State, spec: WorkloadSpec) -> bool:
     """Return whether a restore currently blocks an app's domains, or prevents a job's runs from starting."""
     row = find_newest_restore(state, spec.namespace)
-    return row is not None and row.closes_domains and short(spec.name) not in row.spared
+    return row is not None and row.closes_domains and strip_namespace(spec.name) not in row.spared
 
 
-def is_swapping(state: State, stack: str) -> bool:
+def is_swapping_in_restored_data(state: State, stack: str) -> bool:
     row = find_newest_restore(state, stack)
     return row is not None and row.is_swapping
 
 
 def find_volume_key(state: State, stack: str, name: str) -> str:
     """Return the row key that a volume has, or will have once it is created."""
-    return find_or_make_key(make_namespace_lookup(state, "volumes"), stack, name)
+    return find_or_make_row_key(make_namespace_lookup(state, "volumes"), stack, name)
 
 
 def find_volume(state: State, stack: str, name: str) -> Volume | None:
@@ -102,7 +102,7 @@ def find_volume(state: State, stack: str, name: str) -> Volume | None:
 def has_data(state: State, volume: Volume | None) -> bool:
     """Return whether the volume has data on a reachable node."""
     copy = None if volume is None else find_live_copy(state, volume.name, volume.node_id)
-    return copy is not None and copy.status == "present" and not is_lost_or_removed(state, copy.node_id)
+    return copy is not None and copy.status == "present" and not is_node_lost_or_removed(state, copy.node_id)
 
 
 def list_workloads(state: State, stack: str) -> Iterator[WorkloadSpec]:
@@ -119,7 +119,9 @@ def list_workloads_to_delete(state: State, row: Restore) -> list[str]:
     return [
         name
         for spec in list_workloads(state, row.stack)
-        if (name := short(spec.name)) not in wanted.apps and name not in wanted.jobs and HOOK_LABEL not in spec.labels
+        if (name := strip_namespace(spec.name)) not in wanted.apps
+        and name not in wanted.jobs
+        and HOOK_LABEL not in spec.labels
         if name in row.removes or not owners.isdisjoint(spec.labels.items())
     ]
 
@@ -128,18 +130,20 @@ def list_untouched_workloads(state: State, row: Restore) -> tuple[str, ...]:
     """Return the apps and jobs of the namespace whose specs and data the restore does not replace."""
     if row.contents is None:
         return tuple(
-            short(spec.name) for spec in list_workloads(state, row.stack) if is_completed_standalone_app(state, spec)
+            strip_namespace(spec.name)
+            for spec in list_workloads(state, row.stack)
+            if is_completed_standalone_app(state, spec)
         )
     wanted, volumes = row.contents.objects, [find_volume_key(state, row.stack, each.name) for each in row.volumes]
     touched = {*wanted.apps, *wanted.jobs, *list_workloads_to_delete(state, row)}
-    touched.update(short(task.app) for volume in volumes for task in state.list_volume_users(volume))
+    touched.update(strip_namespace(task.app) for volume in volumes for task in state.list_tasks_mounting_volume(volume))
 
     def is_spared(spec: WorkloadSpec) -> bool:
-        mounts = any(mount.may_refer_to(volume) for mount in spec.all_volumes for volume in volumes)
+        mounts = any(mount.may_refer_to(volume) for mount in spec.all_volume_mounts for volume in volumes)
         mounts |= any(paths_overlap(normalize_path(path), each.path) for path in spec.host_paths for each in row.paths)
-        return is_completed_standalone_app(state, spec) or not (mounts or short(spec.name) in touched)
+        return is_completed_standalone_app(state, spec) or not (mounts or strip_namespace(spec.name) in touched)
 
-    return tuple(short(spec.name) for spec in list_workloads(state, row.stack) if is_spared(spec))
+    return tuple(strip_namespace(spec.name) for spec in list_workloads(state, row.stack) if is_spared(spec))
 
 
 def is_completed_standalone_app(state: State, spec: WorkloadSpec) -> bool:
@@ -152,16 +156,20 @@ def is_completed_standalone_app(state: State, spec: WorkloadSpec) -> bool:
 
 def list_tasks_to_stop(state: State, row: Restore) -> list[Task]:
     """Return the tasks that must end before the restore replaces the stack's volumes and specs."""
-    owners = {spec.name for spec in list_workloads(state, row.stack) if short(spec.name) not in row.spared}
+    owners = {spec.name for spec in list_workloads(state, row.stack) if strip_namespace(spec.name) not in row.spared}
     if row.contents is not None:
         # An app that was just deleted, and that the restore creates again, may still have containers.
         wanted = {spec.name for spec in row.contents.objects.workloads}.difference(row.spared)
-        owners.update(key for key, _ in state.find(lookups.IN_NAMESPACE["specs"], row.stack) if short(key) in wanted)
+        owners.update(
+            key
+            for key, _ in state.find(secondary_indexes.IN_NAMESPACE["specs"], row.stack)
+            if strip_namespace(key) in wanted
+        )
     tasks = {task.id: task for owner in owners for task in state.list_app_tasks(owner)}
     for each in row.volumes:
-        users = state.list_volume_users(find_volume_key(state, row.stack, each.name))
+        users = state.list_tasks_mounting_volume(find_volume_key(state, row.stack, each.name))
         tasks |= {task.id: task for task in users if not task.has_completed}
-    return [task for _, task in sorted(tasks.items()) if not task.is_ended_attempt]
+    return [task for _, task in sorted(tasks.items()) if not task.is_finished_job_attempt]
 
 
 def list_running_tasks(state: State, row: Restore) -> list[Task]:
@@ -170,11 +178,13 @@ def list_running_tasks(state: State, row: Restore) -> list[Task]:
     Tasks on lost nodes are ignored, because those nodes hold only data that the swap replaces.
     """
     return [
-        task for task in list_tasks_to_stop(state, row) if task.node_id and not is_lost_or_removed(state, task.node_id)
+        task
+        for task in list_tasks_to_stop(state, row)
+        if task.node_id and not is_node_lost_or_removed(state, task.node_id)
     ]
 
 
-def is_serving(state: State, row: Restore) -> bool:
+def would_interrupt_serving(state: State, row: Restore) -> bool:
     """Return whether a restore that has not yet stopped the stack would interrupt a serving replica."""
     return any(map(state.serves, list_tasks_to_stop(state, replace(row, spared=list_untouched_workloads(state, row)))))
 
@@ -187,7 +197,7 @@ def map_missing_images(state: State, row: Restore) -> dict[str, ImageVersion]:
     """Return the images that the restore needs and the namespace lacks, keyed by digest-pinned name."""
     images = () if row.contents is None else row.contents.objects.images
     wanted = {format_digest_reference(image, version): version for image in images for version in image.versions}
-    return {name: version for name, version in wanted.items() if state.find_held_image(name, row.stack) is None}
+    return {name: version for name, version in wanted.items() if state.find_registry_image(name, row.stack) is None}
 
 
 def list_retained_digests(state: State, stack: str) -> Iterator[str]:
@@ -197,7 +207,7 @@ def list_retained_digests(state: State, stack: str) -> Iterator[str]:
             yield from (version.digest for image in contents.objects.images for version in image.versions)
 
 
-def list_point_volumes(point: RecoveryPoint, *, replays_wal: bool = False) -> tuple[VolumeRestore, ...]:
+def make_volume_restores_from_point(point: RecoveryPoint, *, replays_wal: bool = False) -> tuple[VolumeRestore, ...]:
     return tuple(
         VolumeRestore(
             name=entry.name,
@@ -216,7 +226,7 @@ def find_undoable_restore(state: State, stack: str) -> Restore | None:
     return next((row for row in reversed(list_restores(state, stack)) if row.previous is not None), None)
 
 
-def explain_no_undo(state: State, row: Restore) -> str:
+def explain_why_not_undoable(state: State, row: Restore) -> str:
     """Return why a restore cannot be fully undone, or "" if it can."""
     for each in row.volumes:
         copy = state.kept_copies.get(each.kept_copy)
@@ -224,15 +234,15 @@ def explain_no_undo(state: State, row: Restore) -> str:
             return f"volume {each.name} had no data before"
         if each.kept_copy and copy is None:
             return f"the earlier data of volume {each.name} has expired, was deleted, or is in use again"
-        if copy is not None and (not copy.found or is_lost_or_removed(state, copy.node_id)):
+        if copy is not None and (not copy.found or is_node_lost_or_removed(state, copy.node_id)):
             return f"the earlier data of volume {each.name} is on node {copy.node_id}, which is unreachable"
-    for path in (each for each in row.paths if is_lost_or_removed(state, each.node_id)):
+    for path in (each for each in row.paths if is_node_lost_or_removed(state, each.node_id)):
         return f"the previous contents of {path.path} are on node {path.node_id}, which is unreachable"
     return ""
 
 
 def make_undo_restore(state: State, row: Restore, author: DeployAuthor | None) -> Restore:
-    """Return the restore that undoes `row`. Call it only if `explain_no_undo` returns ""."""
+    """Return the restore that undoes `row`. Call it only if `explain_why_not_undoable` returns ""."""
     kept = {each.name: state.kept_copies[each.kept_copy] for each in row.volumes if each.kept_copy}
     volumes = (
         VolumeRestore(
@@ -270,6 +280,6 @@ def may_prune_recovery_points(state: State, stack: str, now_s: float) -> bool:
     Pruning is forbidden while a restore is reading a recovery point, and for a day after a restore, because a user may
     be trying several points in turn.
     """
-    if any(row.source.stack == stack and row.source.point for row in list_open_restores(state)):
+    if any(row.source.stack == stack and row.source.point for row in list_restores_in_progress(state)):
         return False
     return not any(row.source.point and abs(now_s - row.created_at_s) < _TRIAL_S for row in list_restores(state, stack))

@@ -8,22 +8,22 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from consensus.model.app import App
-from consensus.model.backup_policy import OFF, LostBackup, PointResult, StackBackup
+from consensus.model.backup_policy import OFF, FinishedStackBackup, LostBackup, StackBackup
 from consensus.model.backup_selection import list_exclusion_patterns
-from consensus.model.image_pin import images_of
+from consensus.model.cron_schedule import next_due_s
+from consensus.model.image_pin import iter_pinned_images
 from consensus.model.job import Job
 from consensus.model.mounts import normalize_path
-from consensus.model.namespace import short
-from consensus.model.operation import Step
-from consensus.model.schedule import next_due_s
+from consensus.model.namespace import strip_namespace
+from consensus.model.operation import OperationStep
 from consensus.model.volume import Volume
-from consensus.queries.backups.host_path_backups import map_host_paths_to_nodes, plan_host_paths
-from consensus.queries.backups.restores import find_newest_restore, list_open_restores
-from consensus.queries.stacks.operations import describe_wait, find_conflict
+from consensus.queries.backups.host_path_backups import locate_included_host_paths, map_host_paths_to_nodes
+from consensus.queries.backups.restores import find_newest_restore, list_restores_in_progress
+from consensus.queries.stacks.operation_conflicts import describe_wait, find_conflicting_claim
 from consensus.queries.stacks.stack_deploys import find_newest_deploy
-from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed, list_live_copies
+from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed, list_live_copies
 from consensus.queries.volumes.volume_groups import is_in_pool
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -46,7 +46,7 @@ _CONTENT_TABLES = ("apps", "jobs", "volumes")
 _SYSTEM_PATHS = ("/dev/", "/proc/", "/sys/", "/run/", "/var/run/", "/tmp/", "/etc/localtime/", "/etc/timezone/")
 
 
-def get_stack_backup(state: State, stack: str) -> StackBackup:
+def get_stack_backup_state(state: State, stack: str) -> StackBackup:
     return state.stack_backups.get(stack) or StackBackup(stack=stack)
 
 
@@ -54,11 +54,11 @@ def is_covered_by_policy(state: State, stack: str) -> bool:
     """Return whether the policy backs up the namespace: it exists, and is not a preview or a clone."""
     if stack in state.previews or stack in state.clones:
         return False
-    return any(state.get_indexed_keys(lookups.IN_NAMESPACE[table], stack) for table in _CONTENT_TABLES)
+    return any(state.get_indexed_keys(secondary_indexes.IN_NAMESPACE[table], stack) for table in _CONTENT_TABLES)
 
 
-def list_covered_stacks(state: State) -> list[str]:
-    names = {name for table in _CONTENT_TABLES for name in state.list_terms(lookups.IN_NAMESPACE[table])}
+def list_stacks_covered_by_policy(state: State) -> list[str]:
+    names = {name for table in _CONTENT_TABLES for name in state.list_terms(secondary_indexes.IN_NAMESPACE[table])}
     return sorted(name for name in names if is_covered_by_policy(state, name))
 
 
@@ -67,17 +67,19 @@ def list_workloads(state: State, stack: str) -> list[App | Job]:
 
 
 def is_excluded(state: State, volume: Volume) -> bool:
-    return short(volume.name) in get_stack_backup(state, volume.namespace).settings.exclude
+    return strip_namespace(volume.name) in get_stack_backup_state(state, volume.namespace).settings.exclude
 
 
 def is_managed(state: State, volume: str) -> bool:
     """Return whether a managed database has its files in the volume."""
-    return bool(state.get_indexed_keys(lookups.DATABASES_BY_VOLUME, volume))
+    return bool(state.get_indexed_keys(secondary_indexes.DATABASES_BY_VOLUME, volume))
 
 
 def list_exclude_patterns(state: State, volume: Volume) -> tuple[str, ...]:
     """Return the patterns of files in a volume that backups exclude. Nothing is excluded for a managed database."""
-    patterns = list_exclusion_patterns(get_stack_backup(state, volume.namespace).settings.exclude, short(volume.name))
+    patterns = list_exclusion_patterns(
+        get_stack_backup_state(state, volume.namespace).settings.exclude, strip_namespace(volume.name)
+    )
     return () if not patterns or is_managed(state, volume.name) else patterns
 
 
@@ -97,18 +99,18 @@ def _has_data(state: State, volume: Volume) -> bool:
     return volume.node_id is not None and (copy is None or copy.status != "new")
 
 
-def find_last_point(state: State, volume: Volume) -> PointResult | None:
+def find_last_backup_of_volume(state: State, volume: Volume) -> FinishedStackBackup | None:
     """Return the stack's last good backup if it contains this volume, otherwise None.
 
     A backup of an earlier volume with the same name does not count.
     """
-    good = get_stack_backup(state, volume.namespace).last_good
-    if good is None or short(volume.name) not in good.report.volumes:
+    good = get_stack_backup_state(state, volume.namespace).last_good
+    if good is None or strip_namespace(volume.name) not in good.report.volumes:
         return None
     return good if good.ended_at_s >= volume.created_at_s or volume.created_at_s in good.postdated_s else None
 
 
-def find_expected_backup(row: StackBackup) -> PointResult | None:
+def find_expected_backup(row: StackBackup) -> FinishedStackBackup | None:
     """Return the last good backup that the repository should contain, even if it is currently marked as lost."""
     return row.last_good if row.lost is None else row.lost.result
 
@@ -134,18 +136,18 @@ def describe_lost_backup(row: StackBackup) -> str:
 def has_backup(state: State, volume: Volume) -> bool:
     """Return whether the volume has been backed up, by the policy or by its own schedule."""
     schedules = state.list_backup_schedules(volume.name)
-    return find_last_point(state, volume) is not None or any(each.last_good for each in schedules)
+    return find_last_backup_of_volume(state, volume) is not None or any(each.last_good for each in schedules)
 
 
 def get_schedule(state: State, stack: str) -> str:
     policy = state.backup_policy
-    return OFF if policy is None else get_stack_backup(state, stack).settings.schedule or policy.settings.schedule
+    return OFF if policy is None else get_stack_backup_state(state, stack).settings.schedule or policy.settings.schedule
 
 
 def archives_wal(state: State, volume: str) -> bool:
     """Return whether a managed database on this volume sends its WAL to the repository."""
     row = state.volumes.get(volume)
-    if row is None or explain_suspension(state) or get_schedule(state, row.namespace) == OFF:
+    if row is None or explain_suspended_backups(state) or get_schedule(state, row.namespace) == OFF:
         return False
     return is_covered_by_policy(state, row.namespace) and not is_excluded(state, row) and is_in_pool(state, volume)
 
@@ -156,15 +158,15 @@ def is_removed(state: State, stack: str) -> bool:
     Such a stack gets no new backups, because backups without its apps would displace the older ones from which the
     stack can be started again.
     """
-    row = get_stack_backup(state, stack)
+    row = get_stack_backup_state(state, stack)
     had_workloads = any(each is not None and each.report.has_workloads for each in (row.last, row.last_good))
     return had_workloads and not list_workloads(state, stack)
 
 
 def compute_next_backup_s(state: State, stack: str, now_s: float) -> float:
     """Return the Unix time of the stack's next automatic backup, or infinity if there will be none."""
-    policy, row, schedule = state.backup_policy, get_stack_backup(state, stack), get_schedule(state, stack)
-    if policy is None or state.is_rehearsal or schedule == OFF or is_removed(state, stack):
+    policy, row, schedule = state.backup_policy, get_stack_backup_state(state, stack), get_schedule(state, stack)
+    if policy is None or state.is_restore_rehearsal or schedule == OFF or is_removed(state, stack):
         return math.inf
     volumes, last = list_volumes_to_back_up(state, stack), row.last
     if last is None:
@@ -179,10 +181,12 @@ def compute_next_backup_s(state: State, stack: str, now_s: float) -> float:
         return min(scheduled_s, last.ended_at_s + min(_RETRY_MAX_S, _RETRY_FIRST_S * 2.0 ** min(row.failures - 1, 10)))
     if row.lost is not None and not row.failures:
         return min(scheduled_s, last.ended_at_s + FIRST_DELAY_S)
-    changes = [each.created_at_s for each in volumes if not row.failures and find_last_point(state, each) is None]
+    changes = [
+        each.created_at_s for each in volumes if not row.failures and find_last_backup_of_volume(state, each) is None
+    ]
     # A restore replays the newest WAL, which needs the code and secrets of the newest deploy.
     # Likewise, if the cluster is lost, a stack without data should come back with its newest deploy.
-    needs_code = list_keys(state, "databases", stack) or (not volumes and _has_new_images(state, stack, last))
+    needs_code = list_keys(state, "databases", stack) or (not volumes and _has_images_not_backed_up(state, stack, last))
     deploy = find_newest_deploy(state, stack) if needs_code else None
     if deploy is not None and deploy.finished_at_s is not None and deploy.finished_at_s > last.started_at_s:
         changes.append(deploy.finished_at_s)
@@ -193,15 +197,15 @@ def compute_next_backup_s(state: State, stack: str, now_s: float) -> float:
     return min([scheduled_s, *(max(at_s, last.ended_at_s) + FIRST_DELAY_S for at_s in changes)])
 
 
-def _has_new_images(state: State, stack: str, last: PointResult) -> bool:
+def _has_images_not_backed_up(state: State, stack: str, last: FinishedStackBackup) -> bool:
     specs = (row.spec for row in list_workloads(state, stack)) if last.report.images else ()
-    new = {image for spec in specs for image in images_of(spec)}.difference(last.report.images)
-    return any(state.find_held_image(image, stack) is None for image in new)
+    new = {image for spec in specs for image in iter_pinned_images(spec)}.difference(last.report.images)
+    return any(state.find_registry_image(image, stack) is None for image in new)
 
 
-def explain_suspension(state: State) -> str:
+def explain_suspended_backups(state: State) -> str:
     """Return why the cluster makes no backups at all, or "" if it does."""
-    if state.is_rehearsal:
+    if state.is_restore_rehearsal:
         return "this cluster is a rehearsal of a restore, so it never writes to the repository"
     return NO_POLICY if state.backup_policy is None else ""
 
@@ -221,59 +225,62 @@ def explain_delay(state: State, stack: str) -> str:
 
     During such an operation, the stack's code and data may not match.
     """
-    return describe_wait(find_conflict(state, Step.STACK_BACKUP, stack))
+    return describe_wait(find_conflicting_claim(state, OperationStep.STACK_BACKUP, stack))
 
 
-def list_points_in_use(state: State) -> set[str]:
-    return {row.source.point for row in list_open_restores(state)}
+def list_points_being_restored(state: State) -> set[str]:
+    return {row.source.point for row in list_restores_in_progress(state)}
 
 
-def explain_unreadable(state: State, volume: Volume) -> str:
+def explain_unreadable_volume(state: State, volume: Volume) -> str:
     """Return why a volume that backups must contain cannot be read now, or "" if it can."""
     copy = find_live_copy(state, volume.name, volume.node_id)
     if copy is not None and copy.status == "missing":
-        return f"the data of volume {short(volume.name)} is missing on node {volume.node_id}"
-    if is_lost_or_removed(state, volume.node_id or ""):
-        return f"node {volume.node_id} of volume {short(volume.name)} is not available"
+        return f"the data of volume {strip_namespace(volume.name)} is missing on node {volume.node_id}"
+    if is_node_lost_or_removed(state, volume.node_id or ""):
+        return f"node {volume.node_id} of volume {strip_namespace(volume.name)} is not available"
     return ""
 
 
-def list_uncovered(state: State, stack: str, *, read_only: bool = False) -> Iterator[tuple[str, str]]:
+def list_data_not_backed_up(state: State, stack: str, *, read_only: bool = False) -> Iterator[tuple[str, str]]:
     """Yield (name, reason) for the stack's data that backups never contain, except data that a user excluded.
 
     With `read_only`, also yield the host paths that the stack only reads, since a new server would lack them too.
     """
-    settings = get_stack_backup(state, stack).settings
+    settings = get_stack_backup_state(state, stack).settings
     advice = f"an admin can add host paths with `hivemind backup set {stack} --include PATH`"
     for volume in list_data_volumes(state, stack):
         if volume.type == "hostpath":
-            if normalize_path(volume.path or "") not in settings.included:
-                yield short(volume.name), f"it is the host path {volume.path}; {advice}"
+            if normalize_path(volume.path or "") not in settings.included_host_paths:
+                yield strip_namespace(volume.name), f"it is the host path {volume.path}; {advice}"
         elif volume.type != "local":
-            yield short(volume.name), f"volumes of type {volume.type} are not backed up"
+            yield strip_namespace(volume.name), f"volumes of type {volume.type} are not backed up"
         elif len(list_live_copies(state, volume.name)) > 1:
-            yield short(volume.name), f"each node has its own data, and only node {volume.node_id} is backed up"
+            yield (
+                strip_namespace(volume.name),
+                f"each node has its own data, and only node {volume.node_id} is backed up",
+            )
     containers = (each for row in list_workloads(state, stack) for each in (row.spec, *row.spec.side_containers))
     paths = {bind.host_path for each in containers for bind in each.binds if read_only or not bind.read_only}
     for path in sorted(paths.difference(settings.exclude)):
-        if not f"{path}/".startswith(_SYSTEM_PATHS) and normalize_path(path) not in settings.included:
+        if not f"{path}/".startswith(_SYSTEM_PATHS) and normalize_path(path) not in settings.included_host_paths:
             yield path, advice
     for path, nodes in map_host_paths_to_nodes(state, stack).items() if settings.include else ():
-        if path in settings.included and len(nodes) > 1:
+        if path in settings.included_host_paths and len(nodes) > 1:
             yield path, "several nodes use it, and only one is backed up"
 
 
-def map_unprotected(state: State, stack: str, now_s: float) -> dict[str, str]:
+def map_data_without_good_backup(state: State, stack: str, now_s: float) -> dict[str, str]:
     """Map each volume and host path without a good backup, from the policy or its own schedule, to the reason."""
     reason = "backups are off" if get_schedule(state, stack) == OFF else PENDING
     missing = {
-        short(volume.name): PENDING
+        strip_namespace(volume.name): PENDING
         if any(not each.spec.suspended for each in state.list_backup_schedules(volume.name))
         else reason
         for volume in list_volumes_to_back_up(state, stack)
         if not has_backup(state, volume)
     }
-    row = get_stack_backup(state, stack)
-    homes, problems = plan_host_paths(state, row, now_s)
+    row = get_stack_backup_state(state, stack)
+    homes, problems = locate_included_host_paths(state, row, now_s)
     missing |= {path: reason for path in homes if row.last_good is None or path not in row.last_good.report.host_paths}
-    return dict(list_uncovered(state, stack)) | missing | problems
+    return dict(list_data_not_backed_up(state, stack)) | missing | problems

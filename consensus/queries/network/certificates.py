@@ -16,11 +16,11 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from consensus.model.certificate import Certificate
 from consensus.model.http_route import AUTO, OFF, HttpRoute, wildcard_of
-from consensus.model.namespace import DEFAULT, short, split
-from consensus.queries.namespaces import make_namespace_lookup
+from consensus.model.namespace import DEFAULT, split, strip_namespace
+from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.network.domains import get_api_domain
-from consensus.store import lookups
-from consensus.store.names import find_key
+from consensus.store import secondary_indexes
+from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State
 from consensus.store.tables import list_keys_by_name
 
@@ -37,13 +37,13 @@ class CertificateIndex:
             if row.source == "uploaded":
                 uploaded.append((_get_expiry_s(row), key, row))
             else:
-                self._obtained[short(key)] = key
+                self._obtained[strip_namespace(key)] = key
         for _, key, row in sorted(uploaded, key=lambda one: one[:2]):
-            self._named[row.namespace, short(key)] = key
+            self._named[row.namespace, strip_namespace(key)] = key
             for domain in row.issued.domains if row.issued else ():
                 self._covering[row.namespace, domain] = key
 
-    def find_uploaded(self, namespace: str, domain: str, tls: str) -> str | None:
+    def find_uploaded_route_certificate(self, namespace: str, domain: str, tls: str) -> str | None:
         """Return the key of the uploaded certificate that a route of an app in `namespace` uses.
 
         Returns None if there is no such certificate, or if `tls` is `off`.
@@ -62,12 +62,12 @@ class CertificateIndex:
             or self._covering.get((namespace, wildcard_of(domain)))
         )
 
-    def find_key(self, namespace: str, domain: str, tls: str) -> str | None:
+    def find_route_certificate(self, namespace: str, domain: str, tls: str) -> str | None:
         """Return the key of the certificate that a route uses, which may not have been issued yet.
 
         `tls` is the route's setting: `auto`, `off` or the name of a certificate.
         """
-        return self.find_uploaded(namespace, domain, tls) or (
+        return self.find_uploaded_route_certificate(namespace, domain, tls) or (
             self.find_auto_certificate(domain) if tls == AUTO else None
         )
 
@@ -82,9 +82,9 @@ class CertificateIndex:
 
 def make_certificate_index(state: State, domain: str, routes: Iterable[HttpRoute]) -> CertificateIndex:
     """Return an index of only the certificates that could serve `domain` with these routes."""
-    names = {domain, *(short(route.tls) for route in routes)}
+    names = {domain, *(strip_namespace(route.tls) for route in routes)}
     keys = [key for name in names for key in list_keys_by_name(state, "certificates", name)]
-    keys += state.find(lookups.CERTIFICATES_BY_DOMAIN, domain, wildcard_of(domain))
+    keys += state.find(secondary_indexes.CERTIFICATES_BY_DOMAIN, domain, wildcard_of(domain))
     return CertificateIndex({key: state.certificates[key] for key in keys})
 
 
@@ -92,11 +92,13 @@ def _get_expiry_s(row: Certificate) -> float:
     return 0.0 if row.issued is None else row.issued.not_after_s
 
 
-def exists(state: State, namespace: str, tls: str) -> bool:
+def has_uploaded_certificate(state: State, namespace: str, tls: str) -> bool:
     """Return whether `tls`, which is neither `auto` nor `off`, names an uploaded certificate of `namespace`."""
     given, name = split(tls)
     key = (
-        find_key(make_namespace_lookup(state, "certificates"), namespace, name) if given in (None, namespace) else None
+        find_row_key(make_namespace_lookup(state, "certificates"), namespace, name)
+        if given in (None, namespace)
+        else None
     )
     return key is not None and state.certificates[key].source == "uploaded"
 
@@ -111,7 +113,7 @@ def map_desired_domains(state: State, choice: CertificateIndex) -> Mapping[str, 
         for app in sorted(apps):
             namespace = state.apps[app].spec.namespace
             is_auto = any(route.tls == AUTO for route in _find_routes(state, app, domain))
-            if is_auto and choice.find_uploaded(namespace, domain, AUTO) is None:
+            if is_auto and choice.find_uploaded_route_certificate(namespace, domain, AUTO) is None:
                 domains.setdefault(domain, namespace)
     if (own := get_api_domain(state)) is not None and choice.find_api_certificate(own) == choice.find_auto_certificate(
         own
@@ -123,7 +125,7 @@ def map_desired_domains(state: State, choice: CertificateIndex) -> Mapping[str, 
 def list_used_keys(state: State, choice: CertificateIndex) -> frozenset[str]:
     """Return the keys of the certificates that routes and the API's domain use."""
     keys = [
-        choice.find_key(state.apps[app].spec.namespace, domain, route.tls)
+        choice.find_route_certificate(state.apps[app].spec.namespace, domain, route.tls)
         for domain, apps in state.apps_by_domain.items()
         for app in apps
         for route in _find_routes(state, app, domain)
@@ -133,21 +135,24 @@ def list_used_keys(state: State, choice: CertificateIndex) -> frozenset[str]:
     return frozenset(key for key in keys if key is not None)
 
 
-def list_dependents(state: State, row: Certificate) -> list[str]:
+def list_apps_needing_certificate(state: State, row: Certificate) -> list[str]:
     """Return the apps that would be left without a certificate if this one were deleted.
 
     The API is listed too if it depends on the certificate. Routes with `tls: auto` do not depend on an uploaded
     certificate, because the leader would obtain another.
     """
-    name = short(row.name)
-    apps = {*state.apps_by_domain.get(name, ()), *state.find(lookups.APPS_BY_CERTIFICATE, (row.namespace, name))}
+    name = strip_namespace(row.name)
+    apps = {
+        *state.apps_by_domain.get(name, ()),
+        *state.find(secondary_indexes.APPS_BY_CERTIFICATE, (row.namespace, name)),
+    }
     found = {
         app
         for app in apps
         for route in state.apps[app].spec.routes
-        if name in (route.domain, short(route.tls))
+        if name in (route.domain, strip_namespace(route.tls))
         and (route.tls != AUTO or row.source != "uploaded")
-        and make_certificate_index(state, route.domain, [route]).find_key(
+        and make_certificate_index(state, route.domain, [route]).find_route_certificate(
             state.apps[app].spec.namespace, route.domain, route.tls
         )
         == row.name

@@ -12,9 +12,9 @@ from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.domain_health import Trouble
-from consensus.model.namespace import short
-from consensus.queries.backups.restores import is_closed
-from consensus.store import lookups
+from consensus.model.namespace import strip_namespace
+from consensus.queries.backups.restores import is_paused_by_restore
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 
@@ -25,7 +25,10 @@ def list_domain_problems(state: State, domain: str) -> list[Trouble]:
     def is_current(trouble: Trouble) -> bool:
         node, app = state.nodes.get(trouble.node_id), state.apps.get(trouble.app)
         return (
-            node is not None and node.has_live_tasks and app is not None and is_expected_to_respond(state, app, domain)
+            node is not None
+            and node.tasks_count_as_alive
+            and app is not None
+            and is_expected_to_respond(state, app, domain)
         )
 
     troubles = filter(is_current, () if row is None else row.troubles)
@@ -35,13 +38,13 @@ def list_domain_problems(state: State, domain: str) -> list[Trouble]:
 def is_expected_to_respond(state: State, app: App, domain: str) -> bool:
     """Return whether the app should be serving the domain, and is not stopped or in maintenance."""
     is_stopped = app.name in state.stopped_apps or not (app.spec.replicas or app.spec.is_global)
-    is_off = is_stopped or app.is_in_maintenance(domain) or state.is_suspended(app.spec.namespace)
-    return not (is_off or is_closed(state, app.spec)) and app.name in state.apps_by_domain.get(domain, ())
+    is_off = is_stopped or app.is_in_maintenance(domain) or state.is_namespace_suspended(app.spec.namespace)
+    return not (is_off or is_paused_by_restore(state, app.spec)) and app.name in state.apps_by_domain.get(domain, ())
 
 
 def list_persistent_problems(state: State, app: str) -> Iterator[tuple[str, Trouble]]:
     """Yield (domain, problem) for each of the app's persistent problems, which users should be told about."""
-    for domain in state.find(lookups.FAILING_DOMAINS_BY_APP, app):
+    for domain in state.find(secondary_indexes.FAILING_DOMAINS_BY_APP, app):
         yield from (
             (domain, each) for each in list_domain_problems(state, domain) if each.app == app and each.is_lasting
         )
@@ -49,7 +52,7 @@ def list_persistent_problems(state: State, app: str) -> Iterator[tuple[str, Trou
 
 def list_deployment_problems(state: State, deployment: Deployment) -> Iterator[tuple[str, Trouble]]:
     """Yield (domain, problem) for each problem that began with the new replicas of `deployment`."""
-    for domain in state.find(lookups.DOMAINS_BY_BLAMED_DEPLOYMENT, deployment.id):
+    for domain in state.find(secondary_indexes.DOMAINS_BY_BLAMED_DEPLOYMENT, deployment.id):
         yield from ((domain, each) for each in list_domain_problems(state, domain) if deployment.id in each.deployments)
 
 
@@ -64,11 +67,13 @@ def find_project(app: App) -> str:
     return f"stack {namespace}" if app.spec.labels.get(STACK_LABEL) == namespace else f"app {app.name}"
 
 
-def map_running_deployments(state: State) -> dict[str, list[Deployment]]:
+def group_running_deployments_by_site(state: State) -> dict[str, list[Deployment]]:
     """Return the deployments in progress, grouped by the `find_project` key of their apps."""
     found: dict[str, list[Deployment]] = {}
     for app in map(state.apps.__getitem__, state.changing_apps):
-        if (deployment := state.find_deployment(app)) is not None and deployment.status is DeploymentStatus.IN_PROGRESS:
+        if (
+            deployment := state.find_active_deployment(app)
+        ) is not None and deployment.status is DeploymentStatus.IN_PROGRESS:
             found.setdefault(find_project(app), []).append(deployment)
     return found
 
@@ -83,17 +88,19 @@ def may_have_caused_errors(state: State, deployment: Deployment, routed_app: str
         return False
     new = (task for task in state.list_app_tasks(deployment.app) if task.revision in deployment.new_revisions)
     serving = next(filter(state.serves, new), None)
-    return serving is not None and (deployment.app == routed_app or not state.resolve_spec(serving).written_volumes)
+    return serving is not None and (
+        deployment.app == routed_app or not state.resolve_task_spec(serving).sharing_by_writable_volume
+    )
 
 
-def list_likely_causes(state: State, app: App) -> Iterator[str]:
+def list_known_problems_in_stack(state: State, app: App) -> Iterator[str]:
     """Yield the known problems of apps in the same stack, such as ``db is stopped``."""
     is_in_stack = find_project(app).startswith("stack")
     for other in map(
-        state.apps.__getitem__, state.find(lookups.APPS_BY_STACK, app.spec.namespace) if is_in_stack else ()
+        state.apps.__getitem__, state.find(secondary_indexes.APPS_BY_STACK, app.spec.namespace) if is_in_stack else ()
     ):
         tasks = [task for task in state.list_app_tasks(other.name) if task.wanted and not task.has_completed]
         if other.name in state.stopped_apps:
-            yield f"{short(other.name)} is stopped"
+            yield f"{strip_namespace(other.name)} is stopped"
         elif tasks and not any(map(state.serves, tasks)):
-            yield f"{short(other.name)} has no serving replica"
+            yield f"{strip_namespace(other.name)} has no serving replica"

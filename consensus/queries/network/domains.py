@@ -15,7 +15,7 @@ from consensus.model.http_route import WILDCARD, HttpRoute, wildcard_of
 from consensus.model.legacy_messages import read_domain_problems
 from consensus.model.node import ConditionKind, Node, NodeStatus
 from consensus.model.setting import read_settings_section
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 
@@ -36,7 +36,7 @@ def get_domain_ports(state: State) -> tuple[int, int]:
     return settings.http_port, settings.https_port
 
 
-def list_domain_specs(state: State, domain: str, *, but: str = "") -> Iterator[tuple[str, AppSpec]]:
+def list_app_specs_using_domain(state: State, domain: str, *, but: str = "") -> Iterator[tuple[str, AppSpec]]:
     """Yield (app name, spec) for each app that uses `domain`, except the app `but`.
 
     During a deployment, the specs of both the old and the new revisions are included.
@@ -45,7 +45,7 @@ def list_domain_specs(state: State, domain: str, *, but: str = "") -> Iterator[t
         if name != but:
             yield name, state.apps[name].spec
     for name in sorted(name for name in state.changing_apps if name != but):
-        deployment = state.find_deployment(state.apps[name])
+        deployment = state.find_active_deployment(state.apps[name])
         revisions = () if deployment is None else (deployment.old_revision, *deployment.new_revisions)
         if deployment is not None and deployment.in_place and deployment.promoted:
             # An in-place change releases the old routes immediately.
@@ -58,7 +58,9 @@ def list_domain_specs(state: State, domain: str, *, but: str = "") -> Iterator[t
 
 def find_route_owner(state: State, route: HttpRoute, *, but: str = "") -> str | None:
     """Return the app, other than `but`, that already uses the domain and path of `route`, or None."""
-    owners = (name for name, spec in list_domain_specs(state, route.domain, but=but) if route.key in spec.route_keys)
+    owners = (
+        name for name, spec in list_app_specs_using_domain(state, route.domain, but=but) if route.key in spec.route_keys
+    )
     return next(owners, None)
 
 
@@ -68,7 +70,7 @@ def belongs_to_other_tenant(state: State, domain: str, namespace: str) -> bool:
         return False
     own = state.tenant_by_namespace.get(namespace)
     for name in (domain,) if domain.startswith(WILDCARD) else (domain, wildcard_of(domain)):
-        owners = {state.tenant_by_namespace.get(spec.namespace) for _, spec in list_domain_specs(state, name)}
+        owners = {state.tenant_by_namespace.get(spec.namespace) for _, spec in list_app_specs_using_domain(state, name)}
         if owners:
             return own not in owners
     return False
@@ -82,7 +84,7 @@ def would_hijack_route(state: State, route: HttpRoute, own: Set[str]) -> bool:
     domain = route.domain
     held = [
         (spec.namespace, each)
-        for _, spec in list_domain_specs(state, domain)
+        for _, spec in list_app_specs_using_domain(state, domain)
         for each in spec.routes
         if each.domain == domain
     ]
@@ -99,14 +101,16 @@ def would_hijack_route(state: State, route: HttpRoute, own: Set[str]) -> bool:
         ]
         return max(above)[2] if above else all(namespace not in own for namespace, _ in held)
     if domain.startswith(WILDCARD):
-        apps = (state.apps[name] for name in state.find(lookups.APPS_BY_WILDCARD, domain))
+        apps = (state.apps[name] for name in state.find(secondary_indexes.APPS_BY_WILDCARD, domain))
         covered = {name for app in apps for name in app.spec.domains if wildcard_of(name) == domain}
-        return any(spec.namespace not in own for name in covered for _, spec in list_domain_specs(state, name))
-    around = {spec.namespace for _, spec in list_domain_specs(state, wildcard_of(domain))}
+        return any(
+            spec.namespace not in own for name in covered for _, spec in list_app_specs_using_domain(state, name)
+        )
+    around = {spec.namespace for _, spec in list_app_specs_using_domain(state, wildcard_of(domain))}
     return bool(around) and around.isdisjoint(own)
 
 
-def find_domain_problem(state: State, node: Node, domain: str) -> str:
+def explain_domain_not_served_by_node(state: State, node: Node, domain: str) -> str:
     """Return why `node` is not serving `domain`, or "" if it is."""
     if node.status is not NodeStatus.READY:
         return f"the node is {node.status}"

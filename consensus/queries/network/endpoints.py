@@ -6,14 +6,14 @@ from consensus.model.app import App
 from consensus.model.app_spec import AppSpec, EndpointMode
 from consensus.model.service import Service
 from consensus.model.task import Task, TaskState
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 STABLE_ADDRESSES = 4
 """The feature level from which all nodes serve virtual addresses on all ports.
 
-It is not defined in `consensus.log.features`, because importing that module would load all command classes into the DNS
-standby process.
+It is not defined in `consensus.log.feature_levels`, because importing that module would load all command classes into
+the DNS standby process.
 """
 
 
@@ -29,7 +29,7 @@ def find_endpoint_mode(state: State, service: Service) -> EndpointMode | None:
     return "vip" if "vip" in modes else None
 
 
-def has_stable_address(state: State, service: Service) -> bool:
+def resolves_to_virtual_ip(state: State, service: Service) -> bool:
     """Return whether the service's name resolves to its virtual IP, with all ports forwarded to the replicas.
 
     External endpoints are reachable only on the service's declared ports, so the name of a service that has any keeps
@@ -82,17 +82,25 @@ def _is_draining_dependency(state: State, task: Task) -> bool:
 
     The task stays an endpoint, because dependent apps may need it to finish their requests in progress.
     """
-    if task.wanted or task.serving_since_s is None or not state.get_indexed_keys(lookups.APPS_BY_DEPENDENCY, task.app):
+    if (
+        task.wanted
+        or task.serving_since_s is None
+        or not state.get_indexed_keys(secondary_indexes.APPS_BY_DEPENDENCY, task.app)
+    ):
         return False
     node = state.nodes.get(task.node_id or "")
-    is_up = (task.status.serves or task.status.state is TaskState.STOPPING) and node is not None and node.has_live_tasks
+    is_up = (
+        (task.status.serves or task.status.state is TaskState.STOPPING)
+        and node is not None
+        and node.tasks_count_as_alive
+    )
     is_replaced = any(other.wanted and _is_running(state, other) for other in state.list_app_tasks(task.app))
     return is_up and not is_replaced and state.apps[task.app].spec.replicas > 0
 
 
 def _is_running(state: State, task: Task) -> bool:
     node = state.nodes.get(task.node_id or "")
-    is_up = task.status.state is TaskState.RUNNING and node is not None and node.has_live_tasks
+    is_up = task.status.state is TaskState.RUNNING and node is not None and node.tasks_count_as_alive
     return is_up and not state.is_on_standby(task)
 
 

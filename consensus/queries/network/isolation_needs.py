@@ -7,13 +7,13 @@ isolated tenant, a cloned stack, a recovery dry run (rehearsal), a network polic
 
 from __future__ import annotations
 
-from consensus.log.features import GUARDED_PLACEMENT
+from consensus.log.feature_levels import GUARDED_PLACEMENT
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import Job
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import Node, NodeStatus
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 UNGUARDED_LABEL = "hivemind.unguarded"
@@ -27,17 +27,17 @@ _CLONE, _REHEARSAL = "the clone's isolation", "the rehearsal's isolation"
 
 def needs_isolation(state: State, app: str, spec: AppSpec) -> bool:
     """Return whether networks, the tenant or a network policy restrict the replicas of `app` that have `spec`."""
-    isolation = state.find_isolation(spec)
-    return isolation is not None and (isolation.restricts or _is_selected(state, app, spec))
+    isolation = state.find_network_isolation(spec)
+    return isolation is not None and (isolation.is_restrictive or _is_selected(state, app, spec))
 
 
 def describe_isolation_rule(state: State, owner: str, spec: AppSpec) -> str:
     """Return a description of one isolation requirement (guard) of the tasks of `owner` with `spec`, or ""."""
     if state.clones and spec.namespace in state.clones:
         return _CLONE
-    if state.is_rehearsal:
+    if state.is_restore_rehearsal:
         return _REHEARSAL
-    if state.is_isolated(spec.namespace):
+    if state.is_namespace_isolated(spec.namespace):
         return _TENANT
     if spec.isolation is None:
         return ""
@@ -53,17 +53,17 @@ def describe_required_isolation(state: State, owner: str, spec: AppSpec) -> str:
     Tasks are exempt if an older version ran them without isolation.
     """
     guard = describe_isolation_rule(state, owner, spec)
-    return "" if guard not in ("", _TENANT, _CLONE, _REHEARSAL) and _is_exempt(state, owner) else guard
+    return "" if guard not in ("", _TENANT, _CLONE, _REHEARSAL) and _is_exempt_from_isolation(state, owner) else guard
 
 
 def describe_isolation_bypass(state: State, spec: AppSpec) -> str:
     """Return the setting with which `spec` would escape the isolation of a clone or a dry run, or "" if none."""
-    if not (state.is_rehearsal or spec.namespace in state.clones):
+    if not (state.is_restore_rehearsal or spec.namespace in state.clones):
         return ""
     if spec.network_mode == "host":
         return "network_mode host"
-    written = filter(None, map(state.volumes.get, spec.written_volumes))
-    return next((f"the writable network volume {short(each.name)}" for each in written if each.is_remote), "")
+    written = filter(None, map(state.volumes.get, spec.sharing_by_writable_volume))
+    return next((f"the writable network volume {strip_namespace(each.name)}" for each in written if each.is_remote), "")
 
 
 def allows_unisolated_workloads(node: Node, namespace: str) -> bool:
@@ -100,13 +100,15 @@ def find_unguarded(state: State) -> dict[str, float]:
 
 
 def _is_selected(state: State, app: str, spec: AppSpec) -> bool:
-    labels = {"app": short(app), **spec.labels}
-    keys = state.find(lookups.POLICIES_BY_SELECTED_NAMESPACE, spec.namespace, None)
+    labels = {"app": strip_namespace(app), **spec.labels}
+    keys = state.find(secondary_indexes.POLICIES_BY_SELECTED_NAMESPACE, spec.namespace, None)
     policies = map(state.network_policies.__getitem__, keys)
-    return any(policy.selector.within(policy.namespace).selects(labels, spec.namespace) for policy in policies)
+    return any(
+        policy.selector.with_default_namespace(policy.namespace).selects(labels, spec.namespace) for policy in policies
+    )
 
 
-def _is_exempt(state: State, owner: str) -> bool:
+def _is_exempt_from_isolation(state: State, owner: str) -> bool:
     if state.cluster is None or state.feature_level < GUARDED_PLACEMENT:
         return True
     deployment = state.deployments.get(owner)

@@ -6,7 +6,7 @@ import ipaddress
 import re
 from itertools import chain
 
-from consensus.model.network import Network, in_ranges
+from consensus.model.overlay_network import Network, in_ranges
 from consensus.store.state import State
 
 _NODE_RANGES = (

@@ -7,13 +7,13 @@ from shlex import quote
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import HttpRoute
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.stack_rendering import Rendering, Unapplied
 from consensus.queries.apps.dependencies import is_completion_awaited
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.queries.stacks.stack_deploys import find_open_deploy, find_row_by_name, list_retained_specs
+from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, find_row_by_name, list_rollback_target_specs
 from consensus.queries.stacks.stack_rendering import find_rendering
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 _HTTP_PORT = 80
@@ -26,12 +26,12 @@ def list_unserved_domains(state: State, stack: str) -> list[Unapplied]:
         return []
     found = {each for each in rendering.unapplied if each.kind == "domain"}
     # A deploy in progress may not have added all its routes yet.
-    for name, spec in () if find_open_deploy(state, stack) else rendering.apps.items():
+    for name, spec in () if find_deploy_in_progress(state, stack) else rendering.apps.items():
         in_files = {route.key for route in base.routes} if (base := rendering.source.apps.get(name)) else set()
         saved = (route for route in spec.routes if route.key not in in_files)
-        found.update(Unapplied(kind="domain", service=name, name=_name(route)) for route in saved)
-    apps = (state.apps[key] for key in state.get_indexed_keys(lookups.APPS_BY_STACK, stack))
-    served = {_name(route) for app in apps for route in app.spec.routes} if found else set()
+        found.update(Unapplied(kind="domain", service=name, name=_format_route(route)) for route in saved)
+    apps = (state.apps[key] for key in state.get_indexed_keys(secondary_indexes.APPS_BY_STACK, stack))
+    served = {_format_route(route) for app in apps for route in app.spec.routes} if found else set()
     return sorted(each for each in found if each.name not in served)
 
 
@@ -43,7 +43,10 @@ def explain_unserved_domain(state: State, stack: str, domain: Unapplied) -> str:
         return f"{subject}, because {service} was deleted manually; {suggest_deploy_command(state, stack)} restores it"
     fixes = [f"`hivemind domain rm {quote(domain.name)} {service} -n {stack}` removes it"]
     if (target := own or _guess_renamed_app(state, stack, rendering)) is not None:
-        route, name = quote(domain.name + _choose_port(state, target.spec, domain)), short(target.name)
+        route, name = (
+            quote(domain.name + _choose_route_port_suffix(state, target.spec, domain)),
+            strip_namespace(target.name),
+        )
         fixes.insert(0, f"`hivemind domain add {route} {name} -n {stack} --save` serves it from {name}")
     cause = f"there is no service {service}" if own is None else f"it was removed from {service} manually"
     return f"{subject}, because {cause}; {', or '.join(fixes)}"
@@ -63,21 +66,23 @@ def _guess_renamed_app(state: State, stack: str, rendering: Rendering) -> App | 
     """Return the app in the stack's files that most likely replaces a renamed app, or None."""
     apps = [app for name in sorted(rendering.source.apps) if (app := find_row_by_name(state, "apps", stack, name))]
     awaited = {each.app for app in apps for each in app.spec.depends_on}
-    stores = {app.name for app in apps if app.spec.database or (app.name in awaited and app.spec.all_volumes)}
+    stores = {app.name for app in apps if app.spec.database or (app.name in awaited and app.spec.all_volume_mounts)}
     servers = (app for app in apps if app.name not in stores and not is_completion_awaited(state, app))
     return min(servers, key=lambda app: (-app.created_at_s, not app.spec.ports), default=None)
 
 
-def _choose_port(state: State, target: AppSpec, domain: Unapplied) -> str:
+def _choose_route_port_suffix(state: State, target: AppSpec, domain: Unapplied) -> str:
     """Return the ``=PORT`` suffix for a route to `target`, or "" if `target` has exactly one port."""
     ports = sorted({port.container_port for port in target.ports if port.protocol == "tcp"})
     if len(ports) == 1:
         return ""
-    specs = (spec for spec in list_retained_specs(state, target.namespace) if isinstance(spec, AppSpec))
-    earlier = [spec.find_route_port(route) for spec in specs for route in spec.routes if _name(route) == domain.name]
+    specs = (spec for spec in list_rollback_target_specs(state, target.namespace) if isinstance(spec, AppSpec))
+    earlier = [
+        spec.find_route_port(route) for spec in specs for route in spec.routes if _format_route(route) == domain.name
+    ]
     fitting = (port for port in reversed(earlier) if port is not None and (port in ports or not ports))
     return f"={next(fitting, ports[0] if ports else _HTTP_PORT)}"
 
 
-def _name(route: HttpRoute) -> str:
+def _format_route(route: HttpRoute) -> str:
     return route.domain + ("" if route.path == "/" else route.path)

@@ -6,36 +6,36 @@ from collections.abc import Collection
 
 from msgspec import Struct
 
-from consensus.model.address import FloatingAddress
 from consensus.model.alert import AlertKind
 from consensus.model.app import App
+from consensus.model.floating_address import FloatingAddress
 from consensus.model.node import Node
-from consensus.model.operation import Activity, Step
+from consensus.model.operation import OperationStage, OperationStep
 from consensus.model.task import Task, TaskState
 from consensus.queries.apps.lost_replicas import omit_superseded_replicas
-from consensus.queries.network.addresses import list_transferable_addresses
-from consensus.queries.nodes.stranded import describe_stranded
+from consensus.queries.network.floating_addresses import list_transferable_addresses
+from consensus.queries.nodes.stranded_tasks import explain_stranded_task
 from consensus.queries.stacks import migrations
-from consensus.queries.stacks.claims import list_claims
-from consensus.queries.stacks.operations import (
+from consensus.queries.stacks.operation_claims import list_claims
+from consensus.queries.stacks.operation_conflicts import (
     describe_wait,
     find_move_conflict,
     is_migration_task,
     list_node_conflicts,
 )
-from consensus.queries.volumes.volume_groups import list_task_groups
-from consensus.queries.volumes.volume_moves import (
-    explain_initializing,
-    explain_move,
+from consensus.queries.volumes.single_writer_rule import list_single_writer_volumes
+from consensus.queries.volumes.volume_drain_blockers import (
+    describe_move_off_draining_node,
+    explain_wait_for_initializing_task,
     find_group_moving_task,
     list_drain_blockers,
     moves_on_drain,
 )
-from consensus.queries.volumes.writers import list_single_writer_volumes
+from consensus.queries.volumes.volume_groups import list_task_groups
 from consensus.store.state import State
 
 
-class DrainItem(Struct, frozen=True):
+class RemainingDrainItem(Struct, frozen=True):
     """A task or other resource that is still on a draining node, with the reason.
 
     `blocked` means that it will not leave without a user's action. `pinned` means that the cause is its data on this
@@ -60,28 +60,28 @@ class DrainProgress(Struct, frozen=True):
     """The items that remain on a draining node, out of the `total` that it had when the drain began."""
 
     total: int
-    remaining: list[DrainItem]
+    remaining: list[RemainingDrainItem]
 
 
 def measure_drain_progress(state: State, node: Node) -> DrainProgress | None:
     """Return the progress of the node's drain; None if the node is not being drained."""
     if not node.draining:
         return None
-    tasks = sorted(state.list_unfinished_tasks(node.id), key=lambda task: (task.app, task.slot, task.id))
+    tasks = sorted(state.list_tasks_to_drain(node.id), key=lambda task: (task.app, task.slot, task.id))
     remaining = [_explain_remaining_task(state, task) for task in tasks]
     mounted = {name for task in tasks for group in list_task_groups(state, task) for name in group.keys}
     remaining += [
-        DrainItem("", "", hold.message, hold.blocked, hold.pinned, hold.volume)
+        RemainingDrainItem("", "", hold.message, hold.blocked, hold.pinned, hold.volume)
         for hold in list_drain_blockers(state, node.id)
         if hold.volume not in mounted
     ]
     groups = (group for _, group in sorted(state.volume_groups.items()) if group.writer == node.id and group.handover)
     named = [find_move_conflict(state, group) for group in groups if moves_on_drain(state, group)]
-    for claim in list_node_conflicts(state, Step.DRAIN, node.id):
+    for claim in list_node_conflicts(state, OperationStep.DRAIN, node.id):
         is_here = any(task.app == claim.id for task in tasks)
         if not is_here and claim not in named:
             volume = min(claim.scope.volumes, default="")
-            remaining.append(DrainItem("", "", describe_wait(claim), volume=volume, stack=claim.stack))
+            remaining.append(RemainingDrainItem("", "", describe_wait(claim), volume=volume, stack=claim.stack))
     remaining += [_explain_remaining_address(state, row) for row in list_transferable_addresses(state, node.id)]
     return DrainProgress(max(node.drained_tasks, len(remaining)), remaining)
 
@@ -99,7 +99,7 @@ def omit_waiting_successors(state: State, tasks: Collection[Task]) -> list[Task]
     their successor is listed.
     """
     tasks = omit_superseded_replicas(state, tasks)
-    draining = {node.id for node in state.nodes.values() if node.draining and node.has_live_tasks}
+    draining = {node.id for node in state.nodes.values() if node.draining and node.tasks_count_as_alive}
     served = {(task.app, task.slot, task.revision) for task in tasks if task.node_id in draining and task.serving}
     return [task for task in tasks if task.node_id is not None or (task.app, task.slot, task.revision) not in served]
 
@@ -128,12 +128,12 @@ def is_held(state: State, app: App, task: Task, available: int) -> bool:
         return False
     # A task with a volume that is bound to the node has no successor elsewhere, and stays for that reason.
     once = app.spec.keep_lost or any(
-        not volume.is_bound for volume in list_single_writer_volumes(state, app, state.resolve_spec(task))
+        not volume.is_bound for volume in list_single_writer_volumes(state, app, state.resolve_task_spec(task))
     )
     return once and state.serves(task) and available <= app.spec.min_available_count
 
 
-def waits_for_handover(state: State, app: App, task: Task) -> bool:
+def waits_for_volume_handover(state: State, app: App, task: Task) -> bool:
     """Return whether a drain must delay the task's successor until the task's volumes are moved to another node. That
     move stops the task.
 
@@ -156,37 +156,45 @@ def may_finish_during_drain(state: State, task: Task) -> bool:
     return bool(task.run) and is_migration_task(state, task)
 
 
-def _stays_without_successor(state: State, app: App, task: Task) -> bool:
+def _keeps_running_without_successor(state: State, app: App, task: Task) -> bool:
     """Return whether a drain leaves the task running if its successor finds no node."""
     if app.spec.is_global or app.spec.keep_lost or app.rollout or task.revision != app.revision:
         return False
     return task.status.state is TaskState.RUNNING and count_serving_replicas(state, app) <= app.spec.min_available_count
 
 
-def _explain_remaining_address(state: State, row: FloatingAddress) -> DrainItem:
+def _explain_remaining_address(state: State, row: FloatingAddress) -> RemainingDrainItem:
     alert = state.alerts.get(AlertKind.ADDRESS_STUCK.get_lifecycle_id(row.address))
     message = f"floating address {row.address} is moving" if alert is None else alert.message
-    return DrainItem("", "", message, blocked=alert is not None, address=row.address)
+    return RemainingDrainItem("", "", message, blocked=alert is not None, address=row.address)
 
 
-def _explain_remaining_task(state: State, task: Task) -> DrainItem:
+def _explain_remaining_task(state: State, task: Task) -> RemainingDrainItem:
     if not task.wanted:
-        return DrainItem(task.id, task.app, "stops")
+        return RemainingDrainItem(task.id, task.app, "stops")
     if (group := find_group_moving_task(state, task)) is not None:
-        hold = explain_move(state, group)
-        return DrainItem(task.id, task.app, hold.message, hold.blocked, hold.pinned, hold.volume)
+        hold = describe_move_off_draining_node(state, group)
+        return RemainingDrainItem(task.id, task.app, hold.message, hold.blocked, hold.pinned, hold.volume)
     app = state.apps.get(task.app)
     if (app is not None and awaits_migration(state, app, task)) or may_finish_during_drain(state, task):
-        stack = state.resolve_spec(task).namespace
-        claims = list_claims(state, stack, [Activity.MIGRATION])
+        stack = state.resolve_task_spec(task).namespace
+        claims = list_claims(state, stack, [OperationStage.MIGRATION])
         advice = next((f" (`{each.cancel}` ends it)" for each in claims if each.id == task.app), "")
-        return DrainItem(task.id, task.app, f"it is a migration, which runs to completion{advice}", stack=stack)
+        return RemainingDrainItem(
+            task.id, task.app, f"it is a migration, which runs to completion{advice}", stack=stack
+        )
     if app is not None and app.rollout and state.nodes[str(task.node_id)].interrupted.get(app.name) == app.rollout:
-        return DrainItem(task.id, task.app, f"its deployment {app.rollout} finishes first")
-    if state.is_initializing(task):
-        return DrainItem(task.id, task.app, explain_initializing(state, task), blocked=task.failing)
-    if app is not None and _stays_without_successor(state, app, task) and (reason := describe_stranded(state, task)):
-        return DrainItem(task.id, task.app, reason, blocked=True, pinned=True)
+        return RemainingDrainItem(task.id, task.app, f"its deployment {app.rollout} finishes first")
+    if state.is_task_initializing_data(task):
+        return RemainingDrainItem(
+            task.id, task.app, explain_wait_for_initializing_task(state, task), blocked=task.failing
+        )
+    if (
+        app is not None
+        and _keeps_running_without_successor(state, app, task)
+        and (reason := explain_stranded_task(state, task))
+    ):
+        return RemainingDrainItem(task.id, task.app, reason, blocked=True, pinned=True)
     successors = [
         other
         for other in state.list_app_tasks(task.app)
@@ -194,16 +202,16 @@ def _explain_remaining_task(state: State, task: Task) -> DrainItem:
     ]
     for successor in successors:
         if successor.node_id is None and successor.placement_message:
-            return DrainItem(
+            return RemainingDrainItem(
                 task.id, task.app, f"its replacement fits on no node: {successor.placement_message}", blocked=True
             )
-        return DrainItem(task.id, task.app, f"its replacement {successor.id} is not healthy yet")
+        return RemainingDrainItem(task.id, task.app, f"its replacement {successor.id} is not healthy yet")
     if app is not None and is_held(state, app, task, count_serving_replicas(state, app)):
         reason = (
             f"it must not run twice and so would stop first, but min_available ({app.spec.min_available}) does not"
             " allow that; more replicas, a lower min_available, or a restart of the app move it"
         )
-        return DrainItem(task.id, task.app, reason, blocked=True)
+        return RemainingDrainItem(task.id, task.app, reason, blocked=True)
     # Replicas move one at a time.
     is_behind_blocked = app is not None and bool(map_unmovable_replicas(state, app, state.list_app_tasks(app.name)))
-    return DrainItem(task.id, task.app, "waits for its turn", blocked=is_behind_blocked)
+    return RemainingDrainItem(task.id, task.app, "waits for its turn", blocked=is_behind_blocked)

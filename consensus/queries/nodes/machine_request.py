@@ -29,7 +29,7 @@ class UnreachableCluster(Exception):
     """New machines would be unable to reach any node. The message explains why."""
 
 
-def make_machine_request(
+def make_create_machine_command(
     state: State,
     name: str,
     spec: MachineSpec,
@@ -57,10 +57,10 @@ def make_machine_request(
     machine = CloudMachine(name=name, spec=spec, operation=operation, created_at_s=now_s, pool=pool)
     if not joins:
         return CreateCloudMachine(machine=machine)
-    nodes = list_reachable_nodes(state)
+    nodes = list_nodes_to_join_through(state)
     token = JoinToken(
         id=hashlib.sha256(f"machine {operation}".encode()).hexdigest()[:10],
-        secret_hash=hashlib.sha256(derive_token_secret(key, operation).encode()).hexdigest(),
+        secret_hash=hashlib.sha256(derive_join_token_secret(key, operation).encode()).hexdigest(),
         created_by=created_by,
         created_at_s=now_s,
         description=f"machine {name}",
@@ -76,11 +76,11 @@ def make_machine_request(
     return CreateCloudMachine(machine=replace(machine, joining=joining), token=token)
 
 
-def derive_token_secret(key: bytes, operation: str) -> str:
+def derive_join_token_secret(key: bytes, operation: str) -> str:
     return hmac.new(key, f"join token of {operation}".encode(), hashlib.sha256).hexdigest()[:40]
 
 
-def list_reachable_nodes(state: State) -> list[Node]:
+def list_nodes_to_join_through(state: State) -> list[Node]:
     """Return the nodes that a new machine can contact to join the cluster. Raises UnreachableCluster."""
     ready = sorted((node for node in state.nodes.values() if node.status is NodeStatus.READY), key=lambda node: node.id)
     nodes = [node for node in ready if not node.draining and not _is_loopback(node.facts.address)]

@@ -12,16 +12,16 @@ from msgspec import Struct
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSpec, DirectoryTarget
-from consensus.model.host_access import is_delegated
+from consensus.model.host_access import is_delegated_to_ordinary_users
 from consensus.model.job import JobSpec
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.ownership import DelegateKind, make_ownership_id
 from consensus.model.pipeline import Pipeline
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.backups.dumps import list_node_privileges
-from consensus.queries.namespaces import make_namespace_lookup
+from consensus.queries.backups.database_dumps import list_node_privileges
+from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.store.names import find_or_make_key
+from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -55,12 +55,12 @@ class Delegate(Struct, frozen=True, kw_only=True):
         return make_ownership_id(self.kind, self.key)
 
     @property
-    def title(self) -> str:
+    def display_name(self) -> str:
         """A display name, such as ``backup-schedule shop/nightly``."""
-        return f"{self.kind} {'' if self.namespace is None else f'{self.namespace}/'}{short(self.key)}"
+        return f"{self.kind} {'' if self.namespace is None else f'{self.namespace}/'}{strip_namespace(self.key)}"
 
 
-def _require_write_permissions(*resources: str, access: Access = Access.OPERATE) -> Needs:
+def _make_write_permission_needs(*resources: str, access: Access = Access.OPERATE) -> Needs:
     return (
         tuple(
             RequiredPermission(access, f"{resource}:{verb}") for resource in resources for verb in ("update", "create")
@@ -70,7 +70,7 @@ def _require_write_permissions(*resources: str, access: Access = Access.OPERATE)
 
 def has_node_privileges(state: State, spec: WorkloadSpec) -> bool:
     """Return whether only users with node-level privileges may choose what the containers of `spec` run."""
-    return not is_delegated(spec) and bool(list_node_privileges(state, spec))
+    return not is_delegated_to_ordinary_users(spec) and bool(list_node_privileges(state, spec))
 
 
 def list_workloads(state: State, namespace: str) -> Iterator[AppSpec | JobSpec]:
@@ -78,11 +78,11 @@ def list_workloads(state: State, namespace: str) -> Iterator[AppSpec | JobSpec]:
         yield from (getattr(state, table)[key].spec for key in list_keys(state, table, namespace))
 
 
-def list_deployed_specs(state: State, pipeline: Pipeline) -> Iterable[WorkloadSpec]:
+def list_specs_changed_by_pipeline(state: State, pipeline: Pipeline) -> Iterable[WorkloadSpec]:
     """Return the specs that the runs of `pipeline` change."""
     if pipeline.spec.stack_config is not None:
         return list_workloads(state, pipeline.namespace)
-    app = state.apps.get(find_or_make_key(make_namespace_lookup(state, "apps"), pipeline.namespace, pipeline.app))
+    app = state.apps.get(find_or_make_row_key(make_namespace_lookup(state, "apps"), pipeline.namespace, pipeline.app))
     return () if app is None or pipeline.spec.deployment_config is None else (app.spec,)
 
 
@@ -102,8 +102,8 @@ def _make_pipeline_delegate(state: State, key: str) -> Delegate | None:
         key=pipeline.name,
         namespace=pipeline.namespace,
         resource=f"pipeline/{pipeline.name}",
-        needs=_require_write_permissions("apps"),
-        uses_power=any(has_node_privileges(state, spec) for spec in list_deployed_specs(state, pipeline)),
+        needs=_make_write_permission_needs("apps"),
+        uses_power=any(has_node_privileges(state, spec) for spec in list_specs_changed_by_pipeline(state, pipeline)),
     )
 
 
@@ -116,7 +116,7 @@ def _make_job_delegate(state: State, key: str) -> Delegate | None:
         key=key,
         namespace=job.spec.namespace,
         resource=f"job/{key}",
-        needs=_require_write_permissions("jobs"),
+        needs=_make_write_permission_needs("jobs"),
         is_exposed=False,
         uses_power=has_node_privileges(state, job.spec),
     )
@@ -133,11 +133,11 @@ def _make_backup_delegate(state: State, key: str) -> Delegate | None:
         namespace=state.volumes[schedule.spec.volume].namespace,
         resource=f"volume/{schedule.spec.volume}",
         needs=((RequiredPermission(Access.OPERATE, "volumes:update"),), *runs_commands),
-        uses_power=_needs_node_privileges(schedule.spec),
+        uses_power=_backup_needs_node_privileges(schedule.spec),
     )
 
 
-def _needs_node_privileges(spec: BackupSpec) -> bool:
+def _backup_needs_node_privileges(spec: BackupSpec) -> bool:
     """Return whether the backups use a node's directory or its own S3 credentials, or run privileged commands."""
     if isinstance(spec.target, DirectoryTarget) or spec.target.access_key_id is None:
         return True
@@ -159,7 +159,7 @@ def make_image_update_delegate(state: State, spec: AppSpec) -> Delegate | None:
         key=spec.name,
         namespace=spec.namespace,
         resource=f"app/{spec.name}",
-        needs=_require_write_permissions("apps", "deployments"),
+        needs=_make_write_permission_needs("apps", "deployments"),
         is_exposed=rolls_out,
         uses_power=rolls_out and has_node_privileges(state, spec),
     )
@@ -168,7 +168,7 @@ def make_image_update_delegate(state: State, spec: AppSpec) -> Delegate | None:
 def _make_receiver_delegate(state: State, key: str) -> Delegate | None:
     if key not in state.alert_receivers:
         return None
-    needs = _require_write_permissions("alert-receivers", access=Access.ADMIN)
+    needs = _make_write_permission_needs("alert-receivers", access=Access.ADMIN)
     return Delegate(kind="alert-receiver", key=key, namespace=None, resource=f"alert-receiver/{key}", needs=needs)
 
 

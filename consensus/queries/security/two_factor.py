@@ -29,7 +29,7 @@ def must_enrol(state: State, user: User) -> bool:
     )
 
 
-def is_enrolment_token(state: State, user: User, token_id: str) -> bool:
+def is_token_that_enabled_2fa(state: State, user: User, token_id: str) -> bool:
     """Return whether this token enabled the user's second factor, and the credentials have not changed since."""
     factor = find_second_factor(state, user.id)
     return factor is not None and (factor.kept_token_id, factor.kept_version) == (token_id, user.credentials_version)

@@ -14,37 +14,37 @@ from msgspec.structs import replace
 
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
+from consensus.model.container_findings import LOOPS_FOR_S, LOOPS_FROM, MAX_RESTARTS
 from consensus.model.deployment import Deployment, DeploymentStatus
-from consensus.model.findings import LOOPS_FOR_S, LOOPS_FROM, MAX_RESTARTS
 from consensus.model.job import Job
-from consensus.model.namespace import short
+from consensus.model.job_run import JobRunStatus
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import Node
-from consensus.model.run import JobRunStatus
 from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployStatus
-from consensus.model.strategy import RollingUpdate
 from consensus.model.task import Task, TaskState
-from consensus.model.wait import AwaitsApps
-from consensus.queries.apps.deadline import find_deadline_s, find_progress_timeout_s
+from consensus.model.task_wait_reasons import AwaitsApps
+from consensus.model.update_strategy import RollingUpdate
 from consensus.queries.apps.dependencies import (
     describe_failed_dependency,
     find_failed_dependency,
-    has_ended,
     was_one_shot,
+    will_never_serve,
 )
+from consensus.queries.apps.dependency_restarts import has_pending_dependency_restart
 from consensus.queries.apps.first_start import choose_monitor_period_s
-from consensus.queries.apps.followed_apps import awaits_restart
-from consensus.queries.apps.progress import find_serving_since_s
+from consensus.queries.apps.rollout_deadline import find_progress_deadline_s, find_progress_timeout_s
+from consensus.queries.apps.rollout_progress import find_serving_since_s
 from consensus.queries.nodes.drain import map_unmovable_replicas
-from consensus.queries.runnable_images import explain_unrunnable_image
-from consensus.queries.stacks.migrations import find_lost_node
+from consensus.queries.stacks.migrations import find_lost_migration_node
 from consensus.queries.stacks.stack_deploys import (
-    find_checkpoint,
+    find_rollback_checkpoint,
     find_row_by_name,
-    is_down,
+    is_app_down,
     is_migration,
-    list_replicas,
+    list_desired_replicas,
 )
-from consensus.store import lookups
+from consensus.queries.unrunnable_images import explain_unrunnable_image
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 MIN_UPTIME_S, MIN_UPTIME_AFTER_RESTART_S = 3.0, 10.0
@@ -120,8 +120,8 @@ def _list_awaited_changes(state: State, row: StackDeploy) -> Iterator[ObjectChan
     elif row.status is StackDeployStatus.ROLLING_BACK and row.rollback_changes is not None:
         # Watch all services, because the deploy may have broken one that it did not change.
         restored = {each.name: each for each in row.rollback_changes if each.kind == "app"}
-        for key in state.find(lookups.APPS_BY_STACK, row.stack):
-            if (name := short(key)) not in row.down and not was_one_shot(state, state.apps[key]):
+        for key in state.find(secondary_indexes.APPS_BY_STACK, row.stack):
+            if (name := strip_namespace(key)) not in row.down and not was_one_shot(state, state.apps[key]):
                 yield restored.get(name) or ObjectChange(kind="app", name=name, change="none")
 
 
@@ -130,7 +130,7 @@ def _find_rollout_end_s(state: State, app: App, change: ObjectChange) -> float:
     if rollout is not None:
         return math.inf if rollout.status is DeploymentStatus.IN_PROGRESS else rollout.completed_at_s or 0.0
     tasks = [task for task in state.list_app_tasks(app.name) if task.wanted] if is_migration(state, app) else []
-    if any(task.node_id is not None and not has_ended(task) for task in tasks):
+    if any(task.node_id is not None and not will_never_serve(task) for task in tasks):
         return math.inf
     return max((task.status.finished_at_s or 0.0 for task in tasks), default=0.0)
 
@@ -141,7 +141,9 @@ def _measure_job_progress(state: State, job: Job) -> ServiceProgress | None:
     if not runs:
         return None
     run = runs[-1]
-    seen = ServiceProgress(kind="job", name=short(job.name), ready=len(run.completed), wanted=run.policy.completions)
+    seen = ServiceProgress(
+        kind="job", name=strip_namespace(job.name), ready=len(run.completed), wanted=run.policy.completions
+    )
     if run.status is JobRunStatus.RUNNING:
         return replace(seen, message=run.message or "running")
     if run.status is JobRunStatus.SUCCEEDED:
@@ -160,13 +162,13 @@ def _measure_app_progress(
     migrates = is_migration(state, app)
     working = [task for task in replicas if task.has_completed or (not migrates and _counts_as_serving(state, task))]
     current = [task for task in working if task.id in staying or not state.is_outdated(task)]
-    current = [] if awaits_restart(state, app) else current
+    current = [] if has_pending_dependency_restart(state, app) else current
     seen = ServiceProgress(
         name=change.name, ready=len(current), wanted=app.spec.replicas, deployment_id=change.deployment_id
     )
-    if (node := find_lost_node(state, app)) is not None:
+    if (node := find_lost_migration_node(state, app)) is not None:
         return _evaluate_lost_migration(state, row, app, node, seen, clock.now_s)
-    own, running = state.deployments.get(change.deployment_id), state.find_deployment(app)
+    own, running = state.deployments.get(change.deployment_id), state.find_active_deployment(app)
     if own is not None and own.status is not DeploymentStatus.COMPLETED:
         ready = sum(task.revision in own.new_revisions for task in current)
         return _evaluate_rollout(row, own, replace(seen, ready=ready, wanted=own.replicas))
@@ -196,7 +198,7 @@ def _measure_app_progress(
     unready = [task for task in replicas if task not in working]
     doing = "stopping" if stopping else "running" if migrates else "restarting" if working else "starting"
     seen = replace(seen, message=_join_task_messages(unready) or ("no node fits" if has_no_node else doing))
-    return seen if stopping else _apply_deadline(state, app, unready, seen, clock)
+    return seen if stopping else _fail_if_past_deadline(state, app, unready, seen, clock)
 
 
 def _evaluate_lost_migration(
@@ -207,7 +209,7 @@ def _evaluate_lost_migration(
     Only a user can decide to run the migration again.
     """
     patience_s = find_progress_timeout_s(state, app, app.spec.update_strategy or RollingUpdate())
-    if row.mode == "atomic" and find_checkpoint(state, row) is not None and _has_outage(state, row):
+    if row.mode == "atomic" and find_rollback_checkpoint(state, row) is not None and _has_outage(state, row):
         patience_s = min(patience_s, OUTAGE_TIMEOUT_S)
     due_at_s = node.status_since_s + patience_s
     message = f"its node {node.id} is lost, so its result is unknown"
@@ -222,7 +224,7 @@ def _has_outage(state: State, row: StackDeploy) -> bool:
     """Return whether a service that served before the deploy is down."""
     names = (each.name for each in row.changes if each.kind == "app" and each.change != "create")
     apps = (find_row_by_name(state, "apps", row.stack, name) for name in names if name not in row.down)
-    return any(app is not None and not is_migration(state, app) and is_down(state, app) for app in apps)
+    return any(app is not None and not is_migration(state, app) and is_app_down(state, app) for app in apps)
 
 
 def _evaluate_rollout(row: StackDeploy, rollout: Deployment, seen: ServiceProgress) -> ServiceProgress:
@@ -234,14 +236,14 @@ def _evaluate_rollout(row: StackDeploy, rollout: Deployment, seen: ServiceProgre
     return replace(seen, state="failed", message=rollout.message)
 
 
-def _apply_deadline(
+def _fail_if_past_deadline(
     state: State, app: App, unready: Sequence[Task], seen: ServiceProgress, clock: _DeployTimes
 ) -> ServiceProgress:
     """Mark an app as failed if it has missed the progress deadline, by the same rule as for a rollout."""
     if clock.calm_since_s == math.inf or any(_is_exempt_from_deadline(state, task) for task in unready):
         return seen
-    strategy, replicas = app.spec.update_strategy or RollingUpdate(), list_replicas(state, app)
-    deadline_s = find_deadline_s(
+    strategy, replicas = app.spec.update_strategy or RollingUpdate(), list_desired_replicas(state, app)
+    deadline_s = find_progress_deadline_s(
         state, app, app.revision, strategy, tasks=replicas, since_s=clock.calm_since_s, wall_s=clock.now_s
     )
     if clock.now_s < deadline_s:
@@ -265,7 +267,7 @@ def _counts_as_serving(state: State, task: Task) -> bool:
 
 def _is_on_live_node(state: State, task: Task) -> bool:
     node = state.nodes.get(task.node_id or "")
-    return node is not None and node.has_live_tasks
+    return node is not None and node.tasks_count_as_alive
 
 
 def _has_failed_permanently(task: Task, spec: AppSpec, clock: _DeployTimes, *, migrates: bool) -> bool:
@@ -277,11 +279,11 @@ def _has_failed_permanently(task: Task, spec: AppSpec, clock: _DeployTimes, *, m
         return True
     if migrates:
         # Only the exit code of its last attempt shows whether a migration succeeded.
-        return has_ended(task)
-    if status.has_wrong_port and not status.serves:
+        return will_never_serve(task)
+    if status.listens_on_wrong_port and not status.serves:
         return True
     # Supervisors such as s6 exit with 0 when their program fails to start.
-    has_quit = status.state is TaskState.COMPLETED and spec.is_checked
+    has_quit = status.state is TaskState.COMPLETED and spec.has_serving_check
     has_crashed = status.state is TaskState.FAILED or status.keeps_crashing or has_quit
     if not has_crashed or clock.calm_since_s == math.inf:
         return False
@@ -299,7 +301,9 @@ def _find_stable_at_s(task: Task, spec: AppSpec, watch_s: float, now_s: float) -
     if task.has_completed:
         return 0.0
     status = task.status
-    proof_s = MIN_UPTIME_AFTER_RESTART_S if status.unexpected_restarts else 0.0 if spec.is_checked else MIN_UPTIME_S
+    proof_s = (
+        MIN_UPTIME_AFTER_RESTART_S if status.unexpected_restarts else 0.0 if spec.has_serving_check else MIN_UPTIME_S
+    )
     # A clean exit does not reset the time at which the replica began to serve.
     since_s = min(find_serving_since_s(task, now_s), max(status.started_at_s or math.inf, task.created_at_s))
     return since_s + max(proof_s, watch_s)

@@ -6,7 +6,7 @@ from typing import Any
 
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.catalog_source import TEMPLATE_SECRET
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.secret_references import VARIABLES_SECRET
 from consensus.queries.backups.restores import list_restores
 from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys
@@ -23,7 +23,7 @@ _KINDS = {"secrets": "secret", "config_files": "config-file"}
 
 def format_external_label_entry(table: str, key: str) -> str:
     """Return the string that represents a row in the value of `EXTERNAL_LABEL`."""
-    return short(key) if table == "volumes" else f"{table}/{short(key)}"
+    return strip_namespace(key) if table == "volumes" else f"{table}/{strip_namespace(key)}"
 
 
 def list_owned_objects(state: State, table: str, stack: str) -> list[str]:
@@ -51,8 +51,12 @@ def list_deploy_created_keys(state: State, table: str, stack: str) -> list[str]:
     }
 
     def is_created(row: Any) -> bool:
-        is_record = table == "secrets" and short(row.name) in (VARIABLES_SECRET, TEMPLATE_SECRET)
-        return is_record or row.labels.get(STACK_LABEL) == stack or (short(row.name), row.created_at_s) in recorded
+        is_record = table == "secrets" and strip_namespace(row.name) in (VARIABLES_SECRET, TEMPLATE_SECRET)
+        return (
+            is_record
+            or row.labels.get(STACK_LABEL) == stack
+            or (strip_namespace(row.name), row.created_at_s) in recorded
+        )
 
     return [key for key in list_keys(state, table, stack) if is_created(getattr(state, table)[key])]
 

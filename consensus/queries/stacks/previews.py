@@ -9,17 +9,17 @@ import enum
 
 from msgspec.structs import replace
 
-from consensus.log.features import OWNERS
+from consensus.log.feature_levels import OWNERS
 from consensus.model.node import NodeStatus
 from consensus.model.pipeline import Pipeline, is_valid_git_ref
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.preview import ENDED_PREVIEW_TTL_S, Preview, PreviewLink, PreviewSettings, PullRequest
-from consensus.model.quantity import duration_s
-from consensus.queries.namespaces import NAMED_TABLES
+from consensus.model.sizes_and_durations import duration_s
+from consensus.queries.namespace_authorization import NAMED_TABLES
 from consensus.queries.network.domains import get_domain_ports
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -50,11 +50,11 @@ def find_preview_settings(state: State, stack: str) -> PreviewSettings | None:
 
 def list_previews(state: State, stack: str) -> list[Preview]:
     """Return the previews of `stack`, newest pull request first."""
-    rows = (state.previews[key] for key in state.find(lookups.PREVIEWS_BY_STACK, stack))
+    rows = (state.previews[key] for key in state.find(secondary_indexes.PREVIEWS_BY_STACK, stack))
     return sorted(rows, key=lambda row: -row.request.number)
 
 
-def explain_exclusion(state: State, stack: str, request: PullRequest) -> str:
+def explain_excluded_pull_request(state: State, stack: str, request: PullRequest) -> str:
     """Return why the stack's settings exclude this pull request from previews, or "" if it qualifies."""
     pipeline, settings = find_stack_pipeline(state, stack), find_preview_settings(state, stack)
     if pipeline is None or settings is None:
@@ -75,7 +75,7 @@ def find_expiry_s(state: State, preview: Preview) -> float | None:
 def find_next_preview_step(state: State, preview: Preview, now_s: float) -> tuple[PreviewStep | None, str]:
     """Return the step that is due at Unix time `now_s`, or None, and the message for END and EXPLAIN."""
     if preview.status != "ended":
-        if reason := explain_exclusion(state, preview.stack, preview.request):
+        if reason := explain_excluded_pull_request(state, preview.stack, preview.request):
             return PreviewStep.END, reason
         if now_s >= (find_expiry_s(state, preview) or NEVER):
             return PreviewStep.END, "its lifetime is over"
@@ -83,11 +83,11 @@ def find_next_preview_step(state: State, preview: Preview, now_s: float) -> tupl
         return None, ""
     if preview.has_namespace:
         if find_stack_pipeline(state, preview.id) or (
-            state.find_preview_tenant(preview) and has_objects(state, preview.id)
+            state.find_preview_tenant(preview) and namespace_has_objects(state, preview.id)
         ):
             return PreviewStep.EMPTY if now_s >= preview.retry_at_s else None, ""
         # The tenant isolates the containers until they have ended.
-        if not (state.find_preview_tenant(preview) and _has_containers(state, preview.id)):
+        if not (state.find_preview_tenant(preview) and _has_containers_on_ready_nodes(state, preview.id)):
             return PreviewStep.RELEASE, ""
     if preview.status == "ended":
         return (
@@ -96,7 +96,7 @@ def find_next_preview_step(state: State, preview: Preview, now_s: float) -> tupl
             else None,
             "",
         )
-    reason = _WAITS_FOR_EARLIER if preview.has_namespace else _find_blocker(state, preview)
+    reason = _WAITS_FOR_EARLIER if preview.has_namespace else _explain_preview_start_blocker(state, preview)
     if not reason:
         return PreviewStep.START, ""
     return None if reason == preview.message else PreviewStep.EXPLAIN, reason
@@ -118,7 +118,7 @@ def find_quota_tenant(state: State, parent: Pipeline) -> str:
     return state.tenant_by_namespace.get(parent.namespace, "") if is_of_team else ""
 
 
-def find_registry_login_stack(state: State, namespace: str) -> str | None:
+def find_registry_credentials_stack(state: State, namespace: str) -> str | None:
     """Return the stack whose registry credentials the preview in `namespace` may use.
 
     Returns None if the namespace is not a preview, or is the preview of a fork.
@@ -128,7 +128,7 @@ def find_registry_login_stack(state: State, namespace: str) -> str | None:
     return row.stack if row is not None and is_trusted else None
 
 
-def _find_blocker(state: State, preview: Preview) -> str:
+def _explain_preview_start_blocker(state: State, preview: Preview) -> str:
     """Return why a preview cannot start now, or "" if it can."""
     settings, home = find_preview_settings(state, preview.stack), state.find_tenant(preview.stack)
     assert settings is not None
@@ -152,16 +152,16 @@ def _is_namespace_taken(state: State, namespace: str) -> bool:
         or namespace in state.tenant_by_namespace
         or any(permission.scope == scope for role in state.roles.values() for permission in role.permissions)
         or bool(list_keys(state, "network_policies", namespace))
-        or has_objects(state, namespace)
+        or namespace_has_objects(state, namespace)
     )
 
 
-def has_objects(state: State, namespace: str) -> bool:
+def namespace_has_objects(state: State, namespace: str) -> bool:
     has_images = any(state.cluster_images[key].digest for key in list_keys(state, "cluster_images", namespace))
     return has_images or any(list_keys(state, table, namespace) for table in (*NAMED_TABLES, "kept_copies"))
 
 
-def _has_containers(state: State, namespace: str) -> bool:
+def _has_containers_on_ready_nodes(state: State, namespace: str) -> bool:
     """Return whether a ready node has containers of `namespace`. A lost node must not delay the next preview."""
     owners = state.find_workloads_by_labels(namespace, ())
     tasks = (task for owner in owners for task in state.list_app_tasks(owner))
@@ -170,7 +170,7 @@ def _has_containers(state: State, namespace: str) -> bool:
     return any(node is not None and node.status is NodeStatus.READY for node in nodes)
 
 
-def derive_pipeline(state: State, parent: Pipeline, preview: Preview, known: Pipeline) -> Pipeline:
+def derive_preview_pipeline(state: State, parent: Pipeline, preview: Preview, known: Pipeline) -> Pipeline:
     """Return the pipeline of a preview, with its settings and owner derived from `parent`, the original stack's
     pipeline. `known` is the preview's existing pipeline.
 

@@ -5,26 +5,26 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from consensus.log.features import STACK_SETTINGS
+from consensus.log.feature_levels import STACK_SETTINGS
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.task import Task
 from consensus.queries.apps.dependencies import is_completion_awaited
-from consensus.queries.namespaces import make_namespace_lookup
+from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.stacks.stack_state import find_current_deploy
-from consensus.store import lookups
-from consensus.store.names import find_key
+from consensus.store import secondary_indexes
+from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State
 
 
 def list_deploys(state: State, stack: str) -> list[StackDeploy]:
     """Return the retained deploys of a stack, the oldest first."""
-    rows = (state.stack_deploys[key] for key in state.get_indexed_keys(lookups.DEPLOYS_BY_STACK, stack))
+    rows = (state.stack_deploys[key] for key in state.get_indexed_keys(secondary_indexes.DEPLOYS_BY_STACK, stack))
     return sorted(rows, key=lambda row: row.number)
 
 
@@ -33,18 +33,18 @@ def find_newest_deploy(state: State, stack: str) -> StackDeploy | None:
     return rows[-1] if rows else None
 
 
-def find_open_deploy(state: State, stack: str) -> StackDeploy | None:
-    keys = state.get_indexed_keys(lookups.OPEN_DEPLOYS, stack)
+def find_deploy_in_progress(state: State, stack: str) -> StackDeploy | None:
+    keys = state.get_indexed_keys(secondary_indexes.OPEN_DEPLOYS, stack)
     return next((state.stack_deploys[key] for key in keys), None)
 
 
-def find_checkpoint(state: State, row: StackDeploy) -> StackCheckpoint | None:
+def find_rollback_checkpoint(state: State, row: StackDeploy) -> StackCheckpoint | None:
     """Return a deploy's rollback target, or None if it has none, as for a stack's first deploy."""
     known = state.last_deploys.get(row.stack)
     return known if known is not None and known.id == row.checkpoint else None
 
 
-def list_retained_objects(state: State, stack: str) -> Iterator[ReplacedObjects]:
+def list_rollback_target_objects(state: State, stack: str) -> Iterator[ReplacedObjects]:
     for row in list_deploys(state, stack):
         yield row.objects
         if row.point is not None:
@@ -53,9 +53,9 @@ def list_retained_objects(state: State, stack: str) -> Iterator[ReplacedObjects]
         yield from filter(None, (known.current and known.current.objects, known.baseline))
 
 
-def list_retained_specs(state: State, stack: str) -> Iterator[AppSpec | JobSpec]:
+def list_rollback_target_specs(state: State, stack: str) -> Iterator[AppSpec | JobSpec]:
     """Yield the specs to which a stack can be rolled back. They refer to objects by name rather than by row key."""
-    for objects in list_retained_objects(state, stack):
+    for objects in list_rollback_target_objects(state, stack):
         yield from filter(None, objects.apps.values())
         yield from filter(None, objects.jobs.values())
         if objects.rendering is not None:
@@ -68,34 +68,34 @@ def list_retained_specs(state: State, stack: str) -> Iterator[AppSpec | JobSpec]
 
 def find_row_by_name(state: State, table: str, stack: str, name: str) -> Any:
     """Return the row of `table` called `name` in the stack's namespace, or None."""
-    key = find_key(make_namespace_lookup(state, table), stack, name)
+    key = find_row_key(make_namespace_lookup(state, table), stack, name)
     return None if key is None else getattr(state, table)[key]
 
 
-def find_settings_version(state: State, stack: str) -> int:
+def find_newest_settings_version(state: State, stack: str) -> int:
     """Return the newest version of the stack's settings; 0 if it has none."""
     row = find_row_by_name(state, "secrets", stack, SETTINGS_SECRET) if state.feature_level >= STACK_SETTINGS else None
     return 0 if row is None else int(row.version)
 
 
-def list_replicas(state: State, app: App) -> list[Task]:
+def list_desired_replicas(state: State, app: App) -> list[Task]:
     return [task for task in state.list_app_tasks(app.name) if task.wanted]
 
 
-def is_down(state: State, app: App) -> bool:
-    replicas = list_replicas(state, app)
+def is_app_down(state: State, app: App) -> bool:
+    replicas = list_desired_replicas(state, app)
     return bool(replicas) and not any(task.serving or task.has_completed for task in replicas)
 
 
 def is_broken(state: State, app: App) -> bool:
     """Return whether an app is down because of a fault, and not merely restarting, as it does after a move."""
-    if not is_down(state, app):
+    if not is_app_down(state, app):
         return False
     current = find_current_deploy(state, app.spec.namespace)
-    proven = None if current is None else current.objects.apps.get(short(app.name))
+    proven = None if current is None else current.objects.apps.get(strip_namespace(app.name))
     if proven is None or proven.pinned_image != app.spec.pinned_image:
         return True
-    return any(task.failing or task.is_unschedulable for task in list_replicas(state, app))
+    return any(task.failing or task.is_unschedulable for task in list_desired_replicas(state, app))
 
 
 def is_migration(state: State, app: App) -> bool:

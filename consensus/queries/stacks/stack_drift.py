@@ -15,9 +15,9 @@ from msgspec import Struct
 
 from consensus.model.added_database import find_added_database_volume
 from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL, AppSpec
-from consensus.model.cluster_image import image_id
+from consensus.model.cluster_image import make_cluster_image_key
 from consensus.model.job import JobSpec
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.pipeline_stack import Fingerprints
 from consensus.store.state import State
@@ -57,10 +57,10 @@ def fingerprint_stack_objects(state: State, stack: str) -> Fingerprints:
     for kind, spec in list_stack_objects(state, stack):
         if HOOK_LABEL in spec.labels:
             continue
-        found[f"{kind}/{short(spec.name)}"] = fingerprint_spec(state, spec)
+        found[f"{kind}/{strip_namespace(spec.name)}"] = fingerprint_spec(state, spec)
         for mount in () if isinstance(spec, NetworkPolicy) else spec.configs:
             if (file := state.config_files.get(mount.name)) is not None:
-                found[f"config-file/{short(file.name)}"] = {"content": _hash(file.version)}
+                found[f"config-file/{strip_namespace(file.name)}"] = {"content": _hash(file.version)}
     return found
 
 
@@ -78,7 +78,7 @@ def _map_user_controlled_fields(state: State, spec: AppSpec | JobSpec | NetworkP
         fields.pop("replicas", None)
     if isinstance(spec, NetworkPolicy) or (isinstance(spec, AppSpec) and spec.image_updates is not None):
         return fields
-    if image_id(spec.namespace, spec.image) in state.cluster_images:
+    if make_cluster_image_key(spec.namespace, spec.image) in state.cluster_images:
         # An image that was built from other files keeps its name.
         fields["image"] = f"{spec.image}@{spec.image_digest}"
     return fields
@@ -102,7 +102,7 @@ def list_drift(state: State, stack: str, deployed: Fingerprints) -> list[Drift]:
     """
     present = fingerprint_stack_objects(state, stack)
     for kind, spec in list_stack_objects(state, stack):
-        key = f"{kind}/{short(spec.name)}"
+        key = f"{kind}/{strip_namespace(spec.name)}"
         if (
             isinstance(spec, AppSpec)
             and find_added_database_volume(spec) is not None

@@ -16,7 +16,7 @@ from consensus.queries.backups.restores import list_restores
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.stack_deploys import list_deploys
 from consensus.queries.stacks.stack_state import find_current_deploy
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 _MAX_NAMED = 5
@@ -43,7 +43,7 @@ class HistoryEntry(Struct, frozen=True):
 
 def list_history_entries(state: State, stack: str) -> list[HistoryEntry]:
     """Return the retained entries, the oldest first."""
-    deploys, runs = list_deploys(state, stack), _map_runs(state, stack)
+    deploys, runs = list_deploys(state, stack), _map_pipeline_runs_by_key(state, stack)
     entries = [HistoryEntry((row.number, 0), row, runs.get(row.source.run_id)) for row in deploys]
     submitted = {row.source.run_id for row in deploys}
     builds = sorted((run for run in runs.values() if run.id not in submitted), key=lambda run: run.number)
@@ -68,9 +68,9 @@ def _find_next_deploy_number(deploys: list[StackDeploy], number: int) -> int:
     return next((each.number for each in deploys if each.number > number), number + 1)
 
 
-def _map_runs(state: State, stack: str) -> dict[str, PipelineRun]:
+def _map_pipeline_runs_by_key(state: State, stack: str) -> dict[str, PipelineRun]:
     pipeline = find_stack_pipeline(state, stack)
-    keys = () if pipeline is None else state.get_indexed_keys(lookups.RUNS_BY_PIPELINE, pipeline.name)
+    keys = () if pipeline is None else state.get_indexed_keys(secondary_indexes.RUNS_BY_PIPELINE, pipeline.name)
     return {key: state.pipeline_runs[key] for key in keys}
 
 
@@ -90,7 +90,7 @@ def find_next_history_position(state: State, stack: str) -> HistoryPosition:
     return deploy, later + 1
 
 
-def list_reverted_deploys(state: State, stack: str, at_s: float) -> list[StackDeploy]:
+def list_deploys_lost_by_restore(state: State, stack: str, at_s: float) -> list[StackDeploy]:
     """Return the deploys whose changes would be lost if the stack were restored to the time `at_s`."""
     current = find_current_deploy(state, stack)
     return [
@@ -101,9 +101,9 @@ def list_reverted_deploys(state: State, stack: str, at_s: float) -> list[StackDe
     ]
 
 
-def describe_reverted_deploys(state: State, stack: str, at_s: float) -> str:
+def describe_deploys_lost_by_restore(state: State, stack: str, at_s: float) -> str:
     """Describe the deploys that a restore would revert, as in ``deploys 4, 5 (commit 0a1b2c3d4e)``, or return ""."""
-    rows = list_reverted_deploys(state, stack, at_s)
+    rows = list_deploys_lost_by_restore(state, stack, at_s)
     names = [
         f"{row.number} (commit {row.source.commit[:10]})" if row.source.commit else f"{row.number}" for row in rows
     ]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.model.stack_rendering import Rendering, Unapplied
-from consensus.queries.stacks.stack_deploys import find_open_deploy, find_settings_version
+from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, find_newest_settings_version
 from consensus.store.state import State
 
 
@@ -31,5 +31,7 @@ def list_unapplied_changes(state: State, stack: str) -> tuple[Unapplied, ...]:
     if row is None or row.rendering is None:
         return ()
     # A queued deploy has stored its settings, and renders them when it starts.
-    is_current = row.rendered_settings == find_settings_version(state, stack) or find_open_deploy(state, stack)
+    is_current = row.rendered_settings == find_newest_settings_version(state, stack) or find_deploy_in_progress(
+        state, stack
+    )
     return tuple(sorted({*row.rendering.unapplied, *(() if is_current else [Unapplied(kind="setting")])}))

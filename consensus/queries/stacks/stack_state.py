@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from consensus.model.app import App
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.stack_deploy import Migration, MigrationStatus, StackDeploy, StackDeployStatus
 from consensus.model.stack_state import CurrentDeploy
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 
@@ -18,51 +18,60 @@ def find_current_deploy(state: State, stack: str) -> CurrentDeploy | None:
     return None if row is None else row.current
 
 
-def has_completed(state: State, app: App) -> bool:
+def have_all_replicas_completed(state: State, app: App) -> bool:
     """Return whether all replicas are of the app's current revision and have exited with code 0."""
     replicas = [task for task in state.list_app_tasks(app.name) if task.wanted]
     return bool(replicas) and all(task.has_completed and task.revision == app.revision for task in replicas)
 
 
-def has_succeeded(state: State, app: App) -> bool:
+def has_one_shot_succeeded(state: State, app: App) -> bool:
     """Return whether the app's current revision is a one-shot that has completed, now or in an earlier run."""
     row = state.stack_states.get(app.spec.namespace)
-    return (row is not None and row.completed.get(short(app.name)) == app.revision) or has_completed(state, app)
+    return (
+        row is not None and row.completed.get(strip_namespace(app.name)) == app.revision
+    ) or have_all_replicas_completed(state, app)
 
 
 def has_passed_migrations(state: State, app: App, revision: int) -> bool:
     """Return whether this revision's own migrations had already finished when a newer deploy began."""
     row = state.stack_states.get(app.spec.namespace)
-    return row is not None and row.started.get(short(app.name)) == revision
+    return row is not None and row.started.get(strip_namespace(app.name)) == revision
 
 
 def is_removed_by_deploy(state: State, stack: str, key: str) -> bool:
     """Return whether the running deploy has removed this service from the stack, for example by renaming it."""
     row = state.stack_states.get(stack)
-    return key not in state.apps and row is not None and row.baseline is not None and short(key) in row.baseline.apps
+    return (
+        key not in state.apps
+        and row is not None
+        and row.baseline is not None
+        and strip_namespace(key) in row.baseline.apps
+    )
 
 
 def rolls_back_to_stopped(state: State, app: App) -> bool:
     """Return whether a rollback in progress returns the app to the stopped state that it had before the deploy."""
     row = state.stack_states.get(app.spec.namespace)
-    if row is None or row.baseline is None or short(app.name) not in row.baseline.stopped:
+    if row is None or row.baseline is None or strip_namespace(app.name) not in row.baseline.stopped:
         return False
-    keys = state.get_indexed_keys(lookups.OPEN_DEPLOYS, row.stack)
+    keys = state.get_indexed_keys(secondary_indexes.OPEN_DEPLOYS, row.stack)
     return any(state.stack_deploys[key].status is StackDeployStatus.ROLLING_BACK for key in keys)
 
 
 def list_migration_records(state: State, app: App) -> Iterator[Migration]:
     """Yield the migration record of each deploy in which the app runs, or will run, as a migration."""
-    name = short(app.name)
-    for key in state.get_indexed_keys(lookups.DEPLOYS_BY_MIGRATION, (app.spec.namespace, name)):
+    name = strip_namespace(app.name)
+    for key in state.get_indexed_keys(secondary_indexes.DEPLOYS_BY_MIGRATION, (app.spec.namespace, name)):
         yield state.stack_deploys[key].migrations[name]
 
 
-def is_blocked_by_rollback(state: State, app: App) -> bool:
+def is_migration_blocked_by_rollback(state: State, app: App) -> bool:
     """Return whether the app is a migration that must not start, because its deploy is about to be rolled back."""
     if not any(each.status is MigrationStatus.PENDING for each in list_migration_records(state, app)):
         return False
-    rows = (state.stack_deploys[key] for key in state.get_indexed_keys(lookups.OPEN_DEPLOYS, app.spec.namespace))
+    rows = (
+        state.stack_deploys[key] for key in state.get_indexed_keys(secondary_indexes.OPEN_DEPLOYS, app.spec.namespace)
+    )
     return any(map(_awaits_rollback, rows))
 
 

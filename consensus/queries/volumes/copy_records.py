@@ -5,15 +5,15 @@ A live copy is the data that containers use. A kept copy is replaced data that i
 
 from __future__ import annotations
 
-from consensus.log.features import VOLUME_COPIES
+from consensus.log.feature_levels import VOLUME_COPIES
 from consensus.model.alert import AlertKind
-from consensus.model.copy_record import REASONS, KeptCopy, LiveCopy, live_copy_id
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
-from consensus.queries.volumes.failover_losses import describe_comparison
-from consensus.store import lookups
+from consensus.model.volume_copies import REASONS, KeptCopy, LiveCopy, live_copy_id
+from consensus.queries.volumes.failover_losses import describe_kept_copy_differences
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 
@@ -28,13 +28,13 @@ def find_live_copy(state: State, volume: str, node_id: str | None) -> LiveCopy |
 
 def list_live_copies(state: State, volume: str) -> list[LiveCopy]:
     """Return the live copies of a volume on all nodes, ordered by node."""
-    return [state.live_copies[key] for key in state.find(lookups.LIVE_COPIES_BY_VOLUME, volume)]
+    return [state.live_copies[key] for key in state.find(secondary_indexes.LIVE_COPIES_BY_VOLUME, volume)]
 
 
 def list_kept_copies(state: State, volume: Volume) -> list[KeptCopy]:
     """Return the kept copies of a volume and of earlier volumes with the same name, newest first."""
-    name = volume.namespace, short(volume.name)
-    copies = (state.kept_copies[key] for key in state.find(lookups.KEPT_COPIES_BY_VOLUME, name))
+    name = volume.namespace, strip_namespace(volume.name)
+    copies = (state.kept_copies[key] for key in state.find(secondary_indexes.KEPT_COPIES_BY_VOLUME, name))
     return sorted(copies, key=lambda copy: (-copy.kept_at_s, copy.id))
 
 
@@ -52,7 +52,7 @@ def is_member(state: State, node_id: str) -> bool:
     return node is not None and node.status is not NodeStatus.LEFT
 
 
-def is_lost_or_removed(state: State, node_id: str) -> bool:
+def is_node_lost_or_removed(state: State, node_id: str) -> bool:
     """Return whether the node is lost, or no longer a member."""
     return not is_member(state, node_id) or state.nodes[node_id].status is NodeStatus.LOST
 
@@ -64,19 +64,19 @@ def list_tasks_using_volume(state: State, volume: str) -> list[Task]:
     """
     return [
         task
-        for task in state.list_volume_users(volume)
-        if not task.is_ended_attempt or (task.run in state.runs and not state.runs[task.run].status.finished)
+        for task in state.list_tasks_mounting_volume(volume)
+        if not task.is_finished_job_attempt or (task.run in state.runs and not state.runs[task.run].status.finished)
     ]
 
 
-def list_tasks_blocking_replace(state: State, volume: Volume, node_id: str | None) -> list[Task]:
+def list_tasks_blocking_data_replacement(state: State, volume: Volume, node_id: str | None) -> list[Task]:
     """Return the tasks that must be stopped before the volume's data is replaced on `node_id`.
 
     Tasks that are only waiting for missing data, or for data on a removed node, need not be stopped.
     """
     if not tracks_volume_copies(state):
         # Older nodes also count finished runs, and all nodes must apply a command identically.
-        return state.list_volume_users(volume.name)
+        return state.list_tasks_mounting_volume(volume.name)
     users, home = list_tasks_using_volume(state, volume.name), volume.node_id
     if home is None:
         return users
@@ -88,30 +88,30 @@ def list_tasks_blocking_replace(state: State, volume: Volume, node_id: str | Non
     return [task for task in users if task.bound_to or task.node_id not in (None, home)]
 
 
-def list_standby_nodes(state: State, volume: Volume) -> list[str]:
+def list_reachable_mirror_nodes(state: State, volume: Volume) -> list[str]:
     """Return the reachable nodes whose mirror of the volume could be promoted, according to the state."""
     group = state.volume_groups.get(state.group_by_volume.get(volume.name, ""))
     if group is None or (group.failover is not None and group.failover.lacks_copy):
         return []
-    mirrors = [mirror for mirror in group.mirrors if not is_lost_or_removed(state, mirror.node_id)]
+    mirrors = [mirror for mirror in group.mirrors if not is_node_lost_or_removed(state, mirror.node_id)]
     # A mirror that is not current may still have complete snapshots from before the last change of writer, which a user
     # may promote.
     return [mirror.node_id for mirror in mirrors if mirror.current] or [mirror.node_id for mirror in mirrors]
 
 
-def suggest_promotion(state: State, volume: Volume) -> str:
+def suggest_mirror_promotion(state: State, volume: Volume) -> str:
     """Return advice on promoting a mirror on another node, or "" if no mirror is reachable."""
-    nodes = list_standby_nodes(state, volume)
+    nodes = list_reachable_mirror_nodes(state, volume)
     if not nodes:
         return ""
-    command = f"`hivemind volume promote {short(volume.name)} -n {volume.namespace}`"
+    command = f"`hivemind volume promote {strip_namespace(volume.name)} -n {volume.namespace}`"
     return f"go on with the copy on node {' or '.join(nodes)} with {command}"
 
 
 def describe_why_kept(copy: KeptCopy) -> str:
     """Describe why a kept copy is not in use."""
     if copy.base is not None:
-        return f"the volume failed over; {describe_comparison(copy)}"
+        return f"the volume failed over; {describe_kept_copy_differences(copy)}"
     if copy.undo is not None and copy.undo.is_partial:
         return f"the changed files from before {copy.undo.cause}"
     return REASONS[copy.reason] if copy.undo is None else f"the data from before {copy.undo.cause}"
@@ -119,7 +119,7 @@ def describe_why_kept(copy: KeptCopy) -> str:
 
 def describe_kept_copy(copy: KeptCopy) -> str:
     """Return a message that reports a kept copy and lists the commands to read, restore or delete it."""
-    name, rest = short(copy.volume), f"-n {copy.namespace}"
+    name, rest = strip_namespace(copy.volume), f"-n {copy.namespace}"
     return (
         f"node {copy.node_id} has a copy of volume {name} that is not in use ({describe_why_kept(copy)}):"
         f" read it with `hivemind volume kept backup {copy.id} {name}.backup {rest}`,"
@@ -134,11 +134,11 @@ def describe_unreachable_data(state: State, volume: Volume) -> str:
     Returns "" if the volume has no data on such a node.
     """
     home, copy = volume.node_id, find_live_copy(state, volume.name, volume.node_id)
-    if volume.type != "local" or home is None or not is_lost_or_removed(state, home):
+    if volume.type != "local" or home is None or not is_node_lost_or_removed(state, home):
         return ""
     if copy is not None and copy.status == "new":
         return ""
-    data = f"Node {home} is unreachable, and may have newer data of volume {short(volume.name)}."
+    data = f"Node {home} is unreachable, and may have newer data of volume {strip_namespace(volume.name)}."
     if not tracks_volume_copies(state):
         return f"{data} Upgrade that machine before it returns: an older version deletes the data."
     return (

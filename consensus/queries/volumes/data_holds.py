@@ -1,9 +1,9 @@
 """Data holds, which protect a database that is accidentally writing outside its volumes.
 
-The database's newest data exists only in its container (see `consensus.model.misplaced_data`), so the container must
-not be replaced until a user confirms that they have a dump. This ban on replacing the container is called a hold. The
-alert serves as the record of the hold, because detecting the problem requires secret values, which the state machine
-cannot read.
+The database's newest data exists only in its container (see `consensus.model.misplaced_data_directory`), so the
+container must not be replaced until a user confirms that they have a dump. This ban on replacing the container is
+called a hold. The alert serves as the record of the hold, because detecting the problem requires secret values, which
+the state machine cannot read.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from __future__ import annotations
 import shlex
 
 from consensus.model.alert import AlertKind
-from consensus.model.misplaced_data import MisplacedDirectory, has_secret_in_data_directory
-from consensus.model.namespace import format_for_command, short
+from consensus.model.misplaced_data_directory import MisplacedDirectory, has_secret_in_data_directory
+from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.task import Task
-from consensus.queries.apps.dependencies import is_stopped
-from consensus.queries.volumes.copy_records import is_lost_or_removed
-from consensus.store import lookups
+from consensus.queries.apps.dependencies import is_app_stopped
+from consensus.queries.volumes.copy_records import is_node_lost_or_removed
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 KIND = AlertKind.DATA_OUTSIDE_VOLUME
@@ -31,25 +31,25 @@ _DUMP = (
 _LOAD = f"{_AS_SUPERUSER}; psql -q -v ON_ERROR_STOP=1 postgres"
 
 
-def list_endangered_tasks(state: State, key: str) -> list[Task]:
+def list_tasks_with_secret_in_data_path(state: State, key: str) -> list[Task]:
     """Return the app's replicas that have a container whose data directory contains a secret reference."""
-    if (app := state.apps.get(key)) is None or is_stopped(state, app):
+    if (app := state.apps.get(key)) is None or is_app_stopped(state, app):
         return []
     tasks = (task for task in state.list_app_tasks(key) if task.wanted and task.status.engine_id is not None)
     return [task for task in tasks if has_secret_in_data_directory(state.specs[key, task.revision])]
 
 
-def list_held_tasks(state: State, key: str) -> list[Task]:
+def list_tasks_under_data_hold(state: State, key: str) -> list[Task]:
     """Return the replicas that must not be replaced. Replicas on a lost node are not held, so they can fail over."""
-    tasks = list_endangered_tasks(state, key) if KIND.get_lifecycle_id(key) in state.alerts else []
-    return [task for task in tasks if task.node_id is not None and not is_lost_or_removed(state, task.node_id)]
+    tasks = list_tasks_with_secret_in_data_path(state, key) if KIND.get_lifecycle_id(key) in state.alerts else []
+    return [task for task in tasks if task.node_id is not None and not is_node_lost_or_removed(state, task.node_id)]
 
 
 def is_held(state: State, key: str) -> bool:
-    return bool(list_held_tasks(state, key))
+    return bool(list_tasks_under_data_hold(state, key))
 
 
-def list_held_apps(state: State) -> list[str]:
+def list_apps_under_data_hold(state: State) -> list[str]:
     # An alert raised before all nodes were upgraded has no subject.
     keys = (alert.resource.removeprefix("app/") for alert in state.list_alerts(KIND))
     return [key for key in keys if is_held(state, key)]
@@ -58,16 +58,19 @@ def list_held_apps(state: State) -> list[str]:
 def explain_data_hold(key: str) -> str:
     """Return the message that explains why an operation skips the held app or is refused."""
     return (
-        f"{short(key)} is held as it is, because it writes outside its volume and a new container would lose that data;"
+        f"{strip_namespace(key)} is held as it is, because it writes outside its volume and a new container would lose that data;"
         f" `hivemind alert info {KIND.get_lifecycle_id(key)}` shows how to save it"
     )
 
 
-def advise_rescue(state: State, key: str, container: str, found: MisplacedDirectory) -> str:
+def describe_data_rescue_steps(state: State, key: str, container: str, found: MisplacedDirectory) -> str:
     """Return the alert message with the steps to save the data. `container` is a sidecar, or "" for the main one."""
     stack = state.apps[key].spec.namespace
     app = format_for_command(key, stack)
-    clients = " ".join(sorted(map(short, state.get_indexed_keys(lookups.APPS_BY_DEPENDENCY, key)))) or "SERVICE"
+    clients = (
+        " ".join(sorted(map(strip_namespace, state.get_indexed_keys(secondary_indexes.APPS_BY_DEPENDENCY, key))))
+        or "SERVICE"
+    )
     target = f"{app} -c {container}" if container else app
     if found.is_postgres:
         dump = f"Dump it: `hivemind exec {target} -- sh -ec {shlex.quote(_DUMP)} > {_DUMP_FILE}`"

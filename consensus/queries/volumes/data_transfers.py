@@ -9,15 +9,15 @@ from __future__ import annotations
 
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec
-from consensus.model.data_paths import is_within
 from consensus.model.data_transfer import DataTransfer
+from consensus.model.database_data_paths import is_within
 from consensus.model.mounts import VolumeMount, mount_paths, normalize_path
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.queries.stacks.stack_deploys import find_row_by_name
-from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed
+from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed
 from consensus.queries.volumes.volume_groups import can_have_pool
 from consensus.store.state import State
 
@@ -27,22 +27,24 @@ def find_stored_source(state: State, stack: str) -> StoredSource | None:
     return None if row is None or row.rendering is None else row.rendering.source
 
 
-def list_added_mounts(source: StoredSource | None, spec: AppSpec) -> list[VolumeMount]:
+def list_mounts_not_in_stack_files(source: StoredSource | None, spec: AppSpec) -> list[VolumeMount]:
     """Return the service's writable whole-volume mounts that are not declared in the stack's `source`."""
     if source is None or STACK_LABEL not in spec.labels:
         return []
-    base = source.apps.get(short(spec.name)) or source.jobs.get(short(spec.name))
-    declared = {(short(each.name), normalize_path(each.mount_path)) for each in (() if base is None else base.volumes)}
+    base = source.apps.get(strip_namespace(spec.name)) or source.jobs.get(strip_namespace(spec.name))
+    declared = {
+        (strip_namespace(each.name), normalize_path(each.mount_path)) for each in (() if base is None else base.volumes)
+    }
     return [
         each
         for each in _list_writable_volume_mounts(spec)
-        if (short(each.name), normalize_path(each.mount_path)) not in declared
+        if (strip_namespace(each.name), normalize_path(each.mount_path)) not in declared
     ]
 
 
 def list_mounts_hiding_files(source: StoredSource | None, before: AppSpec, after: AppSpec) -> list[VolumeMount]:
     """Return the added mounts of `after` that would hide files in the container or an anonymous volume of `before`."""
-    return _select_mounts_hiding_files(before, list_added_mounts(source, after))
+    return _select_mounts_hiding_files(before, list_mounts_not_in_stack_files(source, after))
 
 
 def list_readded_mounts(state: State, before: AppSpec, after: AppSpec) -> list[VolumeMount]:
@@ -84,7 +86,7 @@ def has_several_replicas(app: App) -> bool:
 def explain_unsavable_files(state: State, task: Task, mount: VolumeMount) -> str:
     """Return why the replica's files that a new mount would hide cannot be saved at all, or "" if they can."""
     node = state.nodes.get(task.node_id or "")
-    if node is None or is_lost_or_removed(state, node.id):
+    if node is None or is_node_lost_or_removed(state, node.id):
         return "its container is not reachable"
     if node.facts.engine == "process":
         return "the process engine cannot read a stopped container"
@@ -92,7 +94,7 @@ def explain_unsavable_files(state: State, task: Task, mount: VolumeMount) -> str
         return f"the mount has {'no_copy' if mount.no_copy else 'per_replica'}"
     volume = _find_volume(state, task, mount)
     if volume is not None and (volume.type != "local" or volume.snapshot):
-        return f"volume {short(mount.name)} is not a writable local volume"
+        return f"volume {strip_namespace(mount.name)} is not a writable local volume"
     return ""
 
 
@@ -102,7 +104,7 @@ def explain_unfillable_volume(state: State, app: App, spec: AppSpec, mount: Volu
     Such files are saved as a separate retained copy instead.
     """
     task, *others = list_replicas_with_containers(state, app)
-    name, volume, node_id = short(mount.name), _find_volume(state, task, mount), task.node_id or ""
+    name, volume, node_id = strip_namespace(mount.name), _find_volume(state, task, mount), task.node_id or ""
     if has_several_replicas(app):
         return "each of its replicas has files of its own"
     if others:
@@ -113,9 +115,13 @@ def explain_unfillable_volume(state: State, app: App, spec: AppSpec, mount: Volu
         return ""
     if volume.node_id is None:
         policy = state.volume_policies.get(volume.name)
-        needs_pool = policy is not None and policy.needs_pool and not can_have_pool(state, node_id)
+        needs_pool = policy is not None and policy.needs_storage_pool and not can_have_pool(state, node_id)
         return f"volume {name} needs a storage pool, which node {node_id} lacks" if needs_pool else ""
-    users = (each for each in state.list_volume_users(volume.name) if each.wanted and not each.is_ended_attempt)
+    users = (
+        each
+        for each in state.list_tasks_mounting_volume(volume.name)
+        if each.wanted and not each.is_finished_job_attempt
+    )
     if any(each.node_id is not None for each in users) or find_pending_transfer(state, volume.name) is not None:
         return f"volume {name} is in use"
     copy, earlier = find_live_copy(state, volume.name, node_id), state.data_transfers.get(task.id)
@@ -126,7 +132,7 @@ def explain_unfillable_volume(state: State, app: App, spec: AppSpec, mount: Volu
 
 def _find_volume(state: State, task: Task, mount: VolumeMount) -> Volume | None:
     stack = state.specs[task.app, task.revision].namespace
-    volume: Volume | None = find_row_by_name(state, "volumes", stack, short(mount.name))
+    volume: Volume | None = find_row_by_name(state, "volumes", stack, strip_namespace(mount.name))
     return volume
 
 
@@ -137,9 +143,12 @@ def find_pending_transfer(state: State, volume: str) -> DataTransfer | None:
     )
 
 
-def is_copying(state: State, task: Task) -> bool:
+def is_transferring_task_files(state: State, task: Task) -> bool:
     """Return whether the task's node is stopping the replica, or copying its files."""
     row = state.data_transfers.get(task.id)
     return (
-        row is not None and row.status == "pending" and not task.wanted and not is_lost_or_removed(state, row.node_id)
+        row is not None
+        and row.status == "pending"
+        and not task.wanted
+        and not is_node_lost_or_removed(state, row.node_id)
     )

@@ -8,39 +8,39 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.log.features import ANNOUNCED_SERVERS
+from consensus.log.feature_levels import ANNOUNCED_SERVERS
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSchedule
 from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.database import Database, DataFacts, ServerImage, WalStream, guess_postgres_major
 from consensus.model.image import image_fields
 from consensus.model.mounts import VolumeMount
-from consensus.model.namespace import format_for_command, short
+from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.postgres_options import forbids_replication_slots, parse_postgres_options
 from consensus.model.task import Task, TaskState, TaskStatus
 from consensus.model.volume_group import Mirror, VolumeGroup
 from consensus.queries.backups.stack_backups import archives_wal
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.queries.volumes.volume_groups import count_copies, find_group, list_group_tasks
-from consensus.store import lookups
+from consensus.queries.volumes.volume_groups import find_volume_group, get_desired_copy_count, list_group_tasks
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 
-def find_data_group(state: State, database: Database) -> VolumeGroup | None:
-    return None if database.data is None else find_group(state, database.data.volume)
+def find_database_volume_group(state: State, database: Database) -> VolumeGroup | None:
+    return None if database.data is None else find_volume_group(state, database.data.volume)
 
 
 def find_wal_stream(state: State, database: Database) -> WalStream | None:
     """Return the database's WAL stream, or None if the volumes' writer, data or mirrors changed after it began."""
-    stream, group = database.stream, find_data_group(state, database)
+    stream, group = database.stream, find_database_volume_group(state, database)
     if stream is None or group is None or (stream.group, stream.epoch) != (group.id, group.epoch):
         return None
     return stream if stream.node_id in group.mirror_ids else None
 
 
-def find_synchronous_node(state: State, database: Database) -> str:
+def find_synchronous_standby_node(state: State, database: Database) -> str:
     """Return the node other than the writer that has every acknowledged commit, or "" if none is known to."""
-    stream, group = find_wal_stream(state, database), find_data_group(state, database)
+    stream, group = find_wal_stream(state, database), find_database_volume_group(state, database)
     if stream is None or group is None or not stream.is_confirmed:
         return ""
     return stream.node_id if Mirror(stream.node_id, current=True) in group.mirrors else ""
@@ -64,7 +64,7 @@ def may_run_unverified_server(state: State, database: Database, task: Task) -> b
     return is_other and _is_on_data_node(state, database, task)
 
 
-def ends_confirmation(state: State, database: Database, task: Task) -> bool:
+def invalidates_wal_stream(state: State, database: Database, task: Task) -> bool:
     """Return whether the task is starting an unverified server, so that the mirror may no longer have all commits.
 
     The result is false until the container is about to start, so that automatic failover stays possible. Pulling the
@@ -74,7 +74,7 @@ def ends_confirmation(state: State, database: Database, task: Task) -> bool:
     return is_starting and may_run_unverified_server(state, database, task)
 
 
-def must_announce_start(state: State, task: Task) -> bool:
+def must_report_before_starting(state: State, task: Task) -> bool:
     """Return whether the node must report the task's start before it starts the container.
 
     The report marks the previous server's WAL stream as no longer known to have all commits.
@@ -109,10 +109,10 @@ def _is_on_data_node(state: State, database: Database, task: Task) -> bool:
 
 
 def list_volume_databases(state: State, volume: str) -> list[Database]:
-    return [state.databases[key] for key in state.find(lookups.DATABASES_BY_VOLUME, volume)]
+    return [state.databases[key] for key in state.find(secondary_indexes.DATABASES_BY_VOLUME, volume)]
 
 
-def map_synchronous_nodes(state: State, group: VolumeGroup) -> dict[str, str]:
+def map_synchronous_standby_nodes(state: State, group: VolumeGroup) -> dict[str, str]:
     """Map each database app that uses the group's volumes to the mirror node that has all of its acknowledged commits,
     or to "" if no such node is known.
     """
@@ -121,46 +121,46 @@ def map_synchronous_nodes(state: State, group: VolumeGroup) -> dict[str, str]:
     rows = (row for name in group.volumes for row in list_volume_databases(state, name))
     names.update(row.app for row in rows if state.apps[row.app].spec.database)
     return {
-        name: find_synchronous_node(state, state.databases[name]) if name in state.databases else ""
+        name: find_synchronous_standby_node(state, state.databases[name]) if name in state.databases else ""
         for name in sorted(names)
     }
 
 
 def explain_missing_commits(state: State, group: VolumeGroup, node_id: str) -> str:
     """Return why the mirror on `node_id` may lack acknowledged database commits, or "" if it has them all."""
-    for name, confirmer in map_synchronous_nodes(state, group).items():
+    for name, confirmer in map_synchronous_standby_nodes(state, group).items():
         if not confirmer:
-            return f"no copy is known to have all commits of database {short(name)}"
+            return f"no copy is known to have all commits of database {strip_namespace(name)}"
         if confirmer != node_id:
-            return f"only node {confirmer} is known to have all commits of database {short(name)}"
+            return f"only node {confirmer} is known to have all commits of database {strip_namespace(name)}"
     return ""
 
 
-def list_confirmed_databases(state: State, group: VolumeGroup, node_id: str) -> list[str]:
+def list_databases_synced_to_mirror(state: State, group: VolumeGroup, node_id: str) -> list[str]:
     """Return the databases for which the mirror on `node_id` has received every acknowledged commit.
 
     The list is empty if the writer is not fenced, because it may have kept committing while it was partitioned.
     """
-    confirmers = map_synchronous_nodes(state, group) if group.fence == "armed" else {}
+    confirmers = map_synchronous_standby_nodes(state, group) if group.fence == "armed" else {}
     return [name for name, confirmer in confirmers.items() if confirmer == node_id]
 
 
-def list_archiving_schedules(state: State, data: DataFacts) -> list[BackupSchedule]:
+def list_base_backup_schedules(state: State, data: DataFacts) -> list[BackupSchedule]:
     """Return the backup schedules that make base backups rather than dumps. WAL cannot be replayed onto a dump."""
     return [each for each in state.list_backup_schedules(data.volume) if each.spec.dump is None]
 
 
-def list_archives(state: State, data: DataFacts) -> list[str]:
+def list_wal_archive_destinations(state: State, data: DataFacts) -> list[str]:
     """Return the WAL archive destinations: backup schedule keys, and POLICY_ARCHIVE for the backup repository."""
-    names = [each.name for each in list_archiving_schedules(state, data)]
+    names = [each.name for each in list_base_backup_schedules(state, data)]
     return [*names, POLICY_ARCHIVE] if archives_wal(state, data.volume) else names
 
 
-def list_readable_archives(state: State, data: DataFacts) -> list[str]:
+def list_readable_wal_archives(state: State, data: DataFacts) -> list[str]:
     """Return the WAL archives that a restore can read: the keys of backup schedules, and POLICY_ARCHIVE for the backup
     repository. The repository is included even while no WAL is being sent to it.
     """
-    names = [each.name for each in list_archiving_schedules(state, data)]
+    names = [each.name for each in list_base_backup_schedules(state, data)]
     return names if state.backup_policy is None else [*names, POLICY_ARCHIVE]
 
 
@@ -189,7 +189,7 @@ def apply_server_image(spec: AppSpec, volume: str, image: ServerImage) -> AppSpe
     return replace(spec, **image_fields(image), volumes=mounts)
 
 
-def explain_major_mismatch(state: State, spec: AppSpec) -> str:
+def explain_major_version_mismatch(state: State, spec: AppSpec) -> str:
     """Return an error if the image's tag names a different major version than the app's data, otherwise ""."""
     database = state.databases.get(spec.name)
     data = None if database is None or spec.database is None else find_current_data_facts(state, database)
@@ -198,37 +198,41 @@ def explain_major_mismatch(state: State, spec: AppSpec) -> str:
         return ""
     is_mounted = any(mount.may_refer_to(data.volume) for mount in spec.volumes)
     was_named = any(mount.may_refer_to(data.volume) for mount in state.apps[spec.name].spec.volumes)
-    return describe_major_mismatch(spec, major or 0, data.major) if is_mounted or not was_named else ""
+    return format_major_version_mismatch(spec, major or 0, data.major) if is_mounted or not was_named else ""
 
 
-def explain_forbidden_slots(state: State, spec: AppSpec) -> str:
+def explain_replication_slot_conflict(state: State, spec: AppSpec) -> str:
     """Return an error if the spec's options would stop PostgreSQL from starting with its replication slots.
 
     Returns "" if there is no conflict.
     """
     database = state.databases.get(spec.name)
     data = None if database is None else find_current_data_facts(state, database)
-    if data is None or not (count_copies(state, data.volume) > 1 or list_archives(state, data)):
+    if data is None or not (
+        get_desired_copy_count(state, data.volume) > 1 or list_wal_archive_destinations(state, data)
+    ):
         return ""
     # A server that already runs with such an option has no slots.
-    if _find_slotless_option(state.apps[spec.name].spec) or not (option := _find_slotless_option(spec)):
+    if _find_option_forbidding_slots(state.apps[spec.name].spec) or not (option := _find_option_forbidding_slots(spec)):
         return ""
     return (
-        f"with {option}, PostgreSQL does not start while it has the replication slots of database {short(spec.name)}:"
+        f"with {option}, PostgreSQL does not start while it has the replication slots of database {strip_namespace(spec.name)}:"
         f" leave the option out, or first run `hivemind app update {format_for_command(spec.name, spec.namespace)}"
         " --database off`"
     )
 
 
-def _find_slotless_option(spec: AppSpec) -> str:
+def _find_option_forbidding_slots(spec: AppSpec) -> str:
     options = parse_postgres_options(word for part in (spec.entrypoint, spec.command, spec.args) for word in part or ())
     return next((f"{name}={value}" for name, value in options.items() if forbids_replication_slots(name, value)), "")
 
 
-def describe_major_mismatch(spec: AppSpec, of_image: int, of_data: int) -> str:
+def format_major_version_mismatch(spec: AppSpec, of_image: int, of_data: int) -> str:
     """Return the error for an image whose major version differs from the data's, with advice on how to proceed."""
     argument = format_for_command(spec.name, spec.namespace)
-    problem = f"{spec.image} is PostgreSQL {of_image}, and the data of {short(spec.name)} is of version {of_data}"
+    problem = (
+        f"{spec.image} is PostgreSQL {of_image}, and the data of {strip_namespace(spec.name)} is of version {of_data}"
+    )
     if of_image > of_data:
         return f"{problem}: convert it first, with `hivemind database upgrade {argument} --image {spec.image}`"
     way_back = f"take an upgrade back with `hivemind database undo {argument}`"

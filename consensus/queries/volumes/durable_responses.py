@@ -9,30 +9,30 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from consensus.model.app import App
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.volume_group import SYNC_INTERVAL_S, VolumeGroup
-from consensus.queries.volumes.copy_records import is_lost_or_removed
+from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.queries.volumes.databases import explain_missing_commits, list_volume_databases
 from consensus.queries.volumes.volume_groups import find_mounting_workloads, merge_policies
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 
-def list_durable_apps(state: State, namespace: str) -> list[App]:
-    return [state.apps[key] for key in state.find(lookups.DURABLE_APPS, namespace)]
+def list_apps_with_durable_routes(state: State, namespace: str) -> list[App]:
+    return [state.apps[key] for key in state.find(secondary_indexes.DURABLE_APPS, namespace)]
 
 
 def has_durable_routes(state: State, namespace: str) -> bool:
-    return bool(state.get_indexed_keys(lookups.DURABLE_APPS, namespace))
+    return bool(state.get_indexed_keys(secondary_indexes.DURABLE_APPS, namespace))
 
 
-def requires_mirror(state: State, namespace: str) -> bool:
+def must_wait_without_mirror(state: State, namespace: str) -> bool:
     """Return whether responses must keep waiting while no mirror is available to confirm their writes."""
-    return any(app.spec.without_copy == "wait" for app in list_durable_apps(state, namespace))
+    return any(app.spec.without_copy == "wait" for app in list_apps_with_durable_routes(state, namespace))
 
 
 def list_replicated_groups(state: State, namespace: str) -> list[VolumeGroup]:
-    groups = (state.volume_groups[key] for key in state.find(lookups.GROUPS_BY_NAMESPACE, namespace))
+    groups = (state.volume_groups[key] for key in state.find(secondary_indexes.GROUPS_BY_NAMESPACE, namespace))
     return [group for group in groups if _is_replicated(state, group)]
 
 
@@ -54,12 +54,12 @@ def find_sync_interval_s(state: State, group: VolumeGroup) -> float:
     commits.
     """
     interval_s = merge_policies(state, group.volumes).sync_interval_s
-    if interval_s == SYNC_INTERVAL_S or is_synchronous(state, group.namespace, group.keys):
+    if interval_s == SYNC_INTERVAL_S or needs_synchronous_replication(state, group.namespace, group.keys):
         return SYNC_INTERVAL_S
     return interval_s
 
 
-def is_synchronous(state: State, namespace: str, volumes: Iterable[str]) -> bool:
+def needs_synchronous_replication(state: State, namespace: str, volumes: Iterable[str]) -> bool:
     """Return whether durable responses or a managed database wait for the mirrors of these volumes."""
     servers = (state.apps[row.app] for name in volumes for row in list_volume_databases(state, name))
     return has_durable_routes(state, namespace) or any(app.spec.database for app in servers)
@@ -81,22 +81,22 @@ def _has_only_databases(state: State, group: VolumeGroup) -> bool:
 
 def list_in_sync_mirrors(state: State, group: VolumeGroup) -> list[str]:
     """Return the mirrors that have every write that a durable route has acknowledged."""
-    return group.in_sync_ids if delays_responses(state, group) else []
+    return group.in_sync_mirror_ids if delays_responses(state, group) else []
 
 
 def explain_missing_writes(state: State, group: VolumeGroup, node_id: str) -> str:
     """Return why the mirror on `node_id` may lack acknowledged commits or writes, or "" if it has them all."""
-    if delays_responses(state, group) and node_id not in group.in_sync_ids:
+    if delays_responses(state, group) and node_id not in group.in_sync_mirror_ids:
         return f"the copy on node {node_id} may lack writes that durable responses have acknowledged"
     return explain_missing_commits(state, group, node_id)
 
 
 def explain_out_of_sync(state: State, group: VolumeGroup) -> str:
     """Return why no reachable mirror has all acknowledged writes of the group; "" if one has."""
-    name = short(group.volumes[0])
+    name = strip_namespace(group.volumes[0])
     if not group.mirrors:
         return f"volume {name} has no replica on another node"
-    reachable = [node_id for node_id in group.mirror_ids if not is_lost_or_removed(state, node_id)]
+    reachable = [node_id for node_id in group.mirror_ids if not is_node_lost_or_removed(state, node_id)]
     if not reachable:
         return f"node {group.mirror_ids[0]}, which has the replica of volume {name}, is down"
     if all(explain_missing_writes(state, group, node_id) for node_id in reachable):

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from consensus.model.copy_record import KeptCopy
-from consensus.model.namespace import qualified, short
+from consensus.model.namespace import qualify_name, strip_namespace
+from consensus.model.volume_copies import KeptCopy
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -16,17 +16,17 @@ _MAX_NAMED = 5
 
 
 def make_failover_alert_subject(namespace: str) -> str:
-    return qualified(namespace, "failover")
+    return qualify_name(namespace, "failover")
 
 
-def list_newer_copies(state: State, namespace: str) -> list[KeptCopy]:
+def list_copies_with_unreplicated_writes(state: State, namespace: str) -> list[KeptCopy]:
     """Return the kept copies with unreplicated changes, the most recent first."""
     copies = (state.kept_copies[key] for key in list_keys(state, "kept_copies", namespace))
     newer = (copy for copy in copies if copy.comparison is not None and copy.comparison.may_be_newer)
     return sorted(newer, key=lambda copy: (-copy.kept_at_s, copy.volume))
 
 
-def describe_comparison(copy: KeptCopy) -> str:
+def describe_kept_copy_differences(copy: KeptCopy) -> str:
     """Describe how a copy that was kept after a failover differs from its volume."""
     found = copy.comparison
     if found is None:
@@ -41,10 +41,10 @@ def describe_comparison(copy: KeptCopy) -> str:
 
 
 def describe_losses(copies: Sequence[KeptCopy]) -> str:
-    """Return the alert message for the copies from `list_newer_copies`."""
+    """Return the alert message for the copies from `list_copies_with_unreplicated_writes`."""
     namespace = copies[0].namespace
     named = [
-        f"copy {copy.id} of volume {short(copy.volume)} on node {copy.node_id} ({describe_comparison(copy)})"
+        f"copy {copy.id} of volume {strip_namespace(copy.volume)} on node {copy.node_id} ({describe_kept_copy_differences(copy)})"
         for copy in copies[:_MAX_NAMED]
     ]
     named += [f"and {len(copies) - _MAX_NAMED} more"] if copies[_MAX_NAMED:] else []

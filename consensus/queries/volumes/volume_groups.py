@@ -12,29 +12,29 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from consensus.log.features import GROWING_PROTECTION, WRITERS_STAY_UP
+from consensus.log.feature_levels import GROWING_PROTECTION, WRITERS_STAY_UP
 from consensus.model.alert import Alert, AlertKind
 from consensus.model.cloud_machine import ZONE_LABEL
-from consensus.model.container_values import normalize_capability
-from consensus.model.copy_record import is_pooled
-from consensus.model.namespace import short
+from consensus.model.container_value_parsers import normalize_capability
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import ConditionKind, Node
 from consensus.model.setting import read_settings_section
 from consensus.model.task import Task
+from consensus.model.volume_copies import is_pooled
 from consensus.model.volume_group import MIN_NODES_TO_FENCE, VolumeGroup, VolumePolicy
 from consensus.model.volume_settings import VolumeSettings
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal, conflict, invalid, not_found
-from consensus.queries.volumes.copy_records import find_live_copy, is_lost_or_removed, list_live_copies
-from consensus.queries.volumes.writers import writes_to_remote_volume
-from consensus.store import lookups
+from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed, list_live_copies
+from consensus.queries.volumes.single_writer_rule import writes_to_remote_volume
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 SpecWithVolumes = tuple[WorkloadSpec, frozenset[str]]
 """The spec of a replica or job, paired with the local volumes that it mounts."""
 
 
-def find_group(state: State, volume: str) -> VolumeGroup | None:
+def find_volume_group(state: State, volume: str) -> VolumeGroup | None:
     return state.volume_groups.get(state.group_by_volume.get(volume, ""))
 
 
@@ -42,7 +42,7 @@ def list_task_groups(state: State, task: Task) -> list[VolumeGroup]:
     """Return the groups of the task's volumes. There is more than one only until the leader has merged them."""
     if not state.volume_groups:
         return []
-    ids = {state.group_by_volume.get(mount.name, "") for mount in state.resolve_spec(task).all_volumes}
+    ids = {state.group_by_volume.get(mount.name, "") for mount in state.resolve_task_spec(task).all_volume_mounts}
     return [state.volume_groups[each] for each in sorted(ids) if each]
 
 
@@ -51,7 +51,7 @@ def find_volume_blocking_start(state: State, task: Task) -> str:
     return next((group.volumes[0] for group in list_task_groups(state, task) if group.is_stopping), "")
 
 
-def may_mount_on(state: State, task: Task, node_id: str) -> bool:
+def may_mount_volumes_on_node(state: State, task: Task, node_id: str) -> bool:
     """Return whether the task's volume groups allow it to start on the node.
 
     On any node other than their writer, it would start with empty volumes.
@@ -62,7 +62,7 @@ def may_mount_on(state: State, task: Task, node_id: str) -> bool:
 
 def list_group_tasks(state: State, group: VolumeGroup) -> list[Task]:
     """Return the tasks that mount a volume of the group, sorted by id."""
-    tasks = {task.id: task for name in group.volumes for task in state.list_volume_users(name)}
+    tasks = {task.id: task for name in group.volumes for task in state.list_tasks_mounting_volume(name)}
     return [tasks[task_id] for task_id in sorted(tasks)]
 
 
@@ -75,7 +75,7 @@ def list_writer_addresses(state: State, group: VolumeGroup) -> tuple[str, ...]:
 def list_placed_group_tasks(state: State, group: VolumeGroup) -> list[Task]:
     """Return the tasks whose containers may use the group's volumes, now or after a restart."""
     placed = (each for each in list_group_tasks(state, group) if each.node_id is not None)
-    return [each for each in placed if not each.is_ended_attempt and not state.is_permanently_finished(each)]
+    return [each for each in placed if not each.is_finished_job_attempt and not state.is_permanently_finished(each)]
 
 
 def find_initializing_replica(state: State, group: VolumeGroup) -> Task | None:
@@ -85,14 +85,14 @@ def find_initializing_replica(state: State, group: VolumeGroup) -> Task | None:
     """
     if group.handover is not None and (group.handover.reason == "shutdown" or group.is_stopping):
         return None
-    return next(filter(state.is_initializing, list_placed_group_tasks(state, group)), None)
+    return next(filter(state.is_task_initializing_data, list_placed_group_tasks(state, group)), None)
 
 
 def describe_initializing(task: Task) -> str:
     return f"{task.name} has never been ready and may be initializing its data"
 
 
-def find_policy(state: State, volume: str) -> VolumePolicy:
+def find_replication_policy(state: State, volume: str) -> VolumePolicy:
     """Return the volume's replication policy.
 
     A local volume without its own policy uses the cluster's default until it gets data.
@@ -103,7 +103,7 @@ def find_policy(state: State, volume: str) -> VolumePolicy:
     row = state.volumes.get(volume)
     if row is None or (row.type == "local" and row.node_id is None):
         return make_default_policy(state, volume)
-    return VolumePolicy(volume=volume, auto_copies=_is_default_provisional(state))
+    return VolumePolicy(volume=volume, auto_copies=_is_single_copy_default_provisional(state))
 
 
 def make_default_policy(state: State, volume: str) -> VolumePolicy:
@@ -113,11 +113,11 @@ def make_default_policy(state: State, volume: str) -> VolumePolicy:
         copies=settings.copies,
         pooled=settings.pooled,
         max_loss_s=settings.max_loss_s,
-        auto_copies=_is_default_provisional(state),
+        auto_copies=_is_single_copy_default_provisional(state),
     )
 
 
-def _is_default_provisional(state: State) -> bool:
+def _is_single_copy_default_provisional(state: State) -> bool:
     """Return whether the default of a single copy is only provisional, rather than a user's choice.
 
     In a cluster that is large enough for failover, a single copy counts as the user's choice, since the user could have
@@ -141,7 +141,7 @@ def may_add_mirror(state: State, volumes: Collection[str]) -> bool:
 
 def awaits_pool_move(state: State, volume: str) -> bool:
     """Return whether the volume's data is moving, or about to move, into the storage pool, which restarts its apps."""
-    group, row = find_group(state, volume), state.volumes.get(volume)
+    group, row = find_volume_group(state, volume), state.volumes.get(volume)
     if group is not None and group.handover is not None:
         return group.handover.reason == "pool"
     node = None if row is None else state.nodes.get(row.node_id or "")
@@ -161,7 +161,7 @@ def merge_policies(state: State, volumes: Collection[str]) -> VolumePolicy:
 
     The result's `volume` is the first volume with that many copies, and names the group in messages.
     """
-    policies = [find_policy(state, name) for name in sorted(volumes)]
+    policies = [find_replication_policy(state, name) for name in sorted(volumes)]
     first = max(policies, key=lambda policy: policy.copies)
     copied = [policy for policy in policies if policy.copies > 1] or [first]
     is_manual = any(policy.failover == "manual" for policy in copied)
@@ -174,9 +174,9 @@ def merge_policies(state: State, volumes: Collection[str]) -> VolumePolicy:
     )
 
 
-def count_copies(state: State, volume: str) -> int:
+def get_desired_copy_count(state: State, volume: str) -> int:
     """Return the desired number of copies of the volume, which other volumes in its group may raise."""
-    group = find_group(state, volume)
+    group = find_volume_group(state, volume)
     return merge_policies(state, [volume] if group is None else group.volumes).copies
 
 
@@ -191,10 +191,10 @@ def can_have_pool(state: State, node_id: str) -> bool:
     return report is not None and not report.problem
 
 
-def count_pool_hosts(state: State, namespace: str) -> int:
+def count_pool_capable_nodes(state: State, namespace: str) -> int:
     """Return how many of the nodes available to a namespace can have a storage pool."""
     tenant = state.find_required_tenant_label(namespace)
-    return sum(can_have_pool(state, node.id) and node.belongs_to(tenant) for node in state.nodes.values())
+    return sum(can_have_pool(state, node.id) and node.is_dedicated_to_tenant(tenant) for node in state.nodes.values())
 
 
 def make_database_policy(state: State, volume: str, hosts: int) -> VolumePolicy:
@@ -208,9 +208,9 @@ def make_database_policy(state: State, volume: str, hosts: int) -> VolumePolicy:
 
 def belongs_in_pool(state: State, volume: str) -> bool:
     """Return whether new data for the volume should go into the storage pool, on nodes that can have one."""
-    if find_policy(state, volume).needs_pool:
+    if find_replication_policy(state, volume).needs_storage_pool:
         return True
-    if not state.get_indexed_keys(lookups.COPYING_POLICIES, ""):
+    if not state.get_indexed_keys(secondary_indexes.COPYING_POLICIES, ""):
         return False
     return merge_policies(state, find_comounted_volumes(state, volume)).copies > 1
 
@@ -230,7 +230,7 @@ def has_lost_writer(state: State, group: VolumeGroup) -> bool:
 
 def explain_writer_outage(state: State, group: VolumeGroup) -> str:
     """Return why the writer is out of service, as a phrase such as "is down", or "" if it is in service."""
-    if is_lost_or_removed(state, group.writer):
+    if is_node_lost_or_removed(state, group.writer):
         return "is down"
     node, pool = state.nodes[group.writer], state.storage_pools.get(group.writer)
     if pool is not None and pool.has_failed and any(is_in_pool(state, name) for name in group.keys):
@@ -243,7 +243,7 @@ def explain_writer_outage(state: State, group: VolumeGroup) -> str:
     return ""
 
 
-def is_damaged(state: State, volumes: Iterable[str], node_id: str) -> bool:
+def has_damaged_data_on_node(state: State, volumes: Iterable[str], node_id: str) -> bool:
     """Return whether the node has found unreadable files in its live data or mirror of any of `volumes`."""
     pool = state.storage_pools.get(node_id)
     return pool is not None and pool.damage is not None and not pool.damage.volumes.keys().isdisjoint(volumes)
@@ -253,7 +253,9 @@ def list_intact_mirrors(state: State, group: VolumeGroup) -> list[str]:
     """Return the reachable mirrors that are complete, and not known to be damaged."""
     complete = (mirror.node_id for mirror in group.mirrors if mirror.current)
     return [
-        each for each in complete if not is_lost_or_removed(state, each) and not is_damaged(state, group.keys, each)
+        each
+        for each in complete
+        if not is_node_lost_or_removed(state, each) and not has_damaged_data_on_node(state, group.keys, each)
     ]
 
 
@@ -264,7 +266,7 @@ def list_promotable_nodes(state: State, group: VolumeGroup) -> list[str]:
     return sorted({*group.mirror_ids, *former} - {group.writer})
 
 
-def explain_unfenceable(spec: WorkloadSpec) -> str:
+def explain_unfenceable_replica(spec: WorkloadSpec) -> str:
     """Return why a replica cannot be fenced, as a phrase such as "has the host's network", or "" if it can be."""
     if spec.network_mode == "host":
         return "has the host's network"
@@ -274,12 +276,12 @@ def explain_unfenceable(spec: WorkloadSpec) -> str:
     return ""
 
 
-def explain_per_node_data(state: State, volumes: Iterable[str], node_ids: Collection[str]) -> str:
+def explain_conflicting_per_node_data(state: State, volumes: Iterable[str], node_ids: Collection[str]) -> str:
     """Return an error if a volume has separate data on one of the nodes, which a move would replace, otherwise ""."""
     for name in sorted(volumes):
         home = state.volumes[name].node_id
         if any(node_id != home and find_live_copy(state, name, node_id) for node_id in node_ids):
-            return f"each node of a global app has other data in volume {short(name)}"
+            return f"each node of a global app has other data in volume {strip_namespace(name)}"
     return ""
 
 
@@ -298,10 +300,10 @@ def explain_apps_awaiting_node(state: State, tasks: Iterable[Task]) -> str:
         and writes_to_remote_volume(state, state.apps[task.app], task)
     )
     name = min(names, default="")
-    return name and f"app {short(name)} also writes to a volume on a server, which the fence does not stop"
+    return name and f"app {strip_namespace(name)} also writes to a volume on a server, which the fence does not stop"
 
 
-def find_mass_loss(state: State) -> Alert | None:
+def find_mass_node_loss_alert(state: State) -> Alert | None:
     """Return the alert about a mass loss of nodes, or None. While it is raised, tasks and volume writers are not failed
     over.
     """
@@ -314,9 +316,9 @@ def explain_failover_blocker(state: State, group: VolumeGroup, wall_s: float) ->
         return "the node is up, and its data may reappear"
     if group.fence != "armed":
         return f"it does not fail over automatically ({group.unfenced or 'the writer had not confirmed its fence'})"
-    if spread := explain_per_node_data(state, group.volumes, group.mirror_ids):
+    if spread := explain_conflicting_per_node_data(state, group.volumes, group.mirror_ids):
         return spread
-    if find_mass_loss(state) is not None:
+    if find_mass_node_loss_alert(state) is not None:
         return "many nodes were lost at once"
     node = state.nodes.get(group.writer)
     for task in list_group_tasks(state, group):
@@ -326,7 +328,7 @@ def explain_failover_blocker(state: State, group: VolumeGroup, wall_s: float) ->
         if reason := explain_apps_awaiting_node(state, [task]):
             return reason
         if wall_s - node.status_since_s < app.spec.reschedule_after_s:
-            return f"app {short(app.name)} waits for its reschedule_after"
+            return f"app {strip_namespace(app.name)} waits for its reschedule_after"
     return ""
 
 
@@ -348,10 +350,10 @@ def find_promotable_group(state: State, volume: str, node_id: str) -> VolumeGrou
 
     An empty `node_id` means any copy.
     """
-    name = short(volume)
+    name = strip_namespace(volume)
     if volume not in state.volumes:
         return not_found("volume", volume)
-    group = find_group(state, volume)
+    group = find_volume_group(state, volume)
     if group is None or not group.mirrors:
         return conflict(f"volume {volume!r} has no copy on another node")
     if not has_lost_writer(state, group):
@@ -372,10 +374,10 @@ def list_orphaned_lag_alerts(state: State) -> list[Alert]:
 
     def is_watched(alert: Alert) -> bool:
         volume, _, node_id = alert.subject.partition("@")
-        group = find_group(state, volume)
+        group = find_volume_group(state, volume)
         if group is None or group.volumes[0] != volume or node_id not in group.mirror_ids:
             return False
-        return not is_lost_or_removed(state, node_id) and not has_lost_writer(state, group)
+        return not is_node_lost_or_removed(state, node_id) and not has_lost_writer(state, group)
 
     late = (alert for alert in state.list_alerts(AlertKind.COPY_LATE) if alert.kind is not None)
     return sorted((alert for alert in late if not is_watched(alert)), key=lambda alert: alert.id)
@@ -383,9 +385,9 @@ def list_orphaned_lag_alerts(state: State) -> list[Alert]:
 
 def list_mounted_volume_sets(state: State) -> Iterator[SpecWithVolumes]:
     """Yield the volumes that each replica and job mounts or will mount, including for stopped apps."""
-    tables = (lookups.BY_MOUNT[table] for table in ("apps", "jobs"))
+    tables = (secondary_indexes.BY_MOUNT[table] for table in ("apps", "jobs"))
     owners = {key for lookup in tables for key in state.find(lookup, *state.list_terms(lookup))}
-    of_specs = lookups.BY_MOUNT["specs"]
+    of_specs = secondary_indexes.BY_MOUNT["specs"]
     owners.update(state.app_volumes, (owner for owner, _ in state.find(of_specs, *state.list_terms(of_specs))))
     for owner in owners:
         yield from _list_owner_volume_sets(state, owner)
@@ -423,30 +425,30 @@ def find_mounting_workloads(state: State, volumes: Collection[str]) -> set[str]:
         *state.find_rows_mounting("apps", volumes),
         *state.find_rows_mounting("jobs", volumes),
         *(owner for owner, _ in state.find_rows_mounting("specs", volumes)),
-        *state.find(lookups.APP_VOLUMES_BY_VOLUME, *volumes),
-        *(task.app for task in state.list_anonymous_volume_users(volumes)),
+        *state.find(secondary_indexes.APP_VOLUMES_BY_VOLUME, *volumes),
+        *(task.app for task in state.list_tasks_claiming_volumes(volumes)),
     }
 
 
 def _list_owner_volume_sets(state: State, owner: str) -> Iterator[SpecWithVolumes]:
     app, job, anonymous = state.apps.get(owner), state.jobs.get(owner), state.app_volumes.get(owner)
-    if app is not None and (anonymous is not None or app.spec.all_volumes):
+    if app is not None and (anonymous is not None or app.spec.all_volume_mounts):
         for slot in range(1, max(1, app.spec.replicas if app.spec.has_per_replica_volumes else 1) + 1):
             yield pair_with_local_volumes(state, app.spec.resolve_for_replica(slot))
         for key, each in () if anonymous is None else anonymous.slots.items():
             spec = app.spec.resolve_for_replica(int(key) if key.isdigit() else 1)
             yield pair_with_local_volumes(state, spec, (mount.volume for mount in each.used))
-    if job is not None and job.spec.all_volumes:
+    if job is not None and job.spec.all_volume_mounts:
         yield pair_with_local_volumes(state, job.spec)
     # Tasks of other revisions, and hook tasks, may mount different volumes than their owner's current spec.
     for task_id in state.task_ids_by_app.get(owner, ()):
         task = state.tasks[task_id]
-        if not task.is_ended_attempt and state.specs[owner, task.revision].all_volumes:
-            yield pair_with_local_volumes(state, state.resolve_spec(task))
+        if not task.is_finished_job_attempt and state.specs[owner, task.revision].all_volume_mounts:
+            yield pair_with_local_volumes(state, state.resolve_task_spec(task))
 
 
 def pair_with_local_volumes(state: State, spec: WorkloadSpec, further: Iterable[str] = ()) -> SpecWithVolumes:
-    names = (*(mount.name for mount in spec.all_volumes), *further)
+    names = (*(mount.name for mount in spec.all_volume_mounts), *further)
     return spec, frozenset(name for name in names if name in state.volumes and state.volumes[name].type == "local")
 
 

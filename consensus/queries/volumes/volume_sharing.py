@@ -11,7 +11,7 @@ from typing import Literal
 
 from consensus.model.app import revision_to_log_index
 from consensus.model.mounts import BindMount, VolumeMount
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.backups.restores import list_restores
@@ -21,12 +21,12 @@ from consensus.store.state import State
 
 def strip_volume_namespace(volume: str) -> str:
     """Return a volume's name without its namespace. Host paths are returned unchanged."""
-    return volume if volume.startswith("/") else short(volume)
+    return volume if volume.startswith("/") else strip_namespace(volume)
 
 
 def map_writable_mounts(spec: WorkloadSpec | None) -> Mapping[str, Sequence[VolumeMount | BindMount]]:
     """Return the spec's writable mounts by name without the namespace, for both stored and requested specs."""
-    return {} if spec is None else spec.written_mounts
+    return {} if spec is None else spec.writable_mounts_by_source
 
 
 def allows_concurrent_writer(spec: WorkloadSpec, other: WorkloadSpec, volume: str) -> bool:
@@ -34,7 +34,7 @@ def allows_concurrent_writer(spec: WorkloadSpec, other: WorkloadSpec, volume: st
 
     Concurrent writes are allowed if the mounts are `shared`, or if `spec` has several replicas.
     """
-    shared = {mount.shared for each in (spec, other) for mount in each.written_mounts[volume]}
+    shared = {mount.shared for each in (spec, other) for mount in each.writable_mounts_by_source[volume]}
     has_replicas = getattr(spec, "max_replicas", 1) > 1 and not getattr(spec, "is_global", False)
     return shared == {True} or (False not in shared and has_replicas)
 
@@ -64,20 +64,22 @@ def are_successive_writers(state: State, task: Task, other: Task, volume: str) -
     """Return whether the replicas of two apps must write to the volume one after the other, never concurrently."""
     if task.run or other.run or task.app not in state.apps or other.app not in state.apps:
         return False
-    one, two, volume = state.resolve_spec(task), state.resolve_spec(other), strip_volume_namespace(volume)
+    one, two, volume = state.resolve_task_spec(task), state.resolve_task_spec(other), strip_volume_namespace(volume)
     if (
         one.namespace != two.namespace
         or allows_concurrent_writer(one, two, volume)
         or allows_concurrent_writer(two, one, volume)
     ):
         return False
-    recalled = find_sharing_in_history(state, one.namespace, short(task.app), short(other.app), volume)
+    recalled = find_sharing_in_history(
+        state, one.namespace, strip_namespace(task.app), strip_namespace(other.app), volume
+    )
     if recalled != "unknown":
         return recalled == "apart"
-    return _has_taken_over(state, task, other, volume) or _has_taken_over(state, other, task, volume)
+    return _has_taken_over_volume(state, task, other, volume) or _has_taken_over_volume(state, other, task, volume)
 
 
-def _has_taken_over(state: State, task: Task, other: Task, volume: str) -> bool:
+def _has_taken_over_volume(state: State, task: Task, other: Task, volume: str) -> bool:
     """Return whether a single log entry gave the volume to the app of `task` and began removing it from the other.
 
     This is the fallback for manifests and charts, whose deploys are not recorded.

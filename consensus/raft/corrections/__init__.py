@@ -1,7 +1,7 @@
 """Hivemind's implementation of the Raft protocol, as mixins on the PySyncObj library.
 
-Most modules replace PySyncObj's version of one part of the protocol. `fan_out`, `transfer` and `relaying` add features
-that it lacks.
+Most modules replace PySyncObj's version of one part of the protocol. `learner_replication`, `leadership_transfer` and
+`relaying` add features that it lacks.
 
 Each module defines a subclass of `SyncObjBase` that overrides a few private methods. `core.Core` combines these mixins,
 and dispatches each message to the mixin that handles it.
@@ -9,9 +9,9 @@ and dispatches each message to the mixin that handles it.
 - `elections`: pre-votes, the sender's term in every response, adaptive timeouts, and tracking of the leader.
 - `log_matching`: a follower truncates its log only on a conflict, and commits only verified entries.
 - `replication`: the leader keeps one request in flight to each follower.
-- `fan_out`: the leader replicates to learners in rounds, outside the commit path.
+- `learner_replication`: the leader replicates to learners in rounds, outside the commit path.
 - `commitment`: the leader counts its own entries once they are durable, and steps down without a quorum.
-- `transfer`: leadership transfer to another voter.
+- `leadership_transfer`: leadership transfer to another voter.
 - `relaying`: voters relay messages around broken links.
 - `applying`: each committed entry is applied exactly once, even if its handler raises.
 - `membership`: one voter change at a time, with the voter set derived from the log.

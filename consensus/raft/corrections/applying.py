@@ -12,10 +12,11 @@ from typing import Any
 
 import structlog
 
+from consensus.raft.log_record import MEMBERSHIP, REGULAR, Entry
+from consensus.raft.pysyncobj_adapter import SyncObjBase
+from consensus.raft.pysyncobj_types import FAIL_REASON, Callback
+
 from ..errors import ApplyFailed
-from ..library import SyncObjBase
-from ..library_types import FAIL_REASON, Callback
-from ..record import MEMBERSHIP, REGULAR, Entry
 
 _log = structlog.get_logger()
 
@@ -37,7 +38,7 @@ class ApplyMixin(SyncObjBase):
             if clock() >= end_s:
                 self.wants_pump = True
                 break
-            entry = self.journal.at(self._SyncObj__raftLastApplied + 1)
+            entry = self.journal.entry_at(self._SyncObj__raftLastApplied + 1)
             begun, self._unfinished = self._unfinished, None
             steps = begun[1] if begun is not None and begun[0].index == entry.index else self._apply(entry)
             try:
@@ -52,9 +53,9 @@ class ApplyMixin(SyncObjBase):
             self._SyncObj__raftLastApplied = entry.index
             for term, callback in waiting.pop(entry.index, ()):
                 if term == entry.term:
-                    self.answer(callback, result, FAIL_REASON.SUCCESS)
+                    self.call_proposal_callback(callback, result, FAIL_REASON.SUCCESS)
                 else:
-                    self.answer(callback, None, FAIL_REASON.DISCARDED)
+                    self.call_proposal_callback(callback, None, FAIL_REASON.DISCARDED)
         return False
 
     def fail_skipped_proposals(self, index: int) -> None:
@@ -63,9 +64,9 @@ class ApplyMixin(SyncObjBase):
         self._unfinished = None
         for waiting in [i for i in self._SyncObj__commandsWaitingCommit if i <= index]:
             for _, callback in self._SyncObj__commandsWaitingCommit.pop(waiting):
-                self.answer(callback, None, FAIL_REASON.UNKNOWN_OUTCOME)
+                self.call_proposal_callback(callback, None, FAIL_REASON.UNKNOWN_OUTCOME)
 
-    def answer(self, callback: Callback | None, result: Any, reason: int) -> None:
+    def call_proposal_callback(self, callback: Callback | None, result: Any, reason: int) -> None:
         """Call a proposal's callback, logging any exception. The entry counts as applied either way."""
         if callback is None:
             return

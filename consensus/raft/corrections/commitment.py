@@ -10,11 +10,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from ..library import SyncObjBase
-from ..library_types import Node
+from consensus.raft.pysyncobj_adapter import SyncObjBase
+from consensus.raft.pysyncobj_types import Node
 
 
-class Commitment(SyncObjBase):
+class CommitAndQuorumMixin(SyncObjBase):
     """Advances the commit index, and steps down without a quorum. Acts only at the leader."""
 
     def __init__(self, **parts: Any) -> None:
@@ -30,7 +30,7 @@ class Commitment(SyncObjBase):
             indexes.append(self.journal.durable_index)
         indexes.sort()
         agreed = indexes[(len(indexes) - 1) // 2]
-        if agreed > self.raftCommitIndex and self.journal.at(agreed).term == self.raftCurrentTerm:
+        if agreed > self.raftCommitIndex and self.journal.entry_at(agreed).term == self.raftCurrentTerm:
             self._SyncObj__raftCommitIndex = agreed
 
     def check_quorum(self) -> None:

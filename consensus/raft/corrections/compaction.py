@@ -17,16 +17,17 @@ from typing import Any
 import structlog
 import trio
 
+from consensus.raft.pysyncobj_adapter import SyncObjBase
+from consensus.raft.pysyncobj_types import Message, Node
+
 from ..errors import StorageDamaged
-from ..library import SyncObjBase
-from ..library_types import Message, Node
 from ..snapshot import SnapshotHeader, make_snapshot_base_entry, read_snapshot
 from ..snapshot_store import IncomingSnapshot
 
 _log = structlog.get_logger()
 
 
-async def _free_in_chunks(replaced: Iterable[object]) -> None:
+async def _free_old_state_in_chunks(replaced: Iterable[object]) -> None:
     """Free a replaced state in chunks, yielding to the event loop after each."""
     for _ in replaced:
         await trio.lowlevel.checkpoint()
@@ -61,14 +62,14 @@ class Compaction(SyncObjBase):
         """Begin a snapshot of the current state."""
         assert self.start_soon is not None
         self._making = True
-        self.start_soon(self._make_snapshot, self.make_snapshot_header(), self.fsm.image())
+        self.start_soon(self._write_snapshot_and_compact, self.make_snapshot_header(), self.fsm.image())
 
     def make_snapshot_header(self) -> SnapshotHeader:
         """Return the header for a snapshot of the currently applied state."""
         applied = self.raftLastApplied
-        return SnapshotHeader(applied, self.journal.at(applied).term, self.voter_history.at(applied))
+        return SnapshotHeader(applied, self.journal.entry_at(applied).term, self.voter_history.at(applied))
 
-    async def _make_snapshot(self, header: SnapshotHeader, pieces: Callable[[], Iterable[bytes]]) -> None:
+    async def _write_snapshot_and_compact(self, header: SnapshotHeader, pieces: Callable[[], Iterable[bytes]]) -> None:
         try:
             async with self.snapshot_lock:
                 if header.index <= self.snapshots.index:
@@ -93,7 +94,7 @@ class Compaction(SyncObjBase):
         log, keep = self.journal, index
         spare_bytes = self.settings.snapshot_after_bytes // 4
         lowest = max(log.first.index, index - self.settings.tail_entries_kept)
-        while keep > lowest and (spare_bytes := spare_bytes - len(log.at(keep).command)) > 0:
+        while keep > lowest and (spare_bytes := spare_bytes - len(log.entry_at(keep).command)) > 0:
             keep -= 1
         log.deleteEntriesTo(keep - log.first.index)
         self.voter_history.compact(keep)
@@ -118,7 +119,7 @@ class Compaction(SyncObjBase):
             self._acknowledge_chunk(node, message, offset=receiving.offset, done=False)
         elif self.start_soon is not None:
             self._installing = True
-            self.start_soon(self._install, receiving, node, message)
+            self.start_soon(self._install_received_snapshot, receiving, node, message)
 
     def _write_chunk(self, index: int, message: Message) -> IncomingSnapshot:
         """Write a chunk to the incoming snapshot.
@@ -141,7 +142,7 @@ class Compaction(SyncObjBase):
         if receiving is not None:
             receiving.close()
 
-    async def _install(self, receiving: IncomingSnapshot, node: Node, message: Message) -> None:
+    async def _install_received_snapshot(self, receiving: IncomingSnapshot, node: Node, message: Message) -> None:
         term = self.raftCurrentTerm
         try:
             async with self.snapshot_lock:
@@ -159,9 +160,9 @@ class Compaction(SyncObjBase):
             self._discard_incoming_snapshot()
             self._installing = False
         if self.raftCurrentTerm == term:
-            self.durability.hold(lambda: self._acknowledge_chunk(node, message, offset=0, done=True))
+            self.durability.call_when_durable(lambda: self._acknowledge_chunk(node, message, offset=0, done=True))
         self.pump_soon()
-        await _free_in_chunks(replaced)
+        await _free_old_state_in_chunks(replaced)
 
     async def replace_state(self, path: Path) -> int:
         """Replace the state and the stored snapshot with the snapshot file `path`, and return its index.
@@ -177,9 +178,9 @@ class Compaction(SyncObjBase):
             if index < self.raftLastApplied:
                 raise ValueError(f"the state is of index {index}, but {self.raftLastApplied} is applied here")
             put_in_place = await self.in_thread(self.fsm.load, snapshot.state)
-            await self.in_thread(self.snapshots.adopt, path)
+            await self.in_thread(self.snapshots.install_validated_file, path)
             replaced = self._switch_to_snapshot(snapshot.header, put_in_place, replacing=True)
-        await _free_in_chunks(replaced)
+        await _free_old_state_in_chunks(replaced)
         return index
 
     def _switch_to_snapshot(
@@ -196,13 +197,13 @@ class Compaction(SyncObjBase):
         replaced = put_in_place()
         self._SyncObj__raftLastApplied = header.index
         self._SyncObj__raftCommitIndex = max(self.raftCommitIndex, header.index)
-        if log.holds(header.index) and log.at(header.index).term == header.term:
+        if log.has_index(header.index) and log.entry_at(header.index).term == header.term:
             log.deleteEntriesTo(header.index - log.first.index)
             self.voter_history.compact(header.index)
         else:
             log.reset(make_snapshot_base_entry(header))
-            self.voter_history.restart(header.index, header.voters)
-            self.sync_voters()
+            self.voter_history.reset_to_snapshot(header.index, header.voters)
+            self.sync_peers_with_voter_set()
         self.committed_voters_index, self.committed_voters = header.index, header.voters
         self.fail_skipped_proposals(header.index)
         _log.info("raft_snapshot_installed", node_id=self.node_id, index=header.index)

@@ -16,8 +16,8 @@ from typing import Any
 
 import structlog
 
-from ..library import SyncObjBase
-from ..library_types import CANDIDATE, FOLLOWER, Message, Node
+from consensus.raft.pysyncobj_adapter import SyncObjBase
+from consensus.raft.pysyncobj_types import CANDIDATE, FOLLOWER, Message, Node
 
 _log = structlog.get_logger()
 _MAX_DOUBLINGS = 3
@@ -49,15 +49,15 @@ class Elections(SyncObjBase):
         super().__init__(**parts)
 
     @property
-    def contact_age_s(self) -> float:
+    def leader_contact_age_s(self) -> float:
         """Time since this node last heard from a leader."""
         return self.clock() - self._contact_s
 
-    def elect(self) -> None:
+    def start_election_if_due(self) -> None:
         """Forget a silent leader, and start an election after the timeout. Does nothing on the leader."""
         if self._isLeader():
             return
-        if self._SyncObj__raftLeader is not None and self.contact_age_s > self.settings.leader_fallback_s:
+        if self._SyncObj__raftLeader is not None and self.leader_contact_age_s > self.settings.leader_fallback_s:
             self._forget_leader()
         if not self._may_campaign():
             return
@@ -72,7 +72,7 @@ class Elections(SyncObjBase):
             self._suspicion_s = math.inf
             self._request_pre_votes()
 
-    def suspect_leader(self) -> None:
+    def schedule_early_election(self) -> None:
         """Schedule an early election because the leader refused a reconnection, as when its process was killed.
 
         Voters that are still connected to the leader reject the pre-vote. The elections of the other voters are
@@ -83,7 +83,9 @@ class Elections(SyncObjBase):
         self._suspicion_s = self.clock() + (turn + 0.25) * self.settings.heartbeat_s / 2
 
     def next_election_s(self) -> float:
-        """Return when `elect` must next run unless the leader makes contact, or infinity if it need not run."""
+        """Return when `start_election_if_due` must next run unless the leader makes contact, or infinity if it need not
+        run.
+        """
         campaign_s = min(self._deadline_s, self._suspicion_s or math.inf) if self._may_campaign() else math.inf
         if self._SyncObj__raftLeader is None:
             return campaign_s
@@ -96,11 +98,11 @@ class Elections(SyncObjBase):
         self._reset_election_timer()
         self._SyncObj__raftLeader = None
         self._SyncObj__setState(CANDIDATE)
-        self._store_vote(self.raftCurrentTerm + 1, self.node_id)
+        self._persist_term_and_vote(self.raftCurrentTerm + 1, self.node_id)
         self._votes = set()
         term = self.raftCurrentTerm
         self._request_votes("request_vote", term, transfer=transfer)
-        self.durability.hold(lambda: self.on_vote(self.node_id, term))
+        self.durability.call_when_durable(lambda: self.on_vote(self.node_id, term))
 
     def step_down(self, term: int, why: str) -> None:
         """Become a follower, in `term` if that is newer than the current one."""
@@ -112,7 +114,7 @@ class Elections(SyncObjBase):
         if self._isLeader() or term > self.raftCurrentTerm:
             self._SyncObj__raftLeader = None
         if term > self.raftCurrentTerm:
-            self._store_vote(term, None)
+            self._persist_term_and_vote(term, None)
         self._SyncObj__setState(FOLLOWER)
         self._reset_election_timer()
 
@@ -183,7 +185,7 @@ class Elections(SyncObjBase):
             return
         if self._is_candidate_log_current(message):
             if self._SyncObj__votedForNodeId is None:
-                self._store_vote(term, node.id)
+                self._persist_term_and_vote(term, node.id)
             self._reset_election_timer()
             self.transport.send(node, {"type": "response_vote", "term": term})
 
@@ -215,7 +217,7 @@ class Elections(SyncObjBase):
         """Return the election timeout for PySyncObj's own deadline, which this package ignores."""
         return self._timeout_s
 
-    def _store_vote(self, term: int, voted_for: str | None) -> None:
+    def _persist_term_and_vote(self, term: int, voted_for: str | None) -> None:
         """Change the term or the vote, and suspend the election timeout until they are durable."""
         self._leaderless_terms += term > self.raftCurrentTerm
         self._SyncObj__setCurrentTerm(term, voted_for)
@@ -230,16 +232,16 @@ class Elections(SyncObjBase):
                 self._reset_election_timer()
                 self.pump_soon()
 
-        self.durability.hold(resume)
+        self.durability.call_when_durable(resume)
 
     def _end_election(self) -> None:
         self._syncing, self._undisturbed_until_s, self._leaderless_terms = None, 0.0, 0
         self._reset_election_timer()
 
     def _may_campaign(self) -> bool:
-        return self._syncing is None and not self.storage_full and self._may_lead()
+        return self._syncing is None and not self.storage_full and self._is_eligible_for_leadership()
 
-    def _may_lead(self) -> bool:
+    def _is_eligible_for_leadership(self) -> bool:
         """Return whether this node is a voter, or its removal may still be uncommitted.
 
         A node being removed may be the only one that has the removal entry, and then no other node can be elected
@@ -279,7 +281,7 @@ class Elections(SyncObjBase):
             return True
         if self._getLeader() is None or self._suspicion_s is not None:
             return False
-        return self.contact_age_s < self.settings.election_timeout_min_s
+        return self.leader_contact_age_s < self.settings.election_timeout_min_s
 
     def _is_candidate_log_current(self, message: Message) -> bool:
         last = self.journal.last

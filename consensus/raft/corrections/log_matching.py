@@ -12,13 +12,14 @@ from __future__ import annotations
 
 from typing import Any
 
+from consensus.raft.log_record import Entry
+from consensus.raft.pysyncobj_adapter import SyncObjBase
+from consensus.raft.pysyncobj_types import Message, Node
+
 from ..errors import LogDiverged
-from ..library import SyncObjBase
-from ..library_types import Message, Node
-from ..record import Entry
 
 
-class LogMatching(SyncObjBase):
+class AppendEntriesReceiver(SyncObjBase):
     """Mixin that handles the leader's appends on a follower."""
 
     def __init__(self, **parts: Any) -> None:
@@ -27,7 +28,7 @@ class LogMatching(SyncObjBase):
         self._has_objected = False
         super().__init__(**parts)
 
-    def on_append(self, node: Node, message: Message) -> None:
+    def on_append_entries(self, node: Node, message: Message) -> None:
         """Compare the leader's entries with the log, and append those that it lacks."""
         self._answered_exchange = message["exchange"]
         if "prevLogIdx" not in message:
@@ -41,13 +42,13 @@ class LogMatching(SyncObjBase):
             # Compaction removed that entry. The log's first entry is committed, so the leader has the same one.
             previous, previous_term = log.first.index, log.first.term
             entries = [entry for entry in entries if entry.index > previous]
-        if not log.holds(previous) or log.at(previous).term != previous_term:
+        if not log.has_index(previous) or log.entry_at(previous).term != previous_term:
             self.follow_leader(node, message, self.raftCommitIndex)
             self._SyncObj__sendNextNodeIdx(node, reset=True, nextNodeIdx=self._find_retry_index(previous))
             return
         verified = previous
-        while entries and log.holds(verified + 1) and log.at(verified + 1).term == entries[0].term:
-            if log.at(verified + 1).command != entries[0].command:
+        while entries and log.has_index(verified + 1) and log.entry_at(verified + 1).term == entries[0].term:
+            if log.entry_at(verified + 1).command != entries[0].command:
                 # A sole voter whose disk was restored to an older state reuses the same terms for different entries.
                 self._report_divergence(node, verified + 1)
                 return
@@ -61,7 +62,7 @@ class LogMatching(SyncObjBase):
         if verified < self.raftCommitIndex:
             self._report_divergence(node, verified + 1)
             return
-        message["prevLogIdx"], message["prevLogTerm"] = verified, log.at(verified).term
+        message["prevLogIdx"], message["prevLogTerm"] = verified, log.entry_at(verified).term
         # The library unpacks and indexes each entry, which is quicker with the lists of the message.
         message["entries"] = message["entries"][-len(entries) :]
         message["commit_index"] = min(message["commit_index"], entries[-1].index)
@@ -81,10 +82,10 @@ class LogMatching(SyncObjBase):
     def _find_retry_index(self, previous: int) -> int:
         """Return the index the leader should try next: just past this log, or the start of the conflicting term."""
         log = self.journal
-        if not log.holds(previous):
+        if not log.has_index(previous):
             return log.last.index + 1
-        term, index = log.at(previous).term, previous
-        while index - 1 > max(self.raftCommitIndex, log.first.index) and log.at(index - 1).term == term:
+        term, index = log.entry_at(previous).term, previous
+        while index - 1 > max(self.raftCommitIndex, log.first.index) and log.entry_at(index - 1).term == term:
             index -= 1
         return index
 

@@ -9,13 +9,14 @@ from __future__ import annotations
 
 from typing import Any, Literal
 
-from ..library import SyncObjBase
-from ..library_types import FAIL_REASON, Callback, Node
-from ..record import Entry
-from ..voter_set import VoterChange, decode_change, encode_change, make_voter_change
+from consensus.raft.log_record import Entry
+from consensus.raft.pysyncobj_adapter import SyncObjBase
+from consensus.raft.pysyncobj_types import FAIL_REASON, Callback, Node
+
+from ..voter_set import VoterChange, decode_change, encode_voter_change, make_voter_change
 
 
-class Membership(SyncObjBase):
+class VoterChangeMixin(SyncObjBase):
     """Mixin that adds and removes voters, and keeps PySyncObj's node sets in sync with the log's voter set."""
 
     def __init__(self, **parts: Any) -> None:
@@ -23,15 +24,15 @@ class Membership(SyncObjBase):
         self.journal.added = self._on_entry_added
         self.journal.cut = self._on_log_truncated
 
-    def propose_change(self, kind: Literal["add", "rem"], node_id: str, callback: Callback) -> None:
+    def propose_voter_change(self, kind: Literal["add", "rem"], node_id: str, callback: Callback) -> None:
         """Queue a membership change. `callback` gets REQUEST_DENIED if the change is not possible now."""
         change = make_voter_change(self.voter_history.latest, kind, node_id)
         if change is None:
             callback(None, FAIL_REASON.REQUEST_DENIED)
         else:
-            self._applyCommand(encode_change(change), callback)
+            self._applyCommand(encode_voter_change(change), callback)
 
-    def is_settled(self) -> bool:
+    def has_applied_own_term(self) -> bool:
         """Whether the leader has applied an entry of its own term.
 
         Before that, a change could overtake an older one that is not committed: the bug in single-server changes that
@@ -39,7 +40,7 @@ class Membership(SyncObjBase):
         """
         return bool(self.raftLastApplied >= (self._SyncObj__noopIDx or 0))
 
-    def sync_voters(self) -> None:
+    def sync_peers_with_voter_set(self) -> None:
         """Update PySyncObj's node sets to match the newest voter set in the log."""
         wanted = {Node(voter) for voter in self.voter_history.latest} - {self._SyncObj__selfNode}
         for node in wanted - self._SyncObj__otherNodes:
@@ -66,23 +67,23 @@ class Membership(SyncObjBase):
         change = decode_change(entry.command)
         if change is not None:
             self.voter_history.append(entry.index, change.voters)
-            self.sync_voters()
+            self.sync_peers_with_voter_set()
 
     def _on_log_truncated(self, last_index: int) -> None:
-        self.voter_history.cut(last_index)
-        self.sync_voters()
+        self.voter_history.truncate_after(last_index)
+        self.sync_peers_with_voter_set()
 
     def _SyncObj__parseChangeClusterRequest(self, command: bytes) -> VoterChange | None:
         return decode_change(command)
 
     def _SyncObj__changeCluster(self, change: VoterChange) -> bool:
         """Whether the leader may append this change now."""
-        if not self.is_settled():
+        if not self.has_applied_own_term():
             return False
         if self.voter_history.latest_index > self.raftCommitIndex:
             return False
         return change == make_voter_change(self.voter_history.latest, change.kind, change.node_id)
 
     def _SyncObj__doChangeCluster(self, change: VoterChange, reverse: bool = False) -> bool:
-        """Do nothing: `sync_voters` has already applied the change."""
+        """Do nothing: `sync_peers_with_voter_set` has already applied the change."""
         return True

@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from ..library import SyncObjBase
-from ..library_types import Message, Node
+from consensus.raft.pysyncobj_adapter import SyncObjBase
+from consensus.raft.pysyncobj_types import Message, Node
+
 from ..messages import RELAY_MESSAGE_TYPES
 
 
@@ -25,12 +26,12 @@ class Relaying(SyncObjBase):
     def request_relays(self) -> None:
         """Request relays to the nodes that this node needs but cannot connect to."""
         transport = self.transport
-        unlinked = transport.list_unlinked()
+        unlinked = transport.list_unlinked_nodes()
         if not self.is_voter() and (leader := self._getLeader()) is not None:
             # Learners ask only about the leader, so that hundreds of them do not all ask about a voter that is down.
             unlinked &= {leader.id}
-        transport.expire_routes()
-        targets = transport.relays.choose_targets(unlinked, self.clock())
+        transport.expire_relay_routes()
+        targets = transport.relays.choose_targets_needing_relay(unlinked, self.clock())
         if targets and self.may_relay():
             for node_id in transport.list_linked_voters():
                 transport.send(Node(node_id), {"type": "relay_request", "targets": targets})
@@ -42,23 +43,23 @@ class Relaying(SyncObjBase):
         if node == self._getLeader():
             # Open links to the targets, because normally only the leader has links to learners.
             for target in targets:
-                transport.hear(Node(target))
+                transport.record_contact(Node(target))
         if linked := [target for target in targets if transport.is_linked(target)]:
-            transport.hear(node)
+            transport.record_contact(node)
             transport.send(node, {"type": "relay_offer", "targets": linked})
 
     def on_relay_offer(self, node: Node, message: Message) -> None:
-        unlinked = self.transport.list_unlinked()
+        unlinked = self.transport.list_unlinked_nodes()
         for target in message["targets"]:
             if isinstance(target, str) and target in unlinked:
-                self.transport.add_route(target, node.id)
+                self.transport.add_relay_route(target, node.id)
 
-    def on_relay(self, node: Node, message: Message) -> None:
+    def forward_relay_message(self, node: Node, message: Message) -> None:
         """Forward a message to its target, but only over a direct link: routes have a single hop."""
         if self.transport.is_linked(message["to"]):
             self.transport.send(Node(message["to"]), {"type": "relayed", "sender": node.id, "body": message["body"]})
 
-    def on_relayed(self, message: Message) -> None:
+    def on_relayed_message(self, message: Message) -> None:
         if message["body"].get("type") not in RELAY_MESSAGE_TYPES and message["sender"] != self.node_id:
             self.receive(message["sender"], message["body"])
 

@@ -12,10 +12,11 @@ from __future__ import annotations
 import math
 from typing import Any
 
+from consensus.raft.log_record import Entry
+from consensus.raft.pysyncobj_adapter import SyncObjBase
+from consensus.raft.pysyncobj_types import Message, Node
+
 from ..follower_progress import FollowerProgress
-from ..library import SyncObjBase
-from ..library_types import Message, Node
-from ..record import Entry
 
 _EARLY_HEARTBEAT_FACTOR = 0.9
 _EAGER_COMMIT_ENTRIES = 8
@@ -60,7 +61,7 @@ class Replication(SyncObjBase):
         if self._isLeader() and node in self._SyncObj__otherNodes and node in self._SyncObj__connectedNodes:
             progress = self._progress_of(node)
             if self._needs_commit_index(node, progress):
-                self._send_commit(node, progress)
+                self._send_commit_index_message(node, progress)
 
     def is_awaiting_responses(self) -> bool:
         """Return whether any voter has a request in flight."""
@@ -170,13 +171,13 @@ class Replication(SyncObjBase):
 
     def _SyncObj__onNodeConnected(self, node: Node) -> None:
         super()._SyncObj__onNodeConnected(node)
-        self._forget_in_flight(node)
+        self._forget_request_in_flight(node)
 
     def _SyncObj__onReadonlyNodeConnected(self, node: Node) -> None:
         super()._SyncObj__onReadonlyNodeConnected(node)
-        self._forget_in_flight(node)
+        self._forget_request_in_flight(node)
 
-    def _forget_in_flight(self, node: Node) -> None:
+    def _forget_request_in_flight(self, node: Node) -> None:
         """Stop waiting for the request in flight after a reconnect.
 
         The old connection may have lost it, and its timeout takes seconds.
@@ -205,17 +206,17 @@ class Replication(SyncObjBase):
         elif (
             progress.in_flight is None
             and self._needs_commit_index(node, progress)
-            and self._may_send_commit(node, now_s)
+            and self._may_send_commit_index(node, now_s)
         ):
             # If a request is in flight, the message that follows its response carries the commit index instead.
-            self._send_commit(node, progress)
+            self._send_commit_index_message(node, progress)
 
     def _needs_commit_index(self, node: Node, progress: FollowerProgress) -> bool:
         matched = self._SyncObj__raftMatchIndex[node]
         # If the log no longer has the entry `matched`, a message cannot verify it, and so cannot commit anything.
-        return progress.sent_commit < min(self.raftCommitIndex, matched) and self.journal.holds(matched)
+        return progress.sent_commit < min(self.raftCommitIndex, matched) and self.journal.has_index(matched)
 
-    def _may_send_commit(self, node: Node, now_s: float) -> bool:
+    def _may_send_commit_index(self, node: Node, now_s: float) -> bool:
         """Return whether to send the commit index now, in a separate message.
 
         Voters first wait briefly for an append to carry it. Learners have already waited for their round.
@@ -236,14 +237,14 @@ class Replication(SyncObjBase):
 
     def _send_entries(self, node: Node, progress: FollowerProgress, now_s: float, next_index: int, last: int) -> None:
         count = min(self.settings.batch_entries, last + 1 - next_index)
-        batch = self.journal.read(next_index, count, self.settings.batch_bytes) if count > 0 else []
+        batch = self.journal.read_entries(next_index, count, self.settings.batch_bytes) if count > 0 else []
         self._send_and_mark_in_flight(node, progress, now_s, self._append_message(next_index - 1, batch))
 
     def _make_heartbeat(self, node: Node) -> Message:
         matched = self._SyncObj__raftMatchIndex[node]
-        return self._append_message(matched, []) if self.journal.holds(matched) else {"type": "append_entries"}
+        return self._append_message(matched, []) if self.journal.has_index(matched) else {"type": "append_entries"}
 
-    def _send_commit(self, node: Node, progress: FollowerProgress) -> None:
+    def _send_commit_index_message(self, node: Node, progress: FollowerProgress) -> None:
         """Send the commit index without requesting a response, which halves the traffic.
 
         This does not count as a heartbeat.
@@ -251,7 +252,7 @@ class Replication(SyncObjBase):
         self._post(node, progress, self._make_heartbeat(node) | {"quiet": True})
 
     def _append_message(self, previous: int, entries: list[Entry]) -> Message:
-        term = self.journal.at(previous).term
+        term = self.journal.entry_at(previous).term
         return {
             "type": "append_entries",
             "prevLogIdx": previous,

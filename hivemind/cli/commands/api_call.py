@@ -34,7 +34,7 @@ def api_call(
         raise click.UsageError(f"expected a method and a path, such as GET /apps, got {' '.join(words)!r}")
     if data is not None and file is not None:
         raise click.UsageError("expected --data or --file, not both")
-    params = dict(map(_parse_parameter, queries))
+    params = dict(map(_parse_query_parameter, queries))
     if len(params) < len(queries):
         raise click.UsageError("--query: duplicate parameter")
     body = None if data is None else _parse_json(data)
@@ -45,7 +45,7 @@ def api_call(
     click.echo(session.ask(lambda client: client.raw(method.upper(), absolute, body=body, params=params)))
 
 
-def _parse_parameter(text: str) -> tuple[str, str]:
+def _parse_query_parameter(text: str) -> tuple[str, str]:
     name, equals, value = text.partition("=")
     if not name or not equals:
         raise click.BadParameter(f"expected NAME=VALUE, got {text!r}", param_hint="--query")

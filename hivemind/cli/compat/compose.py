@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from hivemind.cli.compat.commands import Translation
+from hivemind.cli.compat.translation_rules import CommandTranslation
 
 _NAME, _FILE = ("-p", "--project-name"), ("-f", "--file")
 _GLOBAL_FLAGS = (*_NAME, *_FILE, "--env-file", "--profile")
@@ -62,7 +62,7 @@ _HINTS = {
 }
 
 
-def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Translation | None:
+def translate_compose(words: Sequence[str], *, on_terminal: bool) -> CommandTranslation | None:
     """Translate ``compose …``, ``up`` or ``down``. Return None for any other command.
 
     `on_terminal` says whether input and output are a terminal, in which case `exec` allocates a TTY.
@@ -97,66 +97,66 @@ def translate_compose(words: Sequence[str], *, on_terminal: bool) -> Translation
 
 def _translate_subcommand(
     verb: str, given: Sequence[str], project: Sequence[tuple[str, str]], *, on_terminal: bool
-) -> Translation | None:
+) -> CommandTranslation | None:
     """Translate the Compose subcommand `verb` with its arguments `given`.
 
     `project` has the global flags that preceded it, with their values.
     """
     names = [value for flag, value in project if flag in _NAME]
     stack = [*names, *(value for flag, value in project if flag in _FILE), "."][0]
-    flags, services = _split_flags(given)
+    flags, services = _split_flags_and_services(given)
     of_stack = ["--namespace", stack]
     of_file = [*names[:1], *(part for flag, value in project if flag not in _NAME for part in (flag, value))]
     match verb:
         case "down" if services:
-            return Translation(
+            return CommandTranslation(
                 answer=f"`down` is for all services of a file: `hivemind rm -n {stack} {services[0]}` deletes one"
             )
         case "up" if "--dry-run" in given:
             ignored = [f"{each} is ignored: all services are compared" for each in services]
-            return Translation(["stack", "diff", *of_file], warnings=ignored)
+            return CommandTranslation(["stack", "diff", *of_file], warnings=ignored)
         case _ if "--dry-run" in flags and verb not in ("run", "exec"):
-            return Translation(answer="only `up` has a dry run, which is `hivemind stack diff`")
+            return CommandTranslation(answer="only `up` has a dry run, which is `hivemind stack diff`")
         case "images":
-            return Translation(["stack", "info", stack, *flags])
+            return CommandTranslation(["stack", "info", stack, *flags])
         case _ if verb in _FILE_READING_COMMANDS:
             chosen = [part for service in services for part in ("--only", service)]
             flags += ["--prune"] if verb == "up" and "--remove-orphans" in given else []
             flags = [flag for flag in flags if "--wait" not in given or flag not in ("-d", "--detach")]
-            return Translation(["stack", "deploy" if verb == "up" else "config", *of_file, *flags, *chosen])
+            return CommandTranslation(["stack", "deploy" if verb == "up" else "config", *of_file, *flags, *chosen])
         case "down":
-            return Translation(["stack", "rm", stack, *flags], may_lack=True)
+            return CommandTranslation(["stack", "rm", stack, *flags], may_lack=True)
         case "ps" if "--services" in flags:
             others = [flag for flag in flags if flag.startswith("-") and flag not in ("--services", "-a", "--all")]
             warnings = [f"{flag} is ignored: --services lists all services" for flag in others]
-            return Translation(["app", "ls", *of_stack, "--quiet"], warnings=warnings)
+            return CommandTranslation(["app", "ls", *of_stack, "--quiet"], warnings=warnings)
         case "ps":
             words = ["container", "ls", *of_stack, *(["--app", services[0]] if services else []), *flags]
-            return Translation(
+            return CommandTranslation(
                 words, warnings=[f"{each} is ignored: name one service, or none" for each in services[1:]]
             )
         case "logs":
             kept = [word for word in given if word not in (*REDUNDANT_FLAGS, "--no-log-prefix")]
-            return Translation(["stack", "logs", stack, *_translate_tail_flag(kept)])
+            return CommandTranslation(["stack", "logs", stack, *_translate_tail_flag(kept)])
         case "run":
             flags = [word for flag, value in project if flag not in _NAME for word in (_LONG.get(flag, flag), value)]
-            return Translation(["stack", "compose-run", *(of_stack if names else ()), *flags, *given])
+            return CommandTranslation(["stack", "compose-run", *(of_stack if names else ()), *flags, *given])
         case "exec":
-            return Translation(["exec", *of_stack, *_translate_exec(given, on_terminal=on_terminal)])
+            return CommandTranslation(["exec", *of_stack, *_translate_exec_arguments(given, on_terminal=on_terminal)])
         case _ if verb in _DIRECT_COMMANDS:
-            return Translation([*_DIRECT_COMMANDS[verb].split(), *given])
+            return CommandTranslation([*_DIRECT_COMMANDS[verb].split(), *given])
         case _ if verb in _SERVICE_COMMANDS:
-            return Translation([*_SERVICE_COMMANDS[verb].split(), *of_stack, *given])
+            return CommandTranslation([*_SERVICE_COMMANDS[verb].split(), *of_stack, *given])
         case "kill" | "start" | "stop" if not (services or flags):
             # Use the stack's own commands, because they also suspend and resume scheduled services.
-            return Translation(["stack", _LIFECYCLE_COMMANDS[verb], stack], may_lack=verb != "start")
+            return CommandTranslation(["stack", _LIFECYCLE_COMMANDS[verb], stack], may_lack=verb != "start")
         case _ if verb in _LIFECYCLE_COMMANDS:
-            return Translation([_LIFECYCLE_COMMANDS[verb], *of_stack, *(services or ["--all"]), *flags])
+            return CommandTranslation([_LIFECYCLE_COMMANDS[verb], *of_stack, *(services or ["--all"]), *flags])
     answer = _HINTS.get(verb)
-    return None if answer is None else Translation(answer=answer.format(stack=stack))
+    return None if answer is None else CommandTranslation(answer=answer.format(stack=stack))
 
 
-def _split_flags(given: Sequence[str]) -> tuple[list[str], list[str]]:
+def _split_flags_and_services(given: Sequence[str]) -> tuple[list[str], list[str]]:
     """Split the arguments into the flags that Hivemind uses, with their values, and the service names."""
     flags, services, left = list[str](), list[str](), list(given)
     while left:
@@ -175,7 +175,7 @@ def _translate_tail_flag(words: Sequence[str]) -> list[str]:
     return ["--tail" if word == "-n" and (after.isdecimal() or after == "all") else word for word, after in pairs]
 
 
-def _translate_exec(given: Sequence[str], *, on_terminal: bool) -> list[str]:
+def _translate_exec_arguments(given: Sequence[str], *, on_terminal: bool) -> list[str]:
     """Translate the arguments of `exec`, which allocates a TTY unless ``-T`` is given, as in docker compose."""
     place = 0
     while place < len(given) and given[place].startswith("-"):

@@ -1,6 +1,6 @@
 """Translate kubectl commands whose flags differ from Hivemind's into Hivemind commands. Does no I/O.
 
-The other kubectl commands are translated in commands.py.
+The other kubectl commands are translated in translation_rules.py.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 
-from hivemind.cli.compat.commands import Translation, strip_kubectl_kind
+from hivemind.cli.compat.translation_rules import CommandTranslation, strip_kubectl_kind
 
 _SWITCHES = ("--all", "--list", "--overwrite", "--record", "-d")
 """The flags of these commands that take no value. All other flags take one."""
@@ -45,18 +45,18 @@ def split_command_by_kind(words: Sequence[str], is_kind: Callable[[str], bool]) 
             flags += [f"{word}={left.pop(0)}"] if word.startswith("--") else [word, left.pop(0)]
         else:
             flags.append(word)
-    flags = _translate_template(flags)
+    flags = _translate_template_flag(flags)
     if verb == "describe" and len(names) == 1 and "/" not in names[0]:
         verb = "get"
     if (verb, names) == ("get", ["all"]):
         names = ["pods,services,deployments,jobs"]
     if verb == "delete" and len(names) == 1 and not any(flag.startswith(("-f", "--file")) for flag in flags):
-        is_app = names[0] != "all" and not any(map(is_kind, _parse_kind(names[0]).split(",")))
+        is_app = names[0] != "all" and not any(map(is_kind, _parse_resource_kind(names[0]).split(",")))
         verb = "rm" if is_app else verb
     groups = dict[str, list[str]]()
-    if names and all("/" in name and is_kind(_parse_kind(name)) for name in names):
+    if names and all("/" in name and is_kind(_parse_resource_kind(name)) for name in names):
         for name in names:
-            groups.setdefault(_parse_kind(name), []).append(name.partition("/")[2])
+            groups.setdefault(_parse_resource_kind(name), []).append(name.partition("/")[2])
     elif names:
         groups = dict.fromkeys(names[0].split(","), names[1:])
     else:
@@ -71,7 +71,7 @@ def split_command_by_kind(words: Sequence[str], is_kind: Callable[[str], bool]) 
     return [[verb, kind, *group, *flags] for kind, group in groups.items()]
 
 
-def _translate_template(flags: list[str]) -> list[str]:
+def _translate_template_flag(flags: list[str]) -> list[str]:
     """Turn ``--template T`` into ``--output=go-template=T``, or append T to an ``-o`` flag that has none."""
     templates = [flag.partition("=")[2] for flag in flags if flag.startswith("--template=")]
     if not templates:
@@ -85,48 +85,50 @@ def _translate_template(flags: list[str]) -> list[str]:
     return [*others, f"--output=go-template={templates[-1]}"]
 
 
-def _parse_kind(name: str) -> str:
+def _parse_resource_kind(name: str) -> str:
     """Return the resource kind of a kubectl name: ``deployments`` for ``deployments.apps/web``."""
     return name.partition("/")[0].partition(".")[0]
 
 
-def translate_kubectl(words: Sequence[str]) -> Translation | None:
+def translate_kubectl(words: Sequence[str]) -> CommandTranslation | None:
     """Translate kubectl's ``set …``, ``autoscale``, ``expose``, ``label`` or ``scale`` to a Hivemind command.
 
     Returns None if there is no translation.
     """
     length = 2 if words[0] == "set" else 1
-    flags, names = _split_flags(words[length:])
+    flags, names = _split_flags_and_positionals(words[length:])
     names = strip_kubectl_kind(names)
     if not names or "--all" in flags:
         return None
     app, others = names[0], names[1:]
     match list(words[:length]):
         case ["set", "image"] if len(others) == 1 and "=" in others[0] and not flags:
-            return Translation(["app", "update", app, "--image", others[0].partition("=")[2]])
+            return CommandTranslation(["app", "update", app, "--image", others[0].partition("=")[2]])
         case ["set", "env"] if "--list" in flags:
-            return Translation(["inspect", app, "--format", "{{.env}}"])
+            return CommandTranslation(["inspect", app, "--format", "{{.env}}"])
         case ["set", "env"] if others and not flags:
-            return Translation(["app", "update", app, *_translate_assignments(others, "--env", "--env-rm")])
+            return CommandTranslation(["app", "update", app, *_translate_assignments(others, "--env", "--env-rm")])
         case ["set", "resources"] if flags and flags.keys() <= {"--limits", "--requests"}:
-            return _translate_resources(app, flags)
+            return _translate_set_resources(app, flags)
         case ["autoscale"] if "--max" in flags:
             percent = (flags.get("--cpu-percent") or flags.get("--cpu") or "80").rstrip("%")
-            return Translation(
+            return CommandTranslation(
                 ["app", "update", app, "--autoscale", f"{flags.get('--min', '1')}-{flags['--max']}@{percent}"]
             )
         case ["expose"] if flags.get("--type") in ("NodePort", "LoadBalancer") and "--port" in flags:
             port = f"{flags['--port']}:{flags.get('--target-port', flags['--port'])}"
-            return Translation(["app", "update", app, "--add", "--publish", port])
+            return CommandTranslation(["app", "update", app, "--add", "--publish", port])
         case ["label"] if others and words[1].partition("/")[0].rstrip("s") not in ("node", "no"):
-            return Translation(["app", "update", app, *_translate_assignments(others, "--label", "--unset", "labels.")])
+            return CommandTranslation(
+                ["app", "update", app, *_translate_assignments(others, "--label", "--unset", "labels.")]
+            )
         case ["scale"] if "--replicas" in flags and flags.keys() <= {"--replicas", "--timeout", "-d"}:
             others = [f"{flag}={flags[flag]}" if flags[flag] else flag for flag in ("--timeout", "-d") if flag in flags]
-            return Translation(["scale", *(f"{name}={flags['--replicas']}" for name in names), *others])
+            return CommandTranslation(["scale", *(f"{name}={flags['--replicas']}" for name in names), *others])
     return None
 
 
-def _split_flags(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
+def _split_flags_and_positionals(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
     """Split arguments into a mapping of flags to values, and a list of positional arguments."""
     flags, names, left = dict[str, str](), list[str](), list(words)
     while left:
@@ -148,7 +150,7 @@ def _translate_assignments(words: Sequence[str], sets: str, removes: str, prefix
     ]
 
 
-def _translate_resources(app: str, flags: dict[str, str]) -> Translation | None:
+def _translate_set_resources(app: str, flags: dict[str, str]) -> CommandTranslation | None:
     update = ["app", "update", app]
     for flag, values in flags.items():
         for text in values.split(","):
@@ -156,4 +158,4 @@ def _translate_resources(app: str, flags: dict[str, str]) -> Translation | None:
             if (own := _RESOURCE_FLAGS[flag.lstrip("-")].get(name)) is None:
                 return None
             update += [own, value]
-    return Translation(update)
+    return CommandTranslation(update)

@@ -6,7 +6,7 @@ import re
 import shlex
 from collections.abc import Sequence
 
-from hivemind.cli.compat.commands import Translation
+from hivemind.cli.compat.translation_rules import CommandTranslation
 
 _RENAMED_FLAGS = {
     "--config-add": "--config",
@@ -51,7 +51,7 @@ _SWARM_ONLY_FLAGS = {
 }
 
 
-def translate_swarm(words: Sequence[str]) -> Translation | None:
+def translate_swarm(words: Sequence[str]) -> CommandTranslation | None:
     """Translate ``service create`` or ``service update`` to a Hivemind command.
 
     Returns None for other commands, and if no Swarm-specific flag is used.
@@ -74,7 +74,7 @@ def translate_swarm(words: Sequence[str]) -> Translation | None:
                 return None
             value = left.pop(0)
         if flag in _CONSTRAINTS:
-            affinity += _translate_affinity(value)
+            affinity += _constraint_to_node_affinity(value)
         elif flag == "--mode":
             flags += ["--global"] if value == "global" else []
         elif flag == "--args":
@@ -89,15 +89,15 @@ def translate_swarm(words: Sequence[str]) -> Translation | None:
         return None
     others = [flag for flag in flags if flag not in ("-d", "--detach")]
     if "--force" in words and not (affinity or args or {flag for flag in others if flag[0] == "-"} - _NAMESPACE_FLAGS):
-        return Translation(["restart", *others])
+        return CommandTranslation(["restart", *others])
     if affinity:
         flags += ["--node-affinity", ",".join(affinity)]
-    return Translation(
+    return CommandTranslation(
         [*(["run"] if creates else ["app", "update", "--add"]), *flags, *left, *(["--", *args] if args else [])]
     )
 
 
-def _translate_affinity(constraint: str) -> list[str]:
+def _constraint_to_node_affinity(constraint: str) -> list[str]:
     """Translate a Swarm constraint to node affinity: ``node.labels.disk==ssd`` becomes ``disk=ssd``.
 
     Role constraints are dropped, because all Hivemind nodes have the same role.

@@ -1,7 +1,7 @@
 """How a CLI command connects to its cluster and chooses a namespace.
 
 name_completion.py  shell completion for the names of apps, nodes and other resources
-link.py             decides how a command connects to its cluster: TLS with a pinned CA where possible
+connection_target.py  decides how a command connects to its cluster: TLS with a pinned CA where possible
 app_selector.py     finds apps by label selector
 node_failover.py    fails over to another node when the saved node is down
 namespace_guard.py  keeps destructive commands from affecting another namespace

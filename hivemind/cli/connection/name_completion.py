@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.compat.commands import split_kubectl_kind
+from hivemind.cli.compat.translation_rules import split_kubectl_kind
 from hivemind.cli.lazy_commands import LazyCommands
 
 if TYPE_CHECKING:
@@ -67,7 +67,7 @@ class _ResourceNameType(click.types.StringParamType):
         return [CompletionItem(name) for name in output.getvalue().split() if name.startswith(incomplete)]
 
 
-def make_completer(noun: str) -> Callable[[click.Context, click.Parameter, str], list[CompletionItem]]:
+def make_resource_name_completer(noun: str) -> Callable[[click.Context, click.Parameter, str], list[CompletionItem]]:
     """Return a `shell_complete` callback for an option that names a resource of the type `noun`."""
 
     def complete(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
@@ -95,7 +95,7 @@ def add_name_completion(root: click.Group, name: str, command: click.Command) ->
                 visit(command, with_kind=with_kind)
             elif ls is not None and name not in _CREATING_COMMANDS:
                 short = any(each.name == "app" for each in ls.params)
-                _add_completion(
+                _add_first_argument_completion(
                     command, lambda: ls, ["--format={{.name}}"] if short else ["--quiet"], with_kind=with_kind
                 )
 
@@ -108,7 +108,7 @@ def add_name_completion(root: click.Group, name: str, command: click.Command) ->
         visit(command, with_kind=name in _TYPES_WITH_KIND_PREFIX)
     elif name in _RESOURCE_TYPE_BY_COMMAND:
         flags = ["--format={{.name}}"] if _RESOURCE_TYPE_BY_COMMAND[name] == "container" else ["--quiet"]
-        _add_completion(
+        _add_first_argument_completion(
             command,
             lambda: _find_list_command(root, _RESOURCE_TYPE_BY_COMMAND[name]),
             flags,
@@ -122,7 +122,7 @@ def _find_list_command(root: click.Group, noun: str) -> click.Command:
     return group.commands["ls"]
 
 
-def _add_completion(
+def _add_first_argument_completion(
     command: click.Command, ls: Callable[[], click.Command], flags: Sequence[str], *, with_kind: bool
 ) -> None:
     argument = next((each for each in command.params if isinstance(each, click.Argument)), None)

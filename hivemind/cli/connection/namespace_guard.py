@@ -15,7 +15,7 @@ import click
 
 from consensus.model.namespace import DEFAULT
 from hivemind.cli.connection.session import TYPED_ARGS_KEY
-from hivemind.terminal.remarks import print_note
+from hivemind.terminal.notes_and_exit_codes import print_note
 
 if TYPE_CHECKING:
     from hivemind.client import ApiError
@@ -73,7 +73,7 @@ async def run_with_namespace_guard(
     except ApiError as error:
         if error.status != 404:
             raise
-        raise (await _explain_container_name(client, path) or missing) from None
+        raise (await _make_container_not_app_error(client, path) or missing) from None
     if namespace == DEFAULT:
         raise missing  # the 404 was about a different resource
     if await _is_only_visible_namespace(client, namespace):
@@ -83,7 +83,7 @@ async def run_with_namespace_guard(
     context = click.get_current_context()
     if (
         context.meta.get(TYPED_ARGS_KEY, ())[:2] not in _FIRST_VERSION_COMMANDS
-        and _list_command_names(context) not in _CONFIRMING_COMMANDS
+        and _get_command_path(context) not in _CONFIRMING_COMMANDS
     ):
         missing.args = (f"{place}: `{context.command_path} -n {namespace} {typed or name}`",)
         raise missing
@@ -121,9 +121,9 @@ def _confirm_or_print_note(fact: str) -> None:
         print_note(f"note: {fact}")
 
 
-def _list_command_names(context: click.Context) -> tuple[str | None, ...]:
+def _get_command_path(context: click.Context) -> tuple[str | None, ...]:
     """Return the names of the command's groups and of the command itself, without the program name."""
-    return () if context.parent is None else (*_list_command_names(context.parent), context.command.name)
+    return () if context.parent is None else (*_get_command_path(context.parent), context.command.name)
 
 
 async def _run_in_namespace(client: AsyncRequests, namespace: str, change: Callable[[], Coroutine[Any, Any, T]]) -> T:
@@ -134,7 +134,7 @@ async def _run_in_namespace(client: AsyncRequests, namespace: str, change: Calla
         client.namespace = None
 
 
-async def _explain_container_name(client: AsyncRequests, path: str) -> ApiError | None:
+async def _make_container_not_app_error(client: AsyncRequests, path: str) -> ApiError | None:
     """Return a helpful error if an app path such as ``/apps/web-1`` actually names a container, else None."""
     from hivemind.client import ApiError
 

@@ -10,10 +10,10 @@ import socket
 from collections.abc import Sequence
 from urllib.parse import urlsplit
 
-from hivemind.cli.connection.link import Link, list_saved_nodes
+from hivemind.cli.connection.connection_target import ConnectionTarget, list_saved_node_urls
 from hivemind.client.errors import ServerUnreachable
 from hivemind.client.http_connection import Unconnected, connect_to, has_proxy
-from hivemind.terminal.remarks import print_note
+from hivemind.terminal.notes_and_exit_codes import print_note
 
 _LOGIN_NODE_TIMEOUT_S = 1.0
 """How long to try the login node before trying the others.
@@ -22,7 +22,7 @@ A timeout is needed because a powered-off machine does not refuse connections.
 """
 
 
-def choose_reachable_node(link: Link) -> tuple[Link, socket.socket | None]:
+def choose_reachable_node(link: ConnectionTarget) -> tuple[ConnectionTarget, socket.socket | None]:
     """Return the connection target of a reachable node, and the socket of the check if it is still open.
 
     If the first server of `link` accepts a connection, return `link` unchanged with that connection, which the caller
@@ -31,7 +31,7 @@ def choose_reachable_node(link: Link) -> tuple[Link, socket.socket | None]:
     Raises:
         ServerUnreachable: no node responds.
     """
-    others = [] if link.ca is None else [url for url in list_saved_nodes(link.ca) if url not in link.servers]
+    others = [] if link.ca is None else [url for url in list_saved_node_urls(link.ca) if url not in link.servers]
     first = urlsplit(link.servers[0])
     if link.ca is None or not others or has_proxy() or not first.netloc.isascii():
         return link, None
@@ -44,7 +44,7 @@ def choose_reachable_node(link: Link) -> tuple[Link, socket.socket | None]:
         raise ServerUnreachable(f"{problem}; no other node responds either: {', '.join(others)}", refused=True)
     if chosen != link.servers[0]:
         print_note(f"note: {link.servers[0]} is not responding; using {chosen}")
-    return Link([chosen], link.ca), None
+    return ConnectionTarget([chosen], link.ca), None
 
 
 def _find_first_trusted_node(servers: Sequence[str], ca: str) -> str | None:

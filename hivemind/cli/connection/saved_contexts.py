@@ -61,7 +61,7 @@ def read_saved_token() -> str | None:
         return None
 
 
-def load() -> Contexts:
+def load_contexts() -> Contexts:
     """Load the saved contexts. Raises click.UsageError if the file is damaged."""
     try:
         return msgspec.json.decode(_get_contexts_path().read_bytes(), type=Contexts)
@@ -74,45 +74,47 @@ def load() -> Contexts:
 def save_login(name: str | None, server: str, token: str, ca: str | None, nodes: Sequence[str] = ()) -> None:
     """Save a context and make it current. Its name defaults to the server's host name."""
     name = name or _get_host(server)
-    saved = load()
-    _save(Contexts(name, {**saved.contexts, name: Context(server, token, ca, tuple(nodes))}))
+    saved = load_contexts()
+    _save_contexts_and_token(Contexts(name, {**saved.contexts, name: Context(server, token, ca, tuple(nodes))}))
 
 
 def pin_ca(context: Context, ca: str) -> None:
     """Pin the CA certificate `ca` (PEM) in a saved context."""
-    saved = load()
+    saved = load_contexts()
     pinned = {name: replace(each, ca=ca) if each == context else each for name, each in saved.contexts.items()}
-    _write(_get_contexts_path(), msgspec.json.format(msgspec.json.encode(replace(saved, contexts=pinned)), indent=2))
+    _write_private_file(
+        _get_contexts_path(), msgspec.json.format(msgspec.json.encode(replace(saved, contexts=pinned)), indent=2)
+    )
 
 
-def log_out() -> None:
+def forget_current_token() -> None:
     """Forget the token of the current context."""
-    saved = load()
+    saved = load_contexts()
     if saved.current in saved.contexts:
         context = replace(saved.contexts[saved.current], token=None)
         saved = replace(saved, contexts={**saved.contexts, saved.current: context})
-    _save(saved)
+    _save_contexts_and_token(saved)
 
 
-def use(name: str) -> None:
+def set_current(name: str) -> None:
     """Make `name` the current context. Raises click.UsageError if there is no such context."""
-    saved = load()
-    find(saved, name)
-    _save(replace(saved, current=name))
+    saved = load_contexts()
+    get_context(saved, name)
+    _save_contexts_and_token(replace(saved, current=name))
 
 
 def remove(name: str) -> None:
     """Remove a context. Raises click.UsageError if there is no such context."""
-    saved = load()
-    find(saved, name)
+    saved = load_contexts()
+    get_context(saved, name)
     others = {other: context for other, context in saved.contexts.items() if other != name}
     if saved.current != name:
-        _write(_get_contexts_path(), msgspec.json.encode(replace(saved, contexts=others)))
+        _write_private_file(_get_contexts_path(), msgspec.json.encode(replace(saved, contexts=others)))
     else:
-        _save(Contexts(None, others))
+        _save_contexts_and_token(Contexts(None, others))
 
 
-def find(saved: Contexts, name: str) -> Context:
+def get_context(saved: Contexts, name: str) -> Context:
     """Return the context with this name. Raises click.UsageError."""
     if name not in saved.contexts:
         raise click.UsageError(f"there is no context {name!r}; there are: {', '.join(saved.contexts) or 'none'}")
@@ -124,19 +126,19 @@ def _get_host(server: str) -> str:
     return url.netloc.removesuffix(f":{_API_PORT}")
 
 
-def _save(contexts: Contexts) -> None:
+def _save_contexts_and_token(contexts: Contexts) -> None:
     """Write the contexts file, and update or delete the token file to match the current context."""
     context = None if contexts.current is None else contexts.contexts.get(contexts.current)
-    _write(_get_contexts_path(), msgspec.json.format(msgspec.json.encode(contexts), indent=2))
+    _write_private_file(_get_contexts_path(), msgspec.json.format(msgspec.json.encode(contexts), indent=2))
     if context is None or context.token is None:
         get_token_path().unlink(missing_ok=True)
     else:
-        _write(get_token_path(), f"{context.token}\n".encode())
+        _write_private_file(get_token_path(), f"{context.token}\n".encode())
 
 
-def _write(path: Path, data: bytes) -> None:
-    from consensus.durable import open_private_file
+def _write_private_file(path: Path, data: bytes) -> None:
+    from consensus.atomic_files import open_private_replacement
 
     path.parent.mkdir(mode=0o700, exist_ok=True)
-    with open_private_file(path) as file:
+    with open_private_replacement(path) as file:
         file.write(data)

@@ -15,12 +15,12 @@ from click.core import ParameterSource
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from hivemind.cli.connection.link import Link, find_link, list_saved_nodes
-from hivemind.cli.connection.saved_contexts import find, load, read_saved_token
-from hivemind.cli.exits import LIST_NAMESPACES, translate_deploy_errors
+from hivemind.cli.connection.connection_target import ConnectionTarget, choose_target, list_saved_node_urls
+from hivemind.cli.connection.saved_contexts import get_context, load_contexts, read_saved_token
+from hivemind.cli.error_handling import LIST_NAMESPACES, translate_deploy_errors
 from hivemind.client import Basic, Token
 from hivemind.client.continuity import Continuity
-from hivemind.terminal.remarks import print_note
+from hivemind.terminal.notes_and_exit_codes import print_note
 
 if TYPE_CHECKING:
     from socket import socket
@@ -60,9 +60,9 @@ class Session(Struct, frozen=True):
     namespace: str | None = None
     namespace_by_flag: bool = False
     server_is_given: bool = True
-    given_link: Link | None = None
+    given_link: ConnectionTarget | None = None
     fails_over: bool = False
-    contacts: dict[tuple[object, ...], tuple[Link, Continuity]] = field(default_factory=dict)
+    contacts: dict[tuple[object, ...], tuple[ConnectionTarget, Continuity]] = field(default_factory=dict)
 
     @property
     def credentials(self) -> Credentials | None:
@@ -79,7 +79,7 @@ class Session(Struct, frozen=True):
         saved = read_saved_token()
         return None if saved is None else Token(saved)
 
-    def add_namespace(self, name: str) -> str:
+    def prefix_with_namespace(self, name: str) -> str:
         """Prefix `name` with the chosen namespace, unless it already has a namespace.
 
         A request has only one namespace, which applies to the name in its path. Use this method for a second name that
@@ -92,20 +92,20 @@ class Session(Struct, frozen=True):
         return [server.strip() for server in self.server.split(",") if server.strip()]
 
     @property
-    def link(self) -> Link:
+    def link(self) -> ConnectionTarget:
         """The URLs and the CA for all connections to the cluster.
 
         Raises ServerUnreachable, UntrustedServer or click.UsageError.
         """
         return self._get_target_and_continuity()[0]
 
-    def _get_target_and_continuity(self) -> tuple[Link, Continuity]:
-        link, continuity, connection = self._connect()
+    def _get_target_and_continuity(self) -> tuple[ConnectionTarget, Continuity]:
+        link, continuity, connection = self._choose_target_once()
         if connection is not None:
             connection.close()
         return link, continuity
 
-    def _connect(self) -> tuple[Link, Continuity, socket | None]:
+    def _choose_target_once(self) -> tuple[ConnectionTarget, Continuity, socket | None]:
         """Choose the node and the CA to connect with, once per command, and cache the result.
 
         Choosing again could fail during an outage.
@@ -116,16 +116,16 @@ class Session(Struct, frozen=True):
             return *self.contacts[key], None
         link, connection = self._choose_target()
         pinned = link.ca if self.fails_over else None
-        continuity = Continuity(print_note, lambda: () if pinned is None else list_saved_nodes(pinned))
+        continuity = Continuity(print_note, lambda: () if pinned is None else list_saved_node_urls(pinned))
         self.contacts[key] = link, continuity
         return link, continuity, connection
 
-    def _choose_target(self) -> tuple[Link, socket | None]:
+    def _choose_target(self) -> tuple[ConnectionTarget, socket | None]:
         """Return the connection target, and the socket to its first server if the reachability check opened one."""
         if self.given_link is not None:
             return self.given_link, None
         credentials = self.credentials
-        link = find_link(self.servers, credentials.token if isinstance(credentials, Token) else None)
+        link = choose_target(self.servers, credentials.token if isinstance(credentials, Token) else None)
         if not self.fails_over or link.ca is None:
             return link, None
         from hivemind.cli.connection.node_failover import choose_reachable_node
@@ -142,14 +142,14 @@ class Session(Struct, frozen=True):
             *link.servers, credentials=credentials, namespace=self.namespace, ca=link.ca, continuity=continuity
         )
 
-    def in_namespace(self, namespace: str) -> Session:
+    def with_namespace(self, namespace: str) -> Session:
         return replace(self, namespace=namespace)
 
-    def qualify(self, name: str) -> str:
+    def format_name_for_command(self, name: str) -> str:
         """Format `name` for use in a suggested command, adding ``-n`` if this command was given a namespace."""
         return name if self.namespace is None or "/" in name else f"{name} -n {self.namespace}"
 
-    def in_namespace_of_spec(self, spec: Mapping[str, Any]) -> Session:
+    def with_namespace_of_spec(self, spec: Mapping[str, Any]) -> Session:
         """Return a session for the namespace of the resource that `spec` describes.
 
         The namespace in `spec` takes precedence over HIVEMIND_NAMESPACE. Raises click.UsageError if it contradicts
@@ -171,7 +171,7 @@ class Session(Struct, frozen=True):
         from hivemind.client.plain import PlainClient, finished, is_plain
 
         # The first request reuses the connection from the reachability check, so the check adds no latency.
-        link, continuity, connection = self._connect()
+        link, continuity, connection = self._choose_target_once()
         if not is_plain(link.servers, link.ca):
             if connection is not None:
                 connection.close()
@@ -200,7 +200,7 @@ class Session(Struct, frozen=True):
 
 def _find_default_server() -> str:
     """Return the server of the current context, or the local default if there is none."""
-    return load().server or DEFAULT_SERVER
+    return load_contexts().server or DEFAULT_SERVER
 
 
 def _validate_server_option(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
@@ -240,7 +240,7 @@ class OutputFormatType(click.Choice[str]):
             # Imported lazily, because the template engine is slow to import.
             from hivemind.terminal.go_template import parse_template
 
-            template = _read_template(Path(match["value"])) if match["file"] else match["value"]
+            template = _read_output_template_file(Path(match["value"])) if match["file"] else match["value"]
             try:
                 parse_template(template)
             except ValueError as error:
@@ -255,9 +255,9 @@ class OutputFormatType(click.Choice[str]):
         return "table" if value == "wide" and value not in self.choices else super().convert(value, param, ctx)
 
 
-def _read_template(file: Path) -> str:
+def _read_output_template_file(file: Path) -> str:
     """Return the template in `file`; `-` is standard input. Raises click.UsageError."""
-    from hivemind.cli.inputs.data_source import read_file
+    from hivemind.cli.inputs.secret_and_config_input import read_file
     from hivemind.cli.inputs.spec_file import decode_text
 
     return decode_text(read_file(file), file, fault="is not a template").replace("\r\n", "\n")
@@ -267,16 +267,16 @@ OUTPUTS = OutputFormatType(["table", "json", "yaml"])
 
 
 def _complete_context_name(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    return [name for name in load().contexts if name.startswith(incomplete)]
+    return [name for name in load_contexts().contexts if name.startswith(incomplete)]
 
 
 def _complete_namespace_name(
     context: click.Context, parameter: click.Parameter, incomplete: str
 ) -> list[CompletionItem]:
     # Imported here, because only completion needs it.
-    from hivemind.cli.connection.name_completion import make_completer
+    from hivemind.cli.connection.name_completion import make_resource_name_completer
 
-    return make_completer("namespace")(context, parameter, incomplete)
+    return make_resource_name_completer("namespace")(context, parameter, incomplete)
 
 
 _context_option = click.option("--context", help=_CONTEXT_HELP, shell_complete=_complete_context_name)
@@ -333,7 +333,11 @@ def pass_session(
         if cluster := cluster or outer.get("context"):
             chosen = {
                 **chosen,
-                **{name: value for name, value in _read_saved_context(cluster).items() if name not in by_flag},
+                **{
+                    name: value
+                    for name, value in _read_context_server_and_token(cluster).items()
+                    if name not in by_flag
+                },
             }
         if "." in (chosen["namespace"] or ""):
             from hivemind.deploying.compose_files import resolve_stack_name
@@ -352,9 +356,9 @@ pass_session_with_name_output = functools.partial(pass_session, outputs=OutputFo
 """A variant of `pass_session` that also allows ``-o name``, for commands that show a single resource."""
 
 
-def _read_saved_context(name: str) -> dict[str, str]:
+def _read_context_server_and_token(name: str) -> dict[str, str]:
     """Return the server and token of a saved context. Raises click.UsageError."""
-    saved = find(load(), name)
+    saved = get_context(load_contexts(), name)
     if saved.token is None:
         raise click.UsageError(f"log in first: hivemind login --context {name} --server {saved.server}")
     return {"server": saved.server, "token": saved.token}

@@ -35,13 +35,13 @@ def read_body(file: Path) -> dict[str, Any]:
     except OSError as error:
         raise click.UsageError(f"{file}: {error.strerror}") from error
     text = decode_text(data, file, fault="is neither YAML nor JSON")
-    content = _parse_json(text, file) if text.lstrip().startswith("{") else _parse_yaml(text, file)
+    content = _parse_json_or_flow_yaml(text, file) if text.lstrip().startswith("{") else _parse_yaml(text, file)
     if not isinstance(content, dict):
         raise click.UsageError(f"{file}: expected a mapping, the body of the request")
     return content
 
 
-def unquote_numbers(body: dict[str, Any], kind: type) -> dict[str, Any]:
+def coerce_quoted_scalars(body: dict[str, Any], kind: type) -> dict[str, Any]:
     """Convert quoted values such as ``"2"`` to numbers or booleans where the Struct `kind` accepts no string.
 
     Templates quote every value, and Docker Compose accepts that. Strings that cannot be converted are left alone, so
@@ -83,13 +83,13 @@ def decode_text(data: bytes, file: Path, *, fault: str) -> str:
         raise click.UsageError(f"{file} {fault}: {error}") from None
 
 
-def _parse_json(text: str, file: Path) -> Any:
+def _parse_json_or_flow_yaml(text: str, file: Path) -> Any:
     """Parse JSON, falling back to YAML that starts with ``{``.
 
     JSON is tried first, because the YAML parser rejects tabs and surrogate pairs that are valid JSON.
     """
     try:
-        return _convert_scalars(
+        return _normalize_json_scalars(
             json.loads(text, object_pairs_hook=_make_dict_without_duplicates, parse_float=Decimal), as_text=False
         )
     except RecursionError:
@@ -101,7 +101,7 @@ def _parse_json(text: str, file: Path) -> Any:
             raise click.UsageError(f"{file} is neither YAML nor JSON: {error}") from error
 
 
-def _convert_scalars(value: Any, *, as_text: bool) -> Any:
+def _normalize_json_scalars(value: Any, *, as_text: bool) -> Any:
     """Recursively convert the Decimals in parsed JSON to floats.
 
     Inside `_TEXT_FIELDS`, all scalars become strings instead, and numbers keep their original spelling.
@@ -109,10 +109,11 @@ def _convert_scalars(value: Any, *, as_text: bool) -> Any:
     match value:
         case dict():
             return {
-                name: _convert_scalars(item, as_text=as_text or name in _TEXT_FIELDS) for name, item in value.items()
+                name: _normalize_json_scalars(item, as_text=as_text or name in _TEXT_FIELDS)
+                for name, item in value.items()
             }
         case list():
-            return [_convert_scalars(item, as_text=as_text and not isinstance(item, dict)) for item in value]
+            return [_normalize_json_scalars(item, as_text=as_text and not isinstance(item, dict)) for item in value]
         case bool() | None if as_text:
             return "" if value is None else json.dumps(value)
         case int() | Decimal() if as_text:
@@ -134,10 +135,10 @@ def _parse_yaml(text: str, file: Path) -> Any:
     import yaml
 
     from consensus.encoding import bounded_yaml
-    from consensus.model.expansion import TooLarge
+    from consensus.model.expansion_limits import TooLarge
 
     try:
-        bounded_yaml.check_spaces(text)
+        bounded_yaml.refuse_no_break_spaces(text)
         with bounded_yaml.open_loader(text, yaml.SafeLoader) as loader:
             document = loader.get_single_node()
             if document is None:

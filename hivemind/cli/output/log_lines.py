@@ -23,7 +23,7 @@ class LinePrefixer:
         if lines:
             self._write(stream, b"".join(b"%b%b\n" % (self._prefix, line) for line in lines))
 
-    def end(self) -> None:
+    def flush(self) -> None:
         """Flush any final line that has no trailing newline."""
         for stream, rest in self._rest.items():
             if rest:

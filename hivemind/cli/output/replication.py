@@ -53,7 +53,7 @@ def list_replication_notes(rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
         yield from (f"{row['name']}: {note}" for note in notes.values())
 
 
-def format_volume(row: Mapping[str, Any]) -> dict[str, Any]:
+def format_volume_details(row: Mapping[str, Any]) -> dict[str, Any]:
     """Return a volume's details for display, with a readable summary in place of the raw replication fields."""
     shown = {
         key: value for key, value in row.items() if key not in _REPLICATION_FIELDS and _DEFAULTS.get(key, ...) != value
@@ -67,7 +67,7 @@ def format_volume(row: Mapping[str, Any]) -> dict[str, Any]:
     copies = [
         {
             **{key: copy[key] for key in ("node_id", "zone", "role", "state")},
-            "lag": None if copy["role"] == "writer" else _format_known_lag(copy["lag_s"]),
+            "lag": None if copy["role"] == "writer" else _format_lag_or_unknown(copy["lag_s"]),
             "data_at": copy["data_at"],
         }
         for copy in replication["copies"]
@@ -81,15 +81,15 @@ def format_volume(row: Mapping[str, Any]) -> dict[str, Any]:
         "copied_with": replication["copied_with"],
         "failover": automatic if replication["auto_failover"] else f"not automatic: {replication['manual_because']}",
         **_describe_move_and_failover(replication),
-        "last_failover": last and f"at {last['at']} from {last['former_node_id']}: {describe_failover(last)}",
+        "last_failover": last and f"at {last['at']} from {last['former_node_id']}: {describe_failover_data_loss(last)}",
     }
 
 
-def _format_known_lag(lag_s: float | None) -> str:
+def _format_lag_or_unknown(lag_s: float | None) -> str:
     return "unknown" if lag_s is None else format_lag(lag_s)
 
 
-def describe_failover(last: Mapping[str, Any]) -> str:
+def describe_failover_data_loss(last: Mapping[str, Any]) -> str:
     """Describe how much data a completed failover lost."""
     loss = f"up to {format_lag(last['lag_s'])} of writes were lost"
     if last["most_lost_s"] > last["lag_s"]:
@@ -103,7 +103,7 @@ def describe_failover(last: Mapping[str, Any]) -> str:
     return f"it has the data up to {last['data_at']}; {loss}"
 
 
-def describe_durability(status: Mapping[str, Any]) -> str:
+def describe_durable_responses(status: Mapping[str, Any]) -> str:
     """Describe the status of durable responses, which acknowledge a write only once it is replicated."""
     others = ", ".join(status["unreplicated_volumes"])
     remark = status["reason"] or (others and f"except for volumes without a replica: {others}")

@@ -8,12 +8,12 @@ from typing import Any
 
 import click
 
-from hivemind.cli.inputs.spec_file import read_body, unquote_numbers
-from hivemind.cli.specs.container_options import make_merged_fields, make_replacing_fields
+from hivemind.cli.inputs.spec_file import coerce_quoted_scalars, read_body
+from hivemind.cli.specs.container_options import make_fields_replaced_by_flags, make_mapping_entries_from_flags
 from hivemind.cli.specs.env_options import apply_env_flags
-from hivemind.cli.specs.mount_forms import add_mounts
-from hivemind.cli.specs.route_forms import apply_domain_flags
-from hivemind.cli.specs.short_forms import expand_short_forms, parse_key_value, parse_ports, restart
+from hivemind.cli.specs.mount_syntax import apply_mount_flags
+from hivemind.cli.specs.route_syntax import apply_domain_flags
+from hivemind.cli.specs.short_syntax import expand_short_forms, parse_key_value, parse_ports, restart
 
 _PASSTHROUGH_FIELDS = (
     "name", "image", "resolve_image", "mode", "replicas", "service", "node_affinity", "service_affinity",
@@ -45,7 +45,7 @@ def make_deploy_body(
 
     Raises click.UsageError for malformed flags, and if the name or the image is missing.
     """
-    body = dict(base or {}) if file is None else _read_app_file(file)
+    body = dict(base or {}) if file is None else _read_and_normalize_app_spec(file)
     copy_options_to_spec(body, options, _PASSTHROUGH_FIELDS)
     if options["database"] == "off":
         del body["database"]
@@ -57,20 +57,20 @@ def make_deploy_body(
         target = {"disable": True}
     if target is not None:
         # A health check has one probe, so a new one replaces the old one.
-        before = {name: value for name, value in get_mapping(body, "health_check").items() if name not in PROBES}
+        before = {name: value for name, value in get_mapping_field(body, "health_check").items() if name not in PROBES}
         body["health_check"] = {**before, **target}
     merge_into_field(
         body,
         "health_check",
         pick_given_options(options, ("interval", "timeout", "retries", "start_period"), prefix="health_"),
     )
-    _merge_scaling(body, options["autoscale"], options["min_available"])
+    _apply_scaling_flags(body, options["autoscale"], options["min_available"])
     if options["image_updates"] is not None:
-        _merge_image_updates(body, options["image_updates"])
+        _apply_image_updates_flag(body, options["image_updates"])
     if options["restart"] is not None:
         merge_into_field(body, "restart", restart("--restart", options["restart"]))
     if env or env_files or env_rm:
-        body["env"] = apply_env_flags(get_mapping(body, "env"), env, env_files, env_rm)
+        body["env"] = apply_env_flags(get_mapping_field(body, "env"), env, env_files, env_rm)
     merge_into_field(body, "labels", dict(parse_key_value("--label", text) for text in label))
     for key, items in (
         ("ports", [port for text in ports for port in parse_ports("--port", text)]),
@@ -80,7 +80,7 @@ def make_deploy_body(
         if items:
             body[key] = items
     apply_domain_flags(body, domains)
-    add_mounts(body, volumes=volumes, tmpfs=tmpfs, secrets=secrets, configs=configs)
+    apply_mount_flags(body, volumes=volumes, tmpfs=tmpfs, secrets=secrets, configs=configs)
     apply_container_flags(body, options)
     if args:
         body["args"] = list(args)
@@ -90,9 +90,9 @@ def make_deploy_body(
     return body
 
 
-def read_file_spec(file: Path, name: str) -> dict[str, Any]:
+def read_named_app_spec(file: Path, name: str) -> dict[str, Any]:
     """Read the app spec in `file`, using `name` if the file has no name. Raises click.UsageError."""
-    return {"name": name, **_read_app_file(file)}
+    return {"name": name, **_read_and_normalize_app_spec(file)}
 
 
 def drop_defaults(spec: Mapping[str, Any]) -> dict[str, Any]:
@@ -107,14 +107,14 @@ def drop_defaults(spec: Mapping[str, Any]) -> dict[str, Any]:
         return dict(spec)
 
 
-def _read_app_file(file: Path) -> dict[str, Any]:
+def _read_and_normalize_app_spec(file: Path) -> dict[str, Any]:
     """Read the app spec in `file` and convert it to the API's format. Raises click.UsageError."""
     from consensus.model.app_spec import AppSpec
 
-    return unquote_numbers(expand_short_forms(_extract_spec_from_app_info(_read_app_mapping(file))), AppSpec)
+    return coerce_quoted_scalars(expand_short_forms(_extract_spec_from_app_info(_read_raw_app_spec(file))), AppSpec)
 
 
-def _read_app_mapping(file: Path) -> dict[str, Any]:
+def _read_raw_app_spec(file: Path) -> dict[str, Any]:
     """Return the mapping in `file`. Raises click.UsageError if it is a compose file or a Kubernetes manifest."""
     body = read_body(file)
     for key, kind, command in (("services", "a compose file", "stack deploy"), ("apiVersion", "a manifest", "apply")):
@@ -125,8 +125,8 @@ def _read_app_mapping(file: Path) -> dict[str, Any]:
 
 def apply_container_flags(body: dict[str, Any], options: Mapping[str, Any]) -> None:
     """Apply the flags in `CONTAINER_OPTIONS` to the spec `body`, in place."""
-    body |= make_replacing_fields(options)
-    for field, values in make_merged_fields(options).items():
+    body |= make_fields_replaced_by_flags(options)
+    for field, values in make_mapping_entries_from_flags(options).items():
         merge_into_field(body, field, values)
 
 
@@ -184,14 +184,14 @@ def make_health_probe(command: str | None, http: str | None, tcp: int | None) ->
     return None if tcp is None else {"tcp": {"port": tcp}}
 
 
-def _merge_image_updates(body: dict[str, Any], text: str) -> None:
-    from consensus.model.image_update import expand_image_updates
+def _apply_image_updates_flag(body: dict[str, Any], text: str) -> None:
+    from consensus.model.image_update import expand_image_updates_shorthand
 
-    fields = expand_image_updates(text)
-    body["image_updates"] = get_mapping(body, "image_updates") | fields if isinstance(fields, dict) else None
+    fields = expand_image_updates_shorthand(text)
+    body["image_updates"] = get_mapping_field(body, "image_updates") | fields if isinstance(fields, dict) else None
 
 
-def _merge_scaling(body: dict[str, Any], autoscale: str | None, min_available: str | None) -> None:
+def _apply_scaling_flags(body: dict[str, Any], autoscale: str | None, min_available: str | None) -> None:
     if autoscale == "off":
         body["autoscale"] = None
     elif autoscale is not None:
@@ -229,10 +229,10 @@ def _parse_toleration(text: str) -> dict[str, str]:
 def merge_into_field(body: dict[str, Any], key: str, values: dict[str, Any]) -> None:
     """Merge `values` into the mapping `body[key]`. Raises click.UsageError if that is not a mapping."""
     if values:
-        body[key] = {**get_mapping(body, key), **values}
+        body[key] = {**get_mapping_field(body, key), **values}
 
 
-def get_mapping(body: Mapping[str, Any], key: str) -> dict[str, Any]:
+def get_mapping_field(body: Mapping[str, Any], key: str) -> dict[str, Any]:
     """Return `body[key]`, by default an empty mapping. Raises click.UsageError if it is not a mapping."""
     value = body.get(key) or {}
     if not isinstance(value, dict):

@@ -48,7 +48,7 @@ BUILD_FIELDS = tuple(_OPTIONS)
 add_build_options = combine_options(tuple(_OPTIONS.values()))
 
 
-def pop_build_change(service: str, options: dict[str, Any]) -> dict[str, Any]:
+def pop_build_setting_flags(service: str, options: dict[str, Any]) -> dict[str, Any]:
     """Remove the build flags from `options`, and return them as the fields of a `BuildChange`.
 
     Raises click.UsageError if they are given for a service other than `BUILT_SERVICE`.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from hivemind.terminal.remarks import print_note
+from hivemind.terminal.notes_and_exit_codes import print_note
 
 
 class ContainerArgsCommand(click.Command):

@@ -109,7 +109,7 @@ CONTAINER_OPTIONS = (
 )
 
 
-def make_replacing_fields(options: Mapping[str, Any]) -> dict[str, Any]:
+def make_fields_replaced_by_flags(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the spec fields that the container flags replace entirely, rather than merge into."""
     fields = {field: options[flag] for flag, field in _SCALAR_FIELDS_BY_FLAG.items() if options[flag] is not None}
     fields |= {field: list(options[flag]) for flag, field in _LIST_FIELDS_BY_FLAG.items() if options[flag]}
@@ -120,7 +120,7 @@ def make_replacing_fields(options: Mapping[str, Any]) -> dict[str, Any]:
             gpus["devices"] = [*fields.get("devices", ()), *gpus["devices"]]
         fields |= gpus
     if options["entrypoint"] is not None:
-        fields["entrypoint"] = _split_words("--entrypoint", options["entrypoint"])
+        fields["entrypoint"] = _split_shell_words("--entrypoint", options["entrypoint"])
     return fields
 
 
@@ -152,7 +152,7 @@ def _parse_networks(names: Sequence[str]) -> dict[str, Any]:
     return {"networks": [name for name in names if name not in ("bridge", "default")]}
 
 
-def make_merged_fields(options: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
+def make_mapping_entries_from_flags(options: Mapping[str, Any]) -> dict[str, dict[str, Any]]:
     """Return the entries that the container flags add to mapping fields of the spec, such as `ulimits`."""
     return {
         "ulimits": dict(_parse_ulimit("--ulimit", text) for text in options["ulimit"]),
@@ -169,7 +169,7 @@ def expand_container_short_forms(body: dict[str, Any]) -> None:
     Raises click.UsageError, which names the malformed field.
     """
     if isinstance(text := body.get("entrypoint"), str):
-        body["entrypoint"] = _split_words("entrypoint", text)
+        body["entrypoint"] = _split_shell_words("entrypoint", text)
     for field in ("dns", "dns_search"):
         if isinstance(text := body.get(field), str):
             body[field] = [text]
@@ -180,7 +180,7 @@ def expand_container_short_forms(body: dict[str, Any]) -> None:
         body["sysctls"] = {name: str(value) if type(value) is int else value for name, value in values.items()}
 
 
-def _split_words(where: str, text: str) -> list[str]:
+def _split_shell_words(where: str, text: str) -> list[str]:
     try:
         return shlex.split(text)
     except ValueError as error:

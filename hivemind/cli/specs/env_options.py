@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from hivemind.cli.specs.short_forms import parse_key_value
+from hivemind.cli.specs.short_syntax import parse_key_value
 
 ENV_OPTIONS = (
     click.option(
@@ -54,7 +54,7 @@ def _read_env_file(file: Path) -> dict[str, str]:
     """Read an env file. As with ``docker run``, quotes and dollar signs in a value are literal."""
     from api.formats.compose.loader.env_file import parse_env_variables
     from api.formats.compose.loader.errors import ComposeError
-    from hivemind.cli.inputs.data_source import read_file
+    from hivemind.cli.inputs.secret_and_config_input import read_file
     from hivemind.cli.inputs.spec_file import decode_text
 
     try:

@@ -11,15 +11,15 @@ import click
 
 from consensus.model.spec_merge import is_keyed_list
 from consensus.model.spec_patch import (
-    FieldValue,
     InvalidPatch,
+    PatchEntry,
     combine_patches,
     format_dotted_path,
     format_patch,
     parse_patch,
 )
 from hivemind.cli.specs.app_spec import make_deploy_body
-from hivemind.cli.specs.route_forms import parse_route
+from hivemind.cli.specs.route_syntax import parse_route
 from hivemind.cli.specs.strategy_options import make_strategy_body
 
 _MERGED_BY_FLAGS = ("health_check", "restart", "autoscale", "image_updates", "logging")
@@ -47,7 +47,7 @@ def make_service_change(
     """
     patch = _make_patch_from_spec_flags(current, options) | ({} if schedule is None else {"schedule": schedule})
     entries = _parse_patch_for_flag("the flags", patch)
-    entries += (FieldValue(("env", name)) for name in env_rm)
+    entries += (PatchEntry(("env", name)) for name in env_rm)
     for name in removals:
         entries += _parse_patch_for_flag("--remove", _make_nested_patch(name, None))
     for text in fields:
@@ -82,14 +82,14 @@ def _make_nested_patch(name: str, value: Any) -> dict[str, Any]:
     return {field.replace("-", "_"): {key: value} if dot else value}
 
 
-def _parse_patch_for_flag(place: str, patch: Mapping[str, Any]) -> list[FieldValue]:
+def _parse_patch_for_flag(place: str, patch: Mapping[str, Any]) -> list[PatchEntry]:
     try:
         return parse_patch(patch)
     except InvalidPatch as error:
         raise click.UsageError(f"{place}: {format_dotted_path(error.path)}: {error}") from None
 
 
-def _parse_field_flag(text: str) -> list[FieldValue]:
+def _parse_field_flag(text: str) -> list[PatchEntry]:
     """Parse ``FIELD=VALUE``.
 
     The value is JSON if the field accepts that, and otherwise a string, as in ``user=1000``.

@@ -8,8 +8,8 @@ from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE
 from hivemind.cli.specs.container_options import CONTAINER_OPTIONS, CORES
 from hivemind.cli.specs.env_options import ENV_OPTIONS
-from hivemind.cli.specs.mount_forms import MOUNT_OPTIONS
-from hivemind.cli.specs.route_forms import DOMAIN_OPTION
+from hivemind.cli.specs.mount_syntax import MOUNT_OPTIONS
+from hivemind.cli.specs.route_syntax import DOMAIN_OPTION
 
 _FILE_OPTION = click.option("--file", "-f", type=BODY_FILE, help="YAML or JSON file with the body of POST /deploy.")
 _OPTIONS = (

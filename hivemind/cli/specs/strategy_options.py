@@ -99,13 +99,13 @@ def make_strategy_body(options: dict[str, Any], base: Mapping[str, Any] | None =
         if name in fields and fields[name].isdecimal():
             fields[name] = int(fields[name])
     if "steps" in fields:
-        fields["steps"] = _parse_steps(fields["steps"])
+        fields["steps"] = _parse_rollout_steps(fields["steps"])
     if variants:
         fields["variants"] = [_parse_variant(text) for text in variants]
     return {"type": kind or "rolling-update", **base, **fields}
 
 
-def _parse_steps(text: str) -> int | list[int]:
+def _parse_rollout_steps(text: str) -> int | list[int]:
     try:
         numbers = [int(part) for part in text.split(",")]
     except ValueError as error:

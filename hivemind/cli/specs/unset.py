@@ -10,7 +10,7 @@ import click
 from msgspec import Struct
 from msgspec.structs import fields
 
-from hivemind.cli.specs.app_spec import get_mapping
+from hivemind.cli.specs.app_spec import get_mapping_field
 
 unset_option = click.option(
     "--unset",
@@ -37,7 +37,7 @@ def unset_fields(body: dict[str, Any], names: Sequence[str], kind: type[Struct],
             if field == "database":
                 # The API rejects `without_copy` unless `database` is set.
                 body.pop("without_copy", None)
-        elif remaining := {other: value for other, value in get_mapping(body, field).items() if other != key}:
+        elif remaining := {other: value for other, value in get_mapping_field(body, field).items() if other != key}:
             body[field] = remaining
         else:
             body.pop(field, None)

@@ -1,7 +1,7 @@
 """Templates for the CLI commands and flags that many resource types share.
 
-generated_groups.py  command groups for simple CRUD resource types
+crud_groups.py       command groups for simple CRUD resource types
 logs.py              the flags and output of all ``logs`` commands
 list_view.py         the flags of all ``ls`` commands, which filter, sort and format the list
-verbs.py             commands that send a single request, such as ls, info and delete
+request_commands.py  commands that send a single request, such as ls, info and delete
 """

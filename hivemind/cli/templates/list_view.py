@@ -17,10 +17,10 @@ from msgspec.structs import replace
 from consensus.model.namespace import DEFAULT
 from hivemind.cli.connection.session import OUTPUTS, TEMPLATE_FORMAT_PREFIXES, OutputFormatType, Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.terminal.printing import format_cell, get_field, show
-from hivemind.terminal.remarks import print_note
-from hivemind.terminal.table import escape_controls
-from hivemind.terminal.terminal_text import get_unfiltered_stream
+from hivemind.terminal.control_escaping import get_unfiltered_stream
+from hivemind.terminal.notes_and_exit_codes import print_note
+from hivemind.terminal.printing import format_cell, get_dotted_field, print_in_output_format
+from hivemind.terminal.table import escape_control_characters
 
 Row = dict[str, Any]
 
@@ -147,12 +147,12 @@ class ListView(Struct, frozen=True):
         """Filter and print the rows. Raises click.UsageError if a flag names an unknown field."""
         rows = self.filter_rows(rows)
         if output in ("json", "yaml") or output.startswith(TEMPLATE_FORMAT_PREFIXES):
-            show(output, rows, headers=not self.no_headers)
+            print_in_output_format(output, rows, headers=not self.no_headers)
             return
         cells = list(map(self.readable, rows))
         if self.quiet or output == "name":
             for row in cells:
-                click.echo(self._format_name(row))
+                click.echo(self._format_row_name(row))
         elif self.template is not None and (self.template == "json" or _WHOLE_ROW_JSON.fullmatch(self.template)):
             for item in rows:
                 click.echo(json.dumps(item))
@@ -162,14 +162,14 @@ class ListView(Struct, frozen=True):
             columns = {
                 header: path
                 for header, path in self.columns.items()
-                if header not in self.optional or any(get_field(row, path) is not None for row in cells)
+                if header not in self.optional or any(get_dotted_field(row, path) is not None for row in cells)
             }
-            show("table", cells, columns, headers=not self.no_headers, wide=output == "wide")
+            print_in_output_format("table", cells, columns, headers=not self.no_headers, wide=output == "wide")
 
-    def _format_name(self, row: Row) -> str:
+    def _format_row_name(self, row: Row) -> str:
         path = next(iter(self.columns.values()))
         outside = self.qualified and path == "name" and row.get("namespace") not in (None, DEFAULT)
-        return f"{row['namespace']}/{row['name']}" if outside else format_cell(get_field(row, path))
+        return f"{row['namespace']}/{row['name']}" if outside else format_cell(get_dotted_field(row, path))
 
     def filter_rows(self, rows: Sequence[Row]) -> list[Row]:
         wanted = [text.partition("=") for text in self.filters]
@@ -249,7 +249,7 @@ class ListView(Struct, frozen=True):
         if table:
             names = [match["name"] for match in _PLACEHOLDER.finditer(template)]
             cells = [{name: self._get_value("--format", row, name) for name in names} for row in rows]
-            show("table", cells, {name.upper(): name for name in names}, headers=not self.no_headers)
+            print_in_output_format("table", cells, {name.upper(): name for name in names}, headers=not self.no_headers)
             return
         for row in rows:
             click.echo(self._render_template(template, row))
@@ -281,9 +281,9 @@ class ListView(Struct, frozen=True):
         if whole is None:
             whole = known.get(_DOCKER_COLUMNS.get(_normalise_field_name(name), ""))
         if whole is not None:
-            return get_field(row, whole)
+            return get_dotted_field(row, whole)
         if dot and (first := known.get(_normalise_field_name(head))) is not None:
-            return get_field(row, f"{first}.{rest}")
+            return get_dotted_field(row, f"{first}.{rest}")
         raise click.UsageError(f"{flag}: there is no field {name!r}; there are {', '.join(row)}")
 
 
@@ -378,10 +378,10 @@ def as_list_command(
                 if session.output == "table" and not quiet and template is None and sys.stdout.isatty():
                     found = fitted.filter_rows(rows)
                     for note in (*(() if found else [_explain_empty_list(session, rows)]), *notes(found)):
-                        print_note(escape_controls(note))
+                        print_note(escape_control_characters(note))
 
             if watch:
-                _reprint_on_change(lambda: read(own, **options), write)
+                _watch_and_reprint_rows(lambda: read(own, **options), write)
             else:
                 write(read(own, **options))
 
@@ -407,7 +407,7 @@ def _add_label_column(columns: Mapping[str, str]) -> Mapping[str, str]:
     return dict([first, ("LABELS", "labels"), *others])
 
 
-def _reprint_on_change(read: Callable[[], Sequence[Row]], write: Callable[[Sequence[Row]], None]) -> None:
+def _watch_and_reprint_rows(read: Callable[[], Sequence[Row]], write: Callable[[Sequence[Row]], None]) -> None:
     import trio
 
     from hivemind.interruptible import run_interruptible

@@ -19,8 +19,8 @@ from msgspec.structs import replace
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.client.address import path_part
-from hivemind.terminal.remarks import print_note
-from hivemind.terminal.terminal_text import ByteOutput
+from hivemind.terminal.control_escaping import EscapingByteWriter
+from hivemind.terminal.notes_and_exit_codes import print_note
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -37,9 +37,9 @@ def parse_time_option(context: click.Context, parameter: click.Parameter, value:
     if value is None:
         return None
     if value[-1:] not in "smhd":
-        report_assumed_zone(value)
+        note_if_time_zone_assumed(value)
         return value
-    from consensus.model.quantity import duration_s
+    from consensus.model.sizes_and_durations import duration_s
 
     try:
         return f"{time.time() - duration_s(value):.3f}"
@@ -47,7 +47,7 @@ def parse_time_option(context: click.Context, parameter: click.Parameter, value:
         raise click.BadParameter(f"expected {_TIME_FORMAT_HELP}, got {value!r}") from error
 
 
-def report_assumed_zone(text: str) -> None:
+def note_if_time_zone_assumed(text: str) -> None:
     """Print a note if `text` is a time without a zone: it is read as UTC, while Docker users expect local time."""
     from datetime import datetime
 
@@ -92,7 +92,9 @@ _OPTIONS = (
 
 
 def add_log_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the log flags, which match the parameters of `print_logs`, and the `pass_session` flags to a command."""
+    """Add the log flags, which match the parameters of `print_resource_log`, and the `pass_session` flags to a
+    command.
+    """
 
     @functools.wraps(command)
     def with_lines(session: Session, /, tail: int | None, **rest: Any) -> Any:
@@ -105,9 +107,9 @@ def add_log_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return combine_options(_OPTIONS)(pass_session(with_lines))
 
 
-def _compute_follow_time_s(until: Scalar) -> float:
+def _compute_follow_duration_s(until: Scalar) -> float:
     """Return how many seconds to follow a log that ends at `until`: at least enough to print existing lines."""
-    from api.http.times import parse_time
+    from api.http.timestamp_parsing import parse_time
 
     return math.inf if until is None else max(_MIN_FOLLOW_S, parse_time(str(until)) - time.time())
 
@@ -127,15 +129,15 @@ class LogSource(NamedTuple):
     side: str = ""
 
 
-def print_logs(session: Session, *owner: str, **options: Any) -> bool:
+def print_resource_log(session: Session, *owner: str, **options: Any) -> bool:
     """Print the log of one resource, whose API path segments are `owner`.
 
-    Returns False if the user interrupted with Ctrl-C. The options are those of `print_all_logs`.
+    Returns False if the user interrupted with Ctrl-C. The options are those of `print_merged_logs`.
     """
-    return print_all_logs(session, [LogSource(owner)], **options)
+    return print_merged_logs(session, [LogSource(owner)], **options)
 
 
-def print_all_logs(
+def print_merged_logs(
     session: Session,
     sources: Sequence[LogSource],
     *,
@@ -157,7 +159,7 @@ def print_all_logs(
     by_time = several and not follow
     switches = {"timestamps": timestamps or by_time, "ignore_case": ignore_case, "previous": previous}
     query = {**{name: True for name, is_set in switches.items() if is_set}, "grep": grep, **query}
-    streams = {"stdout": ByteOutput(sys.stdout), "stderr": ByteOutput(sys.stderr)}
+    streams = {"stdout": EscapingByteWriter(sys.stdout), "stderr": EscapingByteWriter(sys.stderr)}
     empty = True
 
     def write(stream: str, data: bytes) -> None:
@@ -173,12 +175,12 @@ def print_all_logs(
             async for stream, data in output:
                 (write if lines is None else lines.feed)(stream, data)
         if lines is not None:
-            lines.end()
+            lines.flush()
 
     async def copy_until_then(client: Client) -> None:
         import trio
 
-        with trio.move_on_after(_compute_follow_time_s(query.get("until"))):
+        with trio.move_on_after(_compute_follow_duration_s(query.get("until"))):
             async with trio.open_nursery() as nursery:
                 for source in sources:
                     nursery.start_soon(copy, client, source, write)

@@ -15,8 +15,8 @@ from hivemind.client import ApiError, Client
 from hivemind.client._async.requests import AsyncRequests
 from hivemind.client.address import path_part
 from hivemind.progress.polling import poll_until
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from hivemind.terminal.progress import show_bar
-from hivemind.terminal.remarks import ExitCode
 
 App = tuple[str, str]
 """An app's namespace and name."""
@@ -83,7 +83,7 @@ def wait_until_drained(session: Session, node_id: str, timeout_s: float, moved: 
 
         def show(drain: dict[str, Any]) -> None:
             progress.update(drain["done"], drain["total"])
-            for line in _list_status_lines(drain):
+            for line in _list_drain_status_lines(drain):
                 if line not in reported:
                     reported.add(line)
                     progress.say(line)
@@ -93,7 +93,7 @@ def wait_until_drained(session: Session, node_id: str, timeout_s: float, moved: 
         click.echo(f"hivemind: the drain of {node_id} was cancelled", err=True)
         sys.exit(ExitCode.GENERAL)
     if last["remaining"]:
-        click.echo(f"hivemind: {_describe_remaining(last['remaining'])} left on {node_id}", err=True)
+        click.echo(f"hivemind: {_describe_remaining_counts(last['remaining'])} left on {node_id}", err=True)
         for container in last["remaining"]:
             click.echo(f"  {container['id']}: {container['message']}", err=True)
         sys.exit(ExitCode.GENERAL)
@@ -104,14 +104,14 @@ def wait_until_drained(session: Session, node_id: str, timeout_s: float, moved: 
         sys.exit(ExitCode.GENERAL)
 
 
-def _describe_remaining(remaining: list[dict[str, Any]]) -> str:
+def _describe_remaining_counts(remaining: list[dict[str, Any]]) -> str:
     """Describe how many containers and volumes remain on the node, as in ``2 containers and 1 volume are``."""
     counts = Counter("volume" if each.get("volume") == each["id"] else "container" for each in remaining)
     nouns = " and ".join(f"{count} {noun}{'s' * (count > 1)}" for noun, count in sorted(counts.items()))
     return f"{nouns} {'is' if len(remaining) == 1 else 'are'}"
 
 
-def _list_status_lines(drain: dict[str, Any]) -> Iterator[str]:
+def _list_drain_status_lines(drain: dict[str, Any]) -> Iterator[str]:
     for each in drain["remaining"]:
         if each["blocked"]:
             yield f"blocked: {each['id']}: {each['message']}"

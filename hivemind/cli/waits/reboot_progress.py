@@ -9,12 +9,12 @@ import click
 import trio
 from msgspec.structs import replace
 
-from hivemind.cli.connection.link import Link, list_saved_nodes
+from hivemind.cli.connection.connection_target import ConnectionTarget, list_saved_node_urls
 from hivemind.cli.connection.session import Session
 from hivemind.client import ApiError, Client, ServerUnreachable, UntrustedServer
-from hivemind.terminal.printing import show
+from hivemind.terminal.notes_and_exit_codes import ExitCode, exit_with_note_on_ctrl_c
+from hivemind.terminal.printing import print_in_output_format
 from hivemind.terminal.progress import ProgressBar, show_bar
-from hivemind.terminal.remarks import ExitCode, explain_interrupt
 
 RebootRun = dict[str, Any]
 
@@ -38,15 +38,15 @@ def follow_reboot(session: Session, *, until_end: bool) -> RebootRun | None:
         return run
     link = session.link
     if link.ca is not None:
-        link = Link(list(dict.fromkeys([*link.servers, *list_saved_nodes(link.ca)])), link.ca)
-    with explain_interrupt(_IN_PROGRESS_HINT), show_bar(f"{run['node_id']}: {run['stage']}") as bar:
-        return replace(session, given_link=link).run(lambda client: _follow(client, run, bar))
+        link = ConnectionTarget(list(dict.fromkeys([*link.servers, *list_saved_node_urls(link.ca)])), link.ca)
+    with exit_with_note_on_ctrl_c(_IN_PROGRESS_HINT), show_bar(f"{run['node_id']}: {run['stage']}") as bar:
+        return replace(session, given_link=link).run(lambda client: _poll_reboot(client, run, bar))
 
 
-async def _follow(client: Client, run: RebootRun, bar: ProgressBar) -> RebootRun:
+async def _poll_reboot(client: Client, run: RebootRun, bar: ProgressBar) -> RebootRun:
     pause_s, heard_at_s, is_silent = _MIN_POLL_INTERVAL_S, trio.current_time(), False
     while run["status"] == "running":
-        bar.update(len(run["rebooted"]), len(run["nodes"]), describe_stage(run))
+        bar.update(len(run["rebooted"]), len(run["nodes"]), describe_reboot_stage(run))
         await trio.sleep(pause_s)
         pause_s = min(_MAX_POLL_INTERVAL_S, 1.5 * pause_s)
         try:
@@ -78,18 +78,18 @@ async def _fetch_reboot(client: Client) -> RebootRun | None:
     raise ServerUnreachable(f"no response within {_RESPONSE_TIMEOUT_S:g} s")
 
 
-def describe_stage(run: RebootRun) -> str:
+def describe_reboot_stage(run: RebootRun) -> str:
     return f"{run['node_id']}: {run['stage']}{run['message'] and ': '}{run['message']}"
 
 
-def report_reboot(session: Session, run: RebootRun | None) -> None:
+def report_reboot_status(session: Session, run: RebootRun | None) -> None:
     """Print the status of a rolling reboot. Exit with status 1 if it failed or was cancelled."""
     if session.output != "table":
-        show(session.output, {"reboot": run})
+        print_in_output_format(session.output, {"reboot": run})
     elif run is None:
         click.echo("No node has been rebooted")
     elif run["status"] == "running":
-        click.echo(f"{describe_stage(run)}\n{_IN_PROGRESS_HINT}")
+        click.echo(f"{describe_reboot_stage(run)}\n{_IN_PROGRESS_HINT}")
     elif run["rebooted"]:
         click.echo(f"Rebooted {', '.join(run['rebooted'])}")
     if run is not None and run["status"] in ("failed", "cancelled"):

@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from hivemind.client.errors import ApiError, ClientError
-from hivemind.terminal.remarks import print_note
-from hivemind.terminal.terminal_text import escape_controls
+from hivemind.terminal.control_escaping import escape_control_sequences
+from hivemind.terminal.notes_and_exit_codes import print_note
 
 if TYPE_CHECKING:
     from hivemind.cli.connection.session import Session
@@ -37,19 +37,26 @@ async def describe_waiting_operations(client: AsyncRequests, namespace: str | No
     )
     lines = [f"{row['namespace']}: " * (namespace is None and bool(row["namespace"])) + row["message"] for row in rows]
     more = len(lines) - _MAX_SHOWN
-    return [*map(escape_controls, lines[:_MAX_SHOWN]), *[f"and {more} more operations are waiting"] * (more > 0)]
+    return [
+        *map(escape_control_sequences, lines[:_MAX_SHOWN]),
+        *[f"and {more} more operations are waiting"] * (more > 0),
+    ]
 
 
-def run_showing_blockers(session: Session, name: str, work: Callable[[AsyncRequests], Awaitable[T]]) -> T:
+def run_request_showing_blockers(session: Session, name: str, work: Callable[[AsyncRequests], Awaitable[T]]) -> T:
     """Run a slow request on the object `name`, and return its result.
 
     While the request is queued behind other operations, print what it is waiting for.
     """
-    return session.run(lambda client: await_showing_blockers(client, name, work))
+    return session.run(lambda client: await_request_showing_blockers(client, name, work))
 
 
-async def await_showing_blockers(client: AsyncRequests, name: str, work: Callable[[AsyncRequests], Awaitable[T]]) -> T:
-    """Await `work` while printing what it is queued behind. This is the async form of `run_showing_blockers`."""
+async def await_request_showing_blockers(
+    client: AsyncRequests, name: str, work: Callable[[AsyncRequests], Awaitable[T]]
+) -> T:
+    """Await `work` while printing what it is queued behind. This is the async form of
+    `run_request_showing_blockers`.
+    """
     import trio
 
     async def report() -> None:
@@ -63,7 +70,7 @@ async def await_showing_blockers(client: AsyncRequests, name: str, work: Callabl
                 continue
             for message in sorted({row["message"] for row in rows if bare in row["title"].split()} - printed):
                 printed.add(message)
-                print_note(escape_controls(message))
+                print_note(escape_control_sequences(message))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(report)

@@ -46,7 +46,9 @@ class SyncArchiveMethods(SyncOperations):
         *,
         compression: str = "zstd",
     ) -> AbstractContextManager[Iterator[bytes]]:
-        """Stream a retained copy of a volume as a tar archive, in the same way as `backup_volume`."""
+        """Stream a retained copy of a volume as a compressed tar archive. The iterator raises if the archive is
+        incomplete.
+        """
         return self.download(f"/kept-copies/{path_part(copy_id)}/backup", compression=compression)
 
     def fetch_kept_files(

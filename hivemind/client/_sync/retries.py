@@ -83,7 +83,8 @@ class SyncRetries:
     """The retry state of one request, or of one stream reconnection. Use it in a ``with`` statement.
 
     Args:
-        is_long: whether the request waits for slow work. If so, a broken connection counts as an outage to wait out.
+        is_long: whether the request waits for slow work on the server. If so, a broken connection is treated as an
+            outage, and the client waits for the cluster to return.
         is_resuming: whether the stream has worked before. If so, every retryable status counts as an outage.
     """
 

@@ -12,8 +12,8 @@ class AddressCandidate(Struct, frozen=True, kw_only=True):
     """A node that matches the node selector of a floating IP address.
 
     Attributes:
-        state: a `standby` node can take over the address. A `drained` or `unfit` node does so only as a last resort, if
-            at all.
+        state: a `standby` node can take over the address. A `drained` or `unfit` node takes it over only as a last
+            resort, if at all.
         interface: the network interface on which the node has, or would have, the address.
         message: the reason for the state. For the node that holds the address, any problem that it reports.
     """
@@ -30,8 +30,8 @@ class FloatingAddress(Struct, frozen=True, kw_only=True):
     Attributes:
         status: `held` by one node, `contested` by several, or `unheld`. It is `unknown` if only an unresponsive node
             could hold it, and `suspended` after a backup is restored, until the address is created again.
-        holders: the nodes that currently report holding the address. In a cloud, the node to which the provider last
-            had it assigned, if that node responds.
+        holders: the nodes that currently report holding the address. In a cloud, this is the node that the provider
+            last assigned the address to, if that node responds.
         message: the current problem, or why the address could not fail over.
         node_selector: the labels that a node needs in order to hold the address.
         interface: the network interface, or null for the one whose subnet contains the address.

@@ -428,8 +428,8 @@ class StackFailureCause(Struct, frozen=True, kw_only=True):
     """The root cause of a failed deploy or build, which is its first failure.
 
     Attributes:
-        entry: the ID of its history entry. `deploy` is the deploy's number, or null for a build that has submitted no
-            deploy.
+        entry: the ID of the failure's entry in the stack's history. `deploy` is the number of the failed deploy, or
+            null for a build that has submitted no deploy.
         service: null if no service is at fault.
         message: one sentence. `details` has further facts, such as a failed rollback.
         logs: the last lines of the container or build; null without the permission `logs:read`.

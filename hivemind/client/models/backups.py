@@ -135,7 +135,7 @@ class RestoreTest(Struct, frozen=True, kw_only=True):
 
 
 class UnprotectedData(Struct, frozen=True, kw_only=True):
-    """A volume, host path or image that has no backup. `pending` says whether the next backup will include it."""
+    """A volume, host path or image that has no backup. `pending` is true if the next backup will include it."""
 
     name: str
     reason: str

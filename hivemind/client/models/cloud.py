@@ -75,7 +75,7 @@ class CloudInstance(Struct, frozen=True, kw_only=True):
 
     Attributes:
         id: the provider's ID for the machine. Empty until the provider has created it.
-        provider: the name of the CloudProvider.
+        provider: the name of the cloud provider.
         state: ``pending``, ``running``, ``stopping``, ``stopped``, ``deleting``, ``failed`` or ``unknown``.
         created_at: null if the provider does not report it.
         managed: whether the cluster created the machine. Other machines can only be listed.

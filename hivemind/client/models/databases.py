@@ -46,7 +46,7 @@ class WalArchive(Struct, frozen=True, kw_only=True):
 
 
 class Database(Struct, frozen=True, kw_only=True):
-    """A managed database, which is an app with `database` set.
+    """A managed database, which is an app whose spec has the `database` field set.
 
     Attributes:
         version: the major version of its data. Null until the server has run.

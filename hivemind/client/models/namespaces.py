@@ -7,8 +7,8 @@ from msgspec import Struct
 
 
 class Namespace(Struct, frozen=True, kw_only=True):
-    """A namespace, with the numbers of its apps, jobs, services, volumes, secrets and config files. Kinds that the
-    client may not read in this namespace count as 0.
+    """A namespace, with the numbers of its apps, jobs, services, volumes, secrets and config files. A count is 0 if
+    the client may not read that resource type in this namespace.
     """
 
     name: str

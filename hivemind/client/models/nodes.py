@@ -53,8 +53,8 @@ class NetworkPolicy(Struct, frozen=True, kw_only=True):
     Attributes:
         containers: the containers that it currently selects.
         not_enforced_on: the nodes that do not fully enforce the policy. These are nodes with the condition
-            ``no_isolation``, and nodes without the overlay network, where it applies only to connections to published
-            ports. A node's `network` says why it has no overlay.
+            ``no_isolation``, and nodes without the overlay network. Without the overlay, the policy applies only to
+            connections to published ports. A node's `network` says why it has no overlay.
     """
 
     name: str
@@ -210,8 +210,8 @@ class ReplicationProgress(Struct, frozen=True, kw_only=True):
     """The step that a volume is waiting for before it is replicated as configured.
 
     Attributes:
-        stage: `moving` into the storage pool, `syncing` a replica, `preparing` during the short steps before and after
-            a move or sync, `starting` its apps, or `blocked` if waiting will not help.
+        stage: `moving` (into the storage pool), `syncing` (a replica), `preparing` (the short steps before and after a
+            move or sync), `starting` (the volume's apps), or `blocked` (waiting will not help).
     """
 
     stage: str

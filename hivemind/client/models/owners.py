@@ -15,9 +15,9 @@ class Owned(Struct, frozen=True, kw_only=True):
         owner: the user on whose behalf it acts. Null if that user was deleted, or if the object predates ownership.
         node_power: whether it has host-level privileges on the nodes (node access).
         granted_by: the user who granted it node access, or null.
-        chosen_by: maps each field that names a data destination or code source to the user who last changed it, or to
-            null if that user was deleted. The automation also stops if one of these users is deleted or lacks the
-            permissions.
+        chosen_by: for each field that sets where data is sent or where code comes from, the user who last changed that
+            field (null if the user was deleted). The automation also stops if one of these users is deleted or lacks
+            the permissions.
         responsible: all the users in `owner`, `granted_by` and `chosen_by`.
         stopped: why it is stopped and how to fix that, or null if it is active.
         stops_with_owner: whether it stops when its owner is deleted. Otherwise, the user who deletes the owner becomes

@@ -172,11 +172,12 @@ class StackSummary(Struct, frozen=True, kw_only=True):
     """A summary of a stack's current state: one overall status, with its explanation.
 
     Attributes:
-        status: the first that applies of: `restoring`, `deploying`, `rolling_back` or `building`; the stack's own
-            `status` unless that is `running`; `deploy_failed` or `restore_failed`, while the previous version runs;
-            `unreadable` if its git repository cannot be read; `rolled_back` if it was rolled back to an earlier commit;
-            `drifted` if it was changed manually; `unapplied` if a newer commit, a domain or a setting is not deployed
-            yet; `running`.
+        status: the first of the following that applies: `restoring`, `deploying`, `rolling_back` or `building` during
+            that operation; the stack's own `status` if the stack is not running normally; `deploy_failed` or
+            `restore_failed` if that operation failed and the previous version still runs; `unreadable` if its git
+            repository cannot be read; `rolled_back` if it was rolled back to an earlier commit; `drifted` if it was
+            changed manually; `unapplied` if a newer commit, a domain or a setting is not deployed yet; otherwise
+            `running`.
         tone: the style in which to display the status.
         message: one sentence. Whatever the status, it mentions changes that are not deployed yet, unless an operation
             is in progress.

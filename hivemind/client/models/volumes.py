@@ -74,8 +74,8 @@ class KeptCopy(Struct, frozen=True, kw_only=True):
         expires_at: the latest time at which the copy is deleted. Null unless it is kept for an undo, or was fully
             replicated.
         is_undo: whether `POST /volumes/{volume_name}/undo` restores this copy.
-        is_partial: whether it has only the files that a deploy, or the undo of one, changed. Only an undo can restore
-            such a copy.
+        is_partial: whether the copy contains only the files that were changed by a deploy or by undoing a deploy. Only
+            an undo can restore such a copy.
         unreplicated: the changes that were lost in a failover. Null unless the copy is from a failover and its node has
             compared the files.
     """

@@ -19,25 +19,25 @@ from functools import partial
 import structlog
 import trio
 
-from api.interfaces.cloud_instance import CloudAway, CloudError, CloudMissing, CloudRefusal
+from api.interfaces.cloud_types import CloudAway, CloudError, CloudMissing, CloudRefusal
 from consensus.commands import AssignAddress, ResolveAlert
-from consensus.model.address import FloatingAddress
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.cloud_provider import CloudProvider
+from consensus.model.floating_address import FloatingAddress
 from consensus.model.node import NodeStatus
-from consensus.queries.alerts import Problem, reconcile_alert, resolve_alerts
+from consensus.queries.alert_reconciliation import ObservedProblem, make_resolve_alert_commands, reconcile_alert
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.cloud.addresses import plan
-from hivemind.cloud.addresses.driver import AddressDriver, Host
-from hivemind.cloud.addresses.hosts import NodeNetworkReport, match_nodes_to_hosts
-from hivemind.orchestrator.leading import run_while_leader
+from hivemind.cloud.addresses.driver import AddressDriver, CandidateHost
+from hivemind.cloud.addresses.node_matching import NodeNetworkReport, match_nodes_to_hosts
+from hivemind.orchestrator.leader_only import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
 from runtime.container_access import GatewayError
-from runtime.supervision.workers import Workers
+from runtime.supervision.workers import KeyedTaskSet
 
 log = structlog.get_logger()
 
@@ -68,7 +68,7 @@ class _AddressHistory:
         self.failures = Counter[str]()
 
 
-class AddressController:
+class FloatingAddressController:
     """Keeps each cloud floating address assigned to a node that can serve it.
 
     Args:
@@ -98,57 +98,59 @@ class AddressController:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await run_while_leader(self._raft, self._lead)
+        await run_while_leader(self._raft, self._run_as_leader)
 
-    async def check(self, row: FloatingAddress) -> None:
+    async def check_address_usable(self, row: FloatingAddress) -> None:
         """Raise CloudError unless the account owns the address, no foreign machine uses it, and a node can take it."""
         try:
-            survey = await self._inspect_address(row, await self._open(row))
+            survey = await self._inspect_address(row, await self._get_address_driver(row))
         except CloudMissing as error:
             raise CloudRefusal(f"address: {error}") from error
         if reason := plan.explain_unusable_address(self._fsm.state, row, survey):
             raise CloudRefusal(f"address: {reason}")
 
-    async def _lead(self, _term: int) -> None:
+    async def _run_as_leader(self, _term: int) -> None:
         async with trio.open_nursery() as nursery:
-            workers = Workers(nursery)
+            workers = KeyedTaskSet(nursery)
             while True:
                 # This wait can last months, so hold only the relevant tables in memory rather than a whole State.
                 inputs = _select_watched_tables(self._fsm.state)
-                await self._update_workers(self._fsm.state, workers)
+                await self._sync_address_workers(self._fsm.state, workers)
                 await self._fsm.wait_for_change(**inputs)
 
-    async def _update_workers(self, state: State, workers: Workers) -> None:
+    async def _sync_address_workers(self, state: State, workers: KeyedTaskSet) -> None:
         """Run a worker for each managed address, and resolve the alerts of all other addresses."""
         rows = list(filter(_is_active_cloud_address, state.addresses.values()))
         workers.update(
             {
                 (row.address, row.created_at_s): (
                     f"address {row.address}",
-                    partial(self._serve, row.address, _AddressHistory()),
+                    partial(self._keep_address_assigned, row.address, _AddressHistory()),
                 )
                 for row in rows
             }
         )
         self._changed.set()
         self._changed = trio.Event()
-        for command in resolve_alerts(state, [AlertKind.ADDRESS_STUCK], kept={row.address for row in rows}):
+        for command in make_resolve_alert_commands(
+            state, [AlertKind.ADDRESS_STUCK], kept={row.address for row in rows}
+        ):
             await self._try(command)
 
-    async def _serve(self, address: str, memory: _AddressHistory) -> None:
+    async def _keep_address_assigned(self, address: str, memory: _AddressHistory) -> None:
         pauses = Backoff(first_s=FIRST_PAUSE_S, last_s=MAX_PAUSE_S)
         had_problem = False
         while (row := self._fsm.state.addresses.get(address)) is not None:
             seen, least_s = self._snapshot_nodes(row), 0.0
             try:
-                decision = await self._run_round(row, memory)
+                decision = await self._reconcile_address_once(row, memory)
             except _NotRecorded:
                 await trio.sleep(FIRST_PAUSE_S)
                 continue
             except CloudError as error:
                 log.warning("floating_address_waits", address=address, reason=str(error))
-                decision = plan.AddressDecision(
-                    problem=str(error), is_served=self._rate_holder_fitness(address) < plan.Fitness.DOWN
+                decision = plan.AddressMoveDecision(
+                    problem=str(error), is_served=self._rate_holder_fitness(address) < plan.NodeFitness.DOWN
                 )
                 least_s = error.retry_after_s if isinstance(error, CloudAway) else 0.0
             # Alert only on the second problem in a row, because single provider failures are common.
@@ -157,18 +159,18 @@ class AddressController:
             if had_problem != bool(decision.problem) or decision.target is not None:
                 pauses.reset()
             had_problem = bool(decision.problem)
-            pause_s = pauses.next_s()
-            if had_problem and not (decision.is_served and self._rate_holder_fitness(address) is plan.Fitness.FIT):
+            pause_s = pauses.next_delay_s()
+            if had_problem and not (decision.is_served and self._rate_holder_fitness(address) is plan.NodeFitness.FIT):
                 pause_s = min(pause_s, MAX_RETRY_PAUSE_S)
-            if await self._wait(row, seen, max(pause_s, least_s)):
+            if await self._wait_for_node_change(row, seen, max(pause_s, least_s)):
                 pauses.reset()
 
-    async def _run_round(self, row: FloatingAddress, memory: _AddressHistory) -> plan.AddressDecision:
+    async def _reconcile_address_once(self, row: FloatingAddress, memory: _AddressHistory) -> plan.AddressMoveDecision:
         """Inspect one address, move it if needed, and return the decision, updated with the move's result.
 
         Raises CloudError or _NotRecorded.
         """
-        driver = await self._open(row)
+        driver = await self._get_address_driver(row)
         survey = await self._inspect_address(row, driver)
         # Decide for one address at a time. On AWS, if two addresses chose the same machine, the second would evict the
         # first.
@@ -182,7 +184,7 @@ class AddressController:
             )
             if decision.holder is not None:
                 memory.own_hosts.add(survey.address.host_id)
-            await self._record(row.address, decision.holder, decision.target)
+            await self._record_assignment(row.address, decision.holder, decision.target)
         if decision.target is None:
             memory.failures.clear()
             return decision
@@ -196,11 +198,11 @@ class AddressController:
             memory.failures[decision.target] += 1
             pause_s = error.retry_after_s if isinstance(error, CloudAway) else 0.0
             raise CloudAway(f"it did not move to {decision.target}: {error}", retry_after_s=pause_s) from error
-        await self._record(row.address, decision.target, None)
+        await self._record_assignment(row.address, decision.target, None)
         log.info("floating_address_moved", address=row.address, node=decision.target, machine=host.id)
-        return plan.AddressDecision(holder=decision.target, target=decision.target, is_served=True)
+        return plan.AddressMoveDecision(holder=decision.target, target=decision.target, is_served=True)
 
-    async def _open(self, row: FloatingAddress) -> AddressDriver:
+    async def _get_address_driver(self, row: FloatingAddress) -> AddressDriver:
         provider = self._fsm.state.cloud_providers.get(row.provider or "")
         if provider is None:
             raise CloudRefusal(f"provider: there is no cloud provider {row.provider!r}")
@@ -234,11 +236,13 @@ class AddressController:
 
     # -- waiting
 
-    async def _wait(self, row: FloatingAddress, seen: object, pause_s: float) -> bool:
+    async def _wait_for_node_change(self, row: FloatingAddress, seen: object, pause_s: float) -> bool:
         """Wait for `pause_s`, or until the nodes' state differs from `seen`. Return whether it changed."""
         with trio.move_on_after(pause_s):
             while self._snapshot_nodes(row) == seen:
-                ends_s = (plan.compute_restart_end_s(node) - self._now_s() for node in self._fsm.state.nodes.values())
+                ends_s = (
+                    plan.compute_restart_deadline_s(node) - self._now_s() for node in self._fsm.state.nodes.values()
+                )
                 with trio.move_on_after(min((left_s for left_s in ends_s if left_s > 0), default=math.inf)):
                     await self._changed.wait()
             return True
@@ -248,21 +252,21 @@ class AddressController:
         """Return a snapshot of the state that affects a decision, for detecting changes."""
         state, wall_s = self._fsm.state, self._now_s()
         nodes = {
-            node.id: (node.status is NodeStatus.READY, node.boot_id, plan.rate_fitness(row, node, wall_s))
+            node.id: (node.status is NodeStatus.READY, node.boot_id, plan.rate_node_fitness(row, node, wall_s))
             for node in state.nodes.values()
         }
         return nodes, state.cloud_providers.get(row.provider or "")
 
-    def _rate_holder_fitness(self, address: str) -> plan.Fitness:
+    def _rate_holder_fitness(self, address: str) -> plan.NodeFitness:
         state = self._fsm.state
         row = state.addresses.get(address)
         if row is None or row.assigned_to is None:
-            return plan.Fitness.DOWN
-        return plan.rate_fitness(row, state.nodes[row.assigned_to], self._now_s())
+            return plan.NodeFitness.DOWN
+        return plan.rate_node_fitness(row, state.nodes[row.assigned_to], self._now_s())
 
     # -- proposals
 
-    async def _record(self, address: str, assigned_to: str | None, wanted_at: str | None) -> None:
+    async def _record_assignment(self, address: str, assigned_to: str | None, wanted_at: str | None) -> None:
         """Commit the address's holder and target, if they changed. Raises _NotRecorded if the proposal fails."""
         row = self._fsm.state.addresses.get(address)
         if row is not None and (row.assigned_to, row.wanted_at) == (assigned_to, wanted_at):
@@ -270,9 +274,9 @@ class AddressController:
         if not (await self._try(AssignAddress(address, assigned_to, wanted_at))).is_accepted:
             raise _NotRecorded
 
-    async def _update_alert(self, address: str, decision: plan.AddressDecision) -> None:
+    async def _update_alert(self, address: str, decision: plan.AddressMoveDecision) -> None:
         severity = Severity.WARNING if decision.is_served else Severity.CRITICAL
-        problem = Problem(severity, f"address/{address}", f"floating address {address}: {decision.problem}")
+        problem = ObservedProblem(severity, f"address/{address}", f"floating address {address}: {decision.problem}")
         wanted = problem if decision.problem and address in self._fsm.state.addresses else None
         raised = self._fsm.state.alerts.get(AlertKind.ADDRESS_STUCK.get_lifecycle_id(address))
         if wanted and raised and raised.severity is not severity:
@@ -282,7 +286,7 @@ class AddressController:
             await self._try(command)
 
 
-async def _wait_until_assigned(driver: AddressDriver, address: str, host: Host) -> None:
+async def _wait_until_assigned(driver: AddressDriver, address: str, host: CandidateHost) -> None:
     """Poll until the provider shows the address assigned to `host`. Raises CloudError on timeout or failure."""
     deadline = trio.current_time() + MOVE_TIMEOUT_S
     while (found := await driver.find_address(address)).host_id != host.id or found.is_moving:
@@ -297,4 +301,4 @@ def _is_active_cloud_address(row: FloatingAddress) -> bool:
 
 def _select_watched_tables(state: State) -> dict[str, object]:
     """Return the state tables whose changes affect floating addresses, by table name."""
-    return state.select("addresses", "alerts", *(("nodes", "cloud_providers") if state.addresses else ()))
+    return state.select_fields("addresses", "alerts", *(("nodes", "cloud_providers") if state.addresses else ()))

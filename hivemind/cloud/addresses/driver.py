@@ -29,7 +29,7 @@ class ProviderAddress(Struct, frozen=True, kw_only=True):
     network: str = ""
 
 
-class Host(Struct, frozen=True, kw_only=True):
+class CandidateHost(Struct, frozen=True, kw_only=True):
     """A machine in the provider account, as a possible holder of one particular floating address.
 
     Attributes:
@@ -63,11 +63,11 @@ class AddressDriver(Protocol):
         """Look up a floating address. Raises CloudMissing if the account does not own it."""
         ...
 
-    async def list_hosts(self, address: ProviderAddress) -> list[Host]:
+    async def list_hosts(self, address: ProviderAddress) -> list[CandidateHost]:
         """Return all machines of the account that the provider's endpoint lists."""
         ...
 
-    async def assign_address(self, address: ProviderAddress, host: Host) -> None:
+    async def assign_address(self, address: ProviderAddress, host: CandidateHost) -> None:
         """Request that the address be moved to `host`.
 
         The move is complete only when `find_address` shows it there.

@@ -17,14 +17,14 @@ import msgspec
 import structlog
 import trio
 
-from consensus import durable
-from consensus.model.address import FloatingAddress
+from consensus import atomic_files
+from consensus.model.floating_address import FloatingAddress
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.cloud.addresses.hosts import NodeNetworkReport
-from runtime.addresses import kernel
-from runtime.addresses.probe import read_links
-from runtime.peers.nodes import Service
+from hivemind.cloud.addresses.node_matching import NodeNetworkReport
+from runtime.addresses import interface_addresses
+from runtime.addresses.conflict_probe import read_network_interfaces
+from runtime.peers.rpc import Service
 
 log = structlog.get_logger()
 REPORT = Service("address.report", str, NodeNetworkReport, 2.0)
@@ -36,7 +36,7 @@ POLL_INTERVAL_S = 5.0
 """How often to re-add addresses that a network manager removed, as systemd-networkd does when it restarts."""
 
 
-class LocalAddresses:
+class LocalFloatingAddressSync:
     """Keeps the floating addresses on this node's interfaces in sync with the replicated state.
 
     The addresses stay in place while the daemon restarts.
@@ -67,8 +67,8 @@ class LocalAddresses:
         wanted, look_at_s = None, math.inf
         try:
             while True:
-                inputs = self._fsm.state.select("addresses", "nodes", "cloud_providers")
-                now = list_local_addresses(self._fsm.state, self._node_id)
+                inputs = self._fsm.state.select_fields("addresses", "nodes", "cloud_providers")
+                now = map_local_addresses_to_interfaces(self._fsm.state, self._node_id)
                 if wanted != now or trio.current_time() >= look_at_s:
                     wanted, look_at_s = now, trio.current_time() + POLL_INTERVAL_S if now else math.inf
                     await self._sync_interface_addresses()
@@ -86,9 +86,11 @@ class LocalAddresses:
         problem = self._problems.get(address, "")
         if self._bind.is_loopback:
             return NodeNetworkReport(problem=problem)
-        links = await trio.to_thread.run_sync(read_links)
+        links = await trio.to_thread.run_sync(read_network_interfaces)
         return NodeNetworkReport(
-            addresses=tuple(str(each.ip) for link in links if link.name != kernel.LOOPBACK for each in link.addresses),
+            addresses=tuple(
+                str(each.ip) for link in links if link.name != interface_addresses.LOOPBACK for each in link.addresses
+            ),
             macs=tuple(link.mac.hex(":") for link in links if link.mac),
             bound_to="" if self._bind.is_unspecified else str(self._bind),
             problem=problem,
@@ -100,22 +102,24 @@ class LocalAddresses:
         If `is_current` is False, only restore the recorded addresses.
         """
         async with self._lock:
-            wanted = list_local_addresses(self._fsm.state, self._node_id)
+            wanted = map_local_addresses_to_interfaces(self._fsm.state, self._node_id)
             if self._bind.is_loopback:
                 self._problems = dict.fromkeys(wanted, "a node on a loopback address adds no address to its machine")
             elif wanted or self._record.exists():
                 try:
-                    self._problems = await trio.to_thread.run_sync(_reconcile, wanted, self._record, is_current)
+                    self._problems = await trio.to_thread.run_sync(
+                        _reconcile_kernel_addresses, wanted, self._record, is_current
+                    )
                 except (OSError, msgspec.DecodeError) as error:
                     log.warning("floating_addresses_not_recorded", file=str(self._record), reason=str(error))
                     self._problems = dict.fromkeys(wanted, f"cannot use {self._record}: {error}")
 
 
-def list_local_addresses(state: State, node_id: str) -> dict[str, str]:
+def map_local_addresses_to_interfaces(state: State, node_id: str) -> dict[str, str]:
     """Return the cloud floating addresses that the node must configure locally, mapped to their interfaces."""
     node = state.nodes.get(node_id)
     return {
-        row.address: row.interface or kernel.LOOPBACK
+        row.address: row.interface or interface_addresses.LOOPBACK
         for row in state.addresses.values()
         if node is not None and _is_delivered_without_nat(state, row)
         if node_id in (row.assigned_to, row.wanted_at) or row.node_selector.items() <= node.all_labels.items()
@@ -131,7 +135,7 @@ def _is_delivered_without_nat(state: State, row: FloatingAddress) -> bool:
     return provider is not None and not row.suspended and (provider.provider_type == "hetzner" or row.is_ipv6)
 
 
-def _reconcile(wanted: dict[str, str], record: Path, may_remove: bool) -> dict[str, str]:
+def _reconcile_kernel_addresses(wanted: dict[str, str], record: Path, may_remove: bool) -> dict[str, str]:
     """Add and remove addresses in the kernel, and return an error for each address that could not be added.
 
     This call blocks. Raises OSError or DecodeError.
@@ -144,19 +148,19 @@ def _reconcile(wanted: dict[str, str], record: Path, may_remove: bool) -> dict[s
         if wanted.get(address) != interface:
             try:
                 if interface in dict(socket.if_nameindex()).values():
-                    kernel.remove_address(address, interface)
+                    interface_addresses.remove_address(address, interface)
             except OSError as error:
                 log.warning("floating_address_not_removed", address=address, reason=str(error))
             else:
                 del added[address]
-    present = {each.ip for each in kernel.read_addresses()}
+    present = {each.ip for each in interface_addresses.read_addresses()}
     missing = {address: interface for address, interface in wanted.items() if address not in present}
     # Write the record first, so that a crash cannot leave an untracked address behind.
     if (added := added | missing) != before:
-        durable.write(record, msgspec.json.encode(added))
+        atomic_files.write(record, msgspec.json.encode(added))
     for address, interface in missing.items():
         try:
-            kernel.add_address(address, interface)
+            interface_addresses.add_address(address, interface)
         except OSError as error:
             problems[address] = f"cannot add it to {interface}: {error.strerror or error}"
     return problems

@@ -1,6 +1,7 @@
 """Decide which node should hold a cloud floating address, or explain why none can. Does no I/O.
 
-An address moves only to a node with better `Fitness` than its holder, so it does not fail back when a node recovers.
+An address moves only to a node with better `NodeFitness` than its holder, so it does not fail back when a node
+recovers.
 """
 
 from __future__ import annotations
@@ -11,20 +12,20 @@ from collections.abc import Collection, Mapping
 
 from msgspec import Struct
 
-from consensus.model.address import FloatingAddress
-from consensus.model.network import in_ranges
+from consensus.model.floating_address import FloatingAddress
 from consensus.model.node import ConditionKind, Node, NodeStatus
-from consensus.queries.network.addresses import is_preferred_holder, list_candidate_nodes
+from consensus.model.overlay_network import in_ranges
+from consensus.queries.network.floating_addresses import is_preferred_holder, list_candidate_nodes
 from consensus.store.state import State
-from hivemind.cloud.addresses.driver import Host, ProviderAddress
-from hivemind.cloud.addresses.hosts import NodeNetworkReport
+from hivemind.cloud.addresses.driver import CandidateHost, ProviderAddress
+from hivemind.cloud.addresses.node_matching import NodeNetworkReport
 
 RESTART_GRACE_S = 10.0
 """How long a node keeps its addresses while its daemon restarts. After that, its machine is probably rebooting."""
 _MAX_REASONS = 3
 
 
-class Fitness(enum.IntEnum):
+class NodeFitness(enum.IntEnum):
     """How suitable a node is for serving an address. Lower is better."""
 
     FIT = 0
@@ -43,12 +44,12 @@ class AddressInventory(Struct, frozen=True, kw_only=True):
     """
 
     address: ProviderAddress
-    machines: Mapping[str, Host]
+    machines: Mapping[str, CandidateHost]
     reports: Mapping[str, NodeNetworkReport]
-    holder: Host | None = None
+    holder: CandidateHost | None = None
 
 
-class AddressDecision(Struct, frozen=True, kw_only=True):
+class AddressMoveDecision(Struct, frozen=True, kw_only=True):
     """The next step for an address.
 
     Attributes:
@@ -72,7 +73,7 @@ def decide_address_move(
     *,
     own_hosts: Collection[str] = (),
     failures: Mapping[str, int] | None = None,
-) -> AddressDecision:
+) -> AddressMoveDecision:
     """Decide whether and where to move an address.
 
     Args:
@@ -82,38 +83,39 @@ def decide_address_move(
     """
     holder = _find_holder_node(state, row, survey, own_hosts)
     if holder is None and (stranger := _describe_foreign_holder(survey, own_hosts)):
-        return AddressDecision(
+        return AddressMoveDecision(
             problem=f"it is assigned to {stranger}; unassign it at the provider, so that a node can take it"
         )
-    fitness = Fitness.DOWN
+    fitness = NodeFitness.DOWN
     if holder is not None and not survey.reports.get(holder, NodeNetworkReport()).problem:
-        fitness = rate_fitness(row, state.nodes[holder], wall_s)
-    is_served = fitness is not Fitness.DOWN
+        fitness = rate_node_fitness(row, state.nodes[holder], wall_s)
+    is_served = fitness is not NodeFitness.DOWN
 
     others = [node for node in list_candidate_nodes(state, row) if node.id != holder]
     obstacles = {node.id: _find_move_blocker(state, row, survey, node) for node in others}
     able = [node for node in others if not obstacles[node.id]]
-    if better := [node for node in able if rate_fitness(row, node, wall_s) < fitness]:
+    if better := [node for node in able if rate_node_fitness(row, node, wall_s) < fitness]:
         failed = failures or {}
         # On a tie, prefer the recorded target, because a previous leader's move to it may still complete.
         target = min(
-            better, key=lambda node: (failed.get(node.id, 0), rate_fitness(row, node, wall_s), node.id != row.wanted_at)
+            better,
+            key=lambda node: (failed.get(node.id, 0), rate_node_fitness(row, node, wall_s), node.id != row.wanted_at),
         )
-        return AddressDecision(holder=holder, target=target.id, is_served=is_served)
+        return AddressMoveDecision(holder=holder, target=target.id, is_served=is_served)
     if not is_served:
         own = survey.reports.get(holder or "", NodeNetworkReport()).problem
         reasons = {holder: own, **obstacles} if holder and own else obstacles
-        return AddressDecision(holder=holder, problem=f"no node can take it: {_join_reasons(reasons)}")
+        return AddressMoveDecision(holder=holder, problem=f"no node can take it: {_join_reasons(reasons)}")
     # Unreachable nodes have their own alerts.
     ready = {node.id: obstacles[node.id] for node in others if node.status is NodeStatus.READY}
     problem = f"no other node could take it from {holder}: {_join_reasons(ready)}" if ready and not able else ""
-    return AddressDecision(holder=holder, problem=problem, is_served=True)
+    return AddressMoveDecision(holder=holder, problem=problem, is_served=True)
 
 
 def explain_unusable_address(state: State, row: FloatingAddress, survey: AddressInventory) -> str:
     """Return why the cluster cannot adopt the address, or "" if it can."""
     network, host_id = survey.address.network, survey.address.host_id
-    for other in _list_other_addresses(state, row):
+    for other in _list_other_cloud_addresses(state, row):
         if network and in_ranges([network], other.address):
             return f"expected an address outside of {network}, which moves as a whole with {other.address}"
     if host_id and all(host.id != host_id for host in survey.machines.values()):
@@ -125,16 +127,16 @@ def explain_unusable_address(state: State, row: FloatingAddress, survey: Address
     return f"no node can take {row.address}: {_join_reasons(obstacles)}" if all(obstacles.values()) else ""
 
 
-def rate_fitness(row: FloatingAddress, node: Node, wall_s: float) -> Fitness:
+def rate_node_fitness(row: FloatingAddress, node: Node, wall_s: float) -> NodeFitness:
     """Return the node's fitness, based only on the replicated state. `wall_s` is the Unix time."""
-    if not node.has_live_tasks or wall_s >= compute_restart_end_s(node):
-        return Fitness.DOWN
+    if not node.tasks_count_as_alive or wall_s >= compute_restart_deadline_s(node):
+        return NodeFitness.DOWN
     if node.condition(ConditionKind.DOMAINS_CLOSED) or not row.node_selector.items() <= node.all_labels.items():
-        return Fitness.IMPAIRED
-    return Fitness.FIT if is_preferred_holder(node) else Fitness.UNWILLING
+        return NodeFitness.IMPAIRED
+    return NodeFitness.FIT if is_preferred_holder(node) else NodeFitness.UNWILLING
 
 
-def compute_restart_end_s(node: Node) -> float:
+def compute_restart_deadline_s(node: Node) -> float:
     """Return the Unix time at which a restarting node counts as down; infinity for other nodes."""
     return node.status_since_s + RESTART_GRACE_S if node.status is NodeStatus.RESTARTING else math.inf
 
@@ -185,13 +187,13 @@ def _find_move_blocker(state: State, row: FloatingAddress, survey: AddressInvent
     if host.delivered_to and report.bound_to not in ("", host.delivered_to):
         return f"it listens only at {report.bound_to}, but packets arrive at {host.delivered_to}; set `bind` to 0.0.0.0"
     # Check the replicated state too, because the provider's response may predate another address's move.
-    for other in _list_other_addresses(state, row) if survey.address.is_exclusive else ():
+    for other in _list_other_cloud_addresses(state, row) if survey.address.is_exclusive else ():
         if other.is_ipv6 == row.is_ipv6 and node.id in (other.assigned_to, other.wanted_at):
             return f"it has the floating address {other.address}, and its machine can have only one"
     return host.obstacle or report.problem
 
 
-def _list_other_addresses(state: State, row: FloatingAddress) -> list[FloatingAddress]:
+def _list_other_cloud_addresses(state: State, row: FloatingAddress) -> list[FloatingAddress]:
     others = (other for address, other in sorted(state.addresses.items()) if address != row.address)
     return [other for other in others if other.provider is not None and not other.suspended]
 

@@ -10,16 +10,16 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from api.interfaces.cloud_instance import CloudError, InstanceType, OfferedTypes
+from api.interfaces.cloud_types import CloudError, InstanceType, OfferedTypes
 from consensus.model.cloud_provider import CloudProvider
-from consensus.queries.nodes.machine_request import UnreachableCluster, make_machine_request
+from consensus.queries.nodes.machine_request import UnreachableCluster, make_create_machine_command
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
-from hivemind.cloud.pools.plan import AutoscalingPlan, PlannerInputs, PlannerMemory, make_plan
-from hivemind.orchestrator.leading import run_while_leader
+from hivemind.cloud.pools.plan import AutoscalingPlan, PlannerInputs, PlannerMemory, plan_autoscaling
+from hivemind.orchestrator.leader_only import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
 from runtime.supervision.error_boundary import leave_out_failing
@@ -70,9 +70,9 @@ class NodePoolController:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await run_while_leader(self._raft, self._lead)
+        await run_while_leader(self._raft, self._run_as_leader)
 
-    async def _lead(self, _term: int) -> None:
+    async def _run_as_leader(self, _term: int) -> None:
         memory, offers = PlannerMemory(), _InstanceTypeCache(self._types)
         while True:
             pools = self._fsm.state.node_pools
@@ -80,19 +80,19 @@ class NodePoolController:
             known = PlannerInputs(
                 types=offers.types, troubles=offers.troubles, voters=self._raft.voters, cpu_use=self._cpu_use()
             )
-            plan = await self._plan(known, memory)
+            plan = await self._compute_plan(known, memory)
             memory = plan.memory
-            await self._execute(plan)
+            await self._execute_plan(plan)
             # With no pools there is nothing to check, so wait without a timeout.
             with trio.move_on_after(POLL_INTERVAL_S if pools else float("inf")):
                 await self._fsm.wait_for_change(node_pools=pools)
 
-    async def _plan(self, known: PlannerInputs, memory: PlannerMemory) -> AutoscalingPlan:
+    async def _compute_plan(self, known: PlannerInputs, memory: PlannerMemory) -> AutoscalingPlan:
         state, now_s = self._fsm.state, self._now_s()
 
         def plan_for(pools: Sequence[str]) -> AutoscalingPlan:
             chosen = Map({name: state.node_pools[name] for name in pools})
-            return make_plan(replace(state, node_pools=chosen), known, memory, now_s)
+            return plan_autoscaling(replace(state, node_pools=chosen), known, memory, now_s)
 
         if len(state.nodes) + len(state.tasks) < MIN_SIZE_FOR_THREAD or not state.node_pools:
             return leave_out_failing("node pool", state.node_pools, plan_for)
@@ -100,7 +100,7 @@ class NodePoolController:
             leave_out_failing, "node pool", state.node_pools, plan_for, abandon_on_cancel=True
         )
 
-    async def _execute(self, plan: AutoscalingPlan) -> None:
+    async def _execute_plan(self, plan: AutoscalingPlan) -> None:
         for command in plan.commands:
             await self._try(command)
         now_s = self._now_s()
@@ -111,7 +111,7 @@ class NodePoolController:
                 if pool is None:
                     break
                 try:
-                    order = make_machine_request(
+                    order = make_create_machine_command(
                         state,
                         f"{name}-{operation[:8]}",
                         pool.machine_spec,
@@ -158,7 +158,7 @@ class _InstanceTypeCache:
                     pauses = self._price_pauses.setdefault(
                         name, Backoff(first_s=FIRST_PRICE_RETRY_S, last_s=TYPES_TTL_S)
                     )
-                    pause_s = pauses.next_s()
+                    pause_s = pauses.next_delay_s()
                 else:
                     self._price_pauses.pop(name, None)
                 self._next_s[name] = trio.current_time() + pause_s

@@ -51,7 +51,9 @@ class PoolBackoff(Struct, frozen=True, kw_only=True):
 def compute_pool_backoff(state: State, machines: list[CloudMachine], now_s: float) -> PoolBackoff:
     """Compute the backoff state from `machines`, which must be all machines of the pool."""
     failed = [each for each in machines if each.failed or each.phase is MachinePhase.FAILED]
-    overcome = [each for each in failed if any(_clears_failure(state, other, each, now_s) for other in machines)]
+    overcome = [
+        each for each in failed if any(_machine_clears_earlier_failure(state, other, each, now_s) for other in machines)
+    ]
     counted = [each for each in failed if each not in overcome]
     forgettable = tuple(sorted(each.name for each in overcome if each.phase is MachinePhase.FAILED))
     if not counted:
@@ -77,7 +79,7 @@ def compute_pool_backoff(state: State, machines: list[CloudMachine], now_s: floa
     )
 
 
-def _clears_failure(state: State, machine: CloudMachine, failed: CloudMachine, now_s: float) -> bool:
+def _machine_clears_earlier_failure(state: State, machine: CloudMachine, failed: CloudMachine, now_s: float) -> bool:
     """Return whether `machine` is newer than `failed` and has been ready long enough to clear that failure."""
     node = state.nodes.get(machine.node_id)
     if not machine.counts or machine.created_at_s <= failed.created_at_s or node is None:

@@ -9,11 +9,11 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
-from api.interfaces.cloud_instance import InstanceType
+from api.interfaces.cloud_types import InstanceType
 from consensus.model.cloud_machine import CloudMachine
-from consensus.model.network import OverlayMode
 from consensus.model.node import Node, NodeFacts, NodeStatus
 from consensus.model.node_pool import NodePool
+from consensus.model.overlay_network import OverlayMode
 from consensus.store.state import State
 
 Types = Mapping[tuple[str, str], InstanceType]
@@ -89,7 +89,7 @@ def simulate_node(state: State, machine: CloudMachine, types: Types) -> Node | N
     )
 
 
-def list_expected_nodes(state: State, types: Types) -> Iterator[Node]:
+def simulate_not_yet_joined_nodes(state: State, types: Types) -> Iterator[Node]:
     """Yield simulated nodes for the machines that have not joined yet."""
     for _, machine in sorted(state.cloud_machines.items()):
         if machine.counts and machine.joining is not None and not machine.node_id:

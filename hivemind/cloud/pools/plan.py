@@ -15,8 +15,8 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.cloud_machine import CloudMachine, MachinePhase
 from consensus.model.node import Node, NodeStatus
 from consensus.model.node_pool import HOURS_PER_MONTH, NodePool, NodePoolReport
-from consensus.queries.alerts import Problem, reconcile_alerts
-from consensus.queries.nodes.machine_request import UnreachableCluster, list_reachable_nodes
+from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alerts
+from consensus.queries.nodes.machine_request import UnreachableCluster, list_nodes_to_join_through
 from consensus.store.state import State
 from hivemind.cloud.pools import failure_backoff, node_estimates
 from hivemind.cloud.pools.node_estimates import Types
@@ -27,7 +27,7 @@ from hivemind.cloud.pools.scale_down import (
     has_running_jobs,
     keeps_raft_majority,
 )
-from hivemind.cloud.pools.scale_up import UnplacedTasks
+from hivemind.cloud.pools.scale_up import UnplacedTaskSimulation
 from hivemind.orchestrator.nodes import mass_loss
 
 _NODES_PER_CONCURRENT_REMOVAL = 5
@@ -78,28 +78,32 @@ class AutoscalingPlan(Struct, frozen=True, kw_only=True):
     memory: PlannerMemory = PlannerMemory()
 
 
-def make_plan(state: State, known: PlannerInputs, memory: PlannerMemory, now_s: float) -> AutoscalingPlan:
+def plan_autoscaling(state: State, known: PlannerInputs, memory: PlannerMemory, now_s: float) -> AutoscalingPlan:
     """Plan the next changes to all node pools. `now_s` is the Unix time."""
-    if mass_loss.pauses_rescheduling(state):
+    if mass_loss.is_rescheduling_paused(state):
         # Many nodes are lost at once. They will probably return, and the data about the others may be wrong.
         return AutoscalingPlan()
     pools = [_PoolPlanner(state, known, pool, now_s) for _, pool in sorted(state.node_pools.items())]
     pools.sort(key=lambda pool: (pool.price or math.inf, pool.row.name))
     gone = _plan_lost_machine_deletion(state, pools, memory, now_s)
-    waiting = UnplacedTasks(state, node_estimates.list_expected_nodes(state, known.types), now_s) if pools else None
+    waiting = (
+        UnplacedTaskSimulation(state, node_estimates.simulate_not_yet_joined_nodes(state, known.types), now_s)
+        if pools
+        else None
+    )
     for pool in pools:
         assert waiting is not None
         if not pool.has_lost:
-            pool.grow(waiting)
+            pool.plan_scale_up(waiting)
     spare: Mapping[str, float] = {}
-    if any(pool.surplus for pool in pools):
+    if any(pool.removable_machine_count for pool in pools):
         spare = _plan_scale_down(state, known, pools, memory, now_s)
     commands = [command for pool in pools for command in pool.commands]
-    problems = {pool.row.name: pool.problem for pool in pools if pool.problem is not None}
+    problems = {pool.row.name: pool.alert_problem for pool in pools if pool.alert_problem is not None}
     commands += _plan_pool_alerts(state, problems, now_s)
     return AutoscalingPlan(
         creations={pool.row.name: pool.creates for pool in pools if pool.creates},
-        commands=[*commands, *(report for pool in pools if (report := pool.news()) is not None)],
+        commands=[*commands, *(report for pool in pools if (report := pool.make_status_report()) is not None)],
         memory=PlannerMemory(spare_since=spare, gone_since=gone),
     )
 
@@ -143,7 +147,7 @@ class _PoolPlanner:
         self.doings: list[str] = []
 
     @property
-    def surplus(self) -> int:
+    def removable_machine_count(self) -> int:
         """The number of machines that may be removed.
 
         Unplaced tasks that are waiting for another pool's machine do not reduce this number. If they fitted on this
@@ -152,11 +156,11 @@ class _PoolPlanner:
         return 0 if self.lacks or self.joining or self.creates else max(0, self.count - self.row.min)
 
     @property
-    def problem(self) -> Problem | None:
+    def alert_problem(self) -> ObservedProblem | None:
         if not self.reasons:
             return None
         name = self.row.name
-        return Problem(Severity.WARNING, f"node-pool/{name}", f"node pool {name}: {'; '.join(self.reasons)}")
+        return ObservedProblem(Severity.WARNING, f"node-pool/{name}", f"node pool {name}: {'; '.join(self.reasons)}")
 
     def delete(self, machine: CloudMachine, reason: str, *, failed: bool = False) -> None:
         # Never force the deletion: only a user may decide to give up a machine's data.
@@ -167,7 +171,7 @@ class _PoolPlanner:
 
     # -- scale-up
 
-    def grow(self, waiting: UnplacedTasks) -> None:
+    def plan_scale_up(self, waiting: UnplacedTaskSimulation) -> None:
         """Plan new machines to reach the pool's `min`, and then more for the tasks that still do not fit."""
         pending = [each for each in self.present if each.phase is MachinePhase.PENDING and each.message]
         self.reasons += [f"machine {each.name} is not created yet: {each.message}" for each in pending]
@@ -178,12 +182,14 @@ class _PoolPlanner:
         obstacle = self._find_creation_blocker()
         if not obstacle:
             waiting.add_expected_nodes(self._simulate_new_nodes(0, least))
-        helped, more = waiting.estimate_benefit(self._simulate_new_nodes(least, max(1, room - least)))
+        helped, more = waiting.estimate_placed_tasks_and_nodes(self._simulate_new_nodes(least, max(1, room - least)))
         self.lacks = helped > 0
         lacking = f"{_format_unplaced_count(helped)} a place that a machine would give" if helped else ""
         if not missing and not helped:
             if waiting.left and not self._simulate_new_nodes(0, 1):
-                self.reasons.append(f"the size of {self.row.instance_type} is unknown{self._explain_missing_offer()}")
+                self.reasons.append(
+                    f"the size of {self.row.instance_type} is unknown{self._explain_unknown_instance_type()}"
+                )
             elif self._trials.message:
                 self.doings.append(self._trials.message)
             return
@@ -194,7 +200,7 @@ class _PoolPlanner:
         if self._trials.one_at_a_time:
             self.creates = min(self.creates, max(0, 1 - self.joining))
         if self._trials.message:
-            self.reasons.append(self._failures)
+            self.reasons.append(self._failure_message)
         if self.creates:
             waiting.add_expected_nodes(self._simulate_new_nodes(least, self.creates - least))
             self.doings.append(
@@ -221,18 +227,18 @@ class _PoolPlanner:
     def _find_creation_blocker(self) -> str:
         """Return why no machine can be created now, or "" if one can."""
         if self.row.monthly_cost_limit is not None and self.price is None:
-            return f"the price of {self.row.instance_type} is unknown{self._explain_missing_offer()}"
+            return f"the price of {self.row.instance_type} is unknown{self._explain_unknown_instance_type()}"
         try:
-            list_reachable_nodes(self._state)
+            list_nodes_to_join_through(self._state)
         except UnreachableCluster as error:
             return str(error)
-        return self._failures if self._now_s < self._trials.next_at_s else ""
+        return self._failure_message if self._now_s < self._trials.next_at_s else ""
 
     @property
-    def _failures(self) -> str:
+    def _failure_message(self) -> str:
         return f"{self._trials.message}; {self._trials.then}"
 
-    def _explain_missing_offer(self) -> str:
+    def _explain_unknown_instance_type(self) -> str:
         provider = self.row.provider
         if trouble := self._known.troubles.get(provider):
             return f": {trouble}"
@@ -240,7 +246,7 @@ class _PoolPlanner:
 
     # -- the report
 
-    def news(self) -> ReportNodePool | None:
+    def make_status_report(self) -> ReportNodePool | None:
         """Return a command that records the pool's status, or None if the status is unchanged."""
         row = self.row
         facts = node_estimates.estimate_node_facts(self._state, row.provider, row.instance_type, {})
@@ -316,7 +322,7 @@ def _plan_scale_down(
     most = max(
         1, sum(node.status is NodeStatus.READY for node in state.nodes.values()) // _NODES_PER_CONCURRENT_REMOVAL
     )
-    surplus = {pool.row.name: pool.surplus for pool in pools}
+    surplus = {pool.row.name: pool.removable_machine_count for pool in pools}
     tried = 0
     for pool, machine, node in _list_removal_candidates(state, pools, memory):
         if len(spare) >= _MAX_SPARE_MACHINES or tried >= _MAX_REMOVAL_CANDIDATES:
@@ -357,6 +363,6 @@ def _list_removal_candidates(
     return ((pool, machine, node) for *_, pool, machine, node in found if not node.draining)
 
 
-def _plan_pool_alerts(state: State, problems: Mapping[str, Problem], now_s: float) -> Iterator[AnyCommand]:
+def _plan_pool_alerts(state: State, problems: Mapping[str, ObservedProblem], now_s: float) -> Iterator[AnyCommand]:
     kind = AlertKind.NODE_POOL
     return reconcile_alerts(state, [kind], {(kind, name): problem for name, problem in problems.items()}, now_s)

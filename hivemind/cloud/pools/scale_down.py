@@ -16,17 +16,21 @@ from consensus.log.entry import CommandId
 from consensus.model.node import Node, NodeStatus
 from consensus.model.volume_group import Mirror, VolumeGroup
 from consensus.queries.nodes.drain import count_serving_replicas, is_held
-from consensus.queries.volumes.update_snapshots import is_in_use
+from consensus.queries.volumes.update_snapshots import is_volume_in_use
+from consensus.queries.volumes.volume_drain_blockers import list_last_copy_blockers, moves_on_drain
 from consensus.queries.volumes.volume_groups import merge_policies
-from consensus.queries.volumes.volume_moves import list_last_copy_blockers, moves_on_drain
 from consensus.store.state import State
-from hivemind.orchestrator.scheduler.capacity import ReservedCache
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from hivemind.orchestrator.scheduler.place import place
-from hivemind.orchestrator.scheduler.snapshot import build_scheduler_snapshot, list_pending_tasks
-from hivemind.orchestrator.volumes.groups import MountLayout
-from hivemind.orchestrator.volumes.handovers import explain_min_available_block, list_free_hosts, list_targets
-from runtime.registry.garbage_collection import list_images_only_on_node
+from hivemind.orchestrator.scheduler.capacity import ReservedResourcesCache
+from hivemind.orchestrator.scheduler.cluster_snapshot import build_scheduler_snapshot, list_pending_tasks
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
+from hivemind.orchestrator.scheduler.place import place_tasks
+from hivemind.orchestrator.volumes.group_planning import CoMountedVolumesCache
+from hivemind.orchestrator.volumes.handovers import (
+    explain_min_available_block,
+    list_handover_target_nodes,
+    list_nodes_for_additional_copy,
+)
+from runtime.registry.maintenance_plan import list_images_only_on_node
 
 MAX_CPU_UTILISATION = 0.8
 """The maximum CPU utilisation that the remaining nodes may have after a removal, based on current usage.
@@ -59,7 +63,9 @@ def describe_volumes_at_risk(state: State, node_id: str, moving: Collection[str]
     bound = {name for name, each in state.volumes.items() if each.is_bound and each.node_id == node_id}
     # The volume of a global app has data on each node.
     copies = (copy for copy in state.live_copies.values() if copy.node_id == node_id and copy.status == "present")
-    automatic = {name for name in bound if state.volumes[name].is_automatic_snapshot and not is_in_use(state, name)}
+    automatic = {
+        name for name in bound if state.volumes[name].is_automatic_snapshot and not is_volume_in_use(state, name)
+    }
     volumes = sorted((bound | {copy.volume for copy in copies}).difference(automatic, moving))
     if volumes:
         return f"it has the data of volume {', '.join(volumes[:3])}"
@@ -82,7 +88,7 @@ def explain_why_node_is_kept(state: State, node: Node, leaving: Collection[str])
     ]
     if data := describe_data_at_risk(state, node.id, leaving, moving):
         return data
-    return next(filter(None, (_explain_group_needs_node(state, group, leaving) for group in groups)), "")
+    return next(filter(None, (_explain_volume_group_needs_node(state, group, leaving) for group in groups)), "")
 
 
 def _list_node_volume_groups(state: State, node_id: str) -> list[VolumeGroup]:
@@ -90,18 +96,22 @@ def _list_node_volume_groups(state: State, node_id: str) -> list[VolumeGroup]:
     return [group for _, group in sorted(state.volume_groups.items()) if node_id in (group.writer, *group.mirror_ids)]
 
 
-def _explain_group_needs_node(state: State, group: VolumeGroup, leaving: Collection[str]) -> str:
+def _explain_volume_group_needs_node(state: State, group: VolumeGroup, leaving: Collection[str]) -> str:
     """Return why a volume group (volumes replicated together) cannot lose a node, or "" if it can.
 
     The group can lose a node if all its replicas are up to date, and another node is free to hold a replica.
     """
     name, members = group.volumes[0], (group.writer, *group.mirror_ids)
-    is_complete = all(mirror.current for mirror in group.mirrors) and all(_is_ready(state, each) for each in members)
+    is_complete = all(mirror.current for mirror in group.mirrors) and all(
+        _is_node_ready_and_not_draining(state, each) for each in members
+    )
     if not is_complete or group.handover or group.failover or any(each in leaving for each in members):
         return f"the replicas of volume {name} are incomplete, or are being moved"
     if all(
         node.id in leaving
-        for node in list_free_hosts(state, group, MountLayout(state).make_host_evaluator(group.volumes))
+        for node in list_nodes_for_additional_copy(
+            state, group, CoMountedVolumesCache(state).make_host_evaluator(group.volumes)
+        )
     ):
         return f"no other node can take its replica of volume {name}"
     return ""
@@ -109,12 +119,12 @@ def _explain_group_needs_node(state: State, group: VolumeGroup, leaving: Collect
 
 def has_running_jobs(state: State, node_id: str) -> bool:
     """Return whether the node is running a job or a pipeline, which would have to start over."""
-    return any(task.run and not task.is_ended_attempt for task in state.list_node_tasks(node_id)) or any(
+    return any(task.run and not task.is_finished_job_attempt for task in state.list_node_tasks(node_id)) or any(
         run.node_id == node_id and not run.status.ended for run in state.pipeline_runs.values()
     )
 
 
-def _is_ready(state: State, node_id: str) -> bool:
+def _is_node_ready_and_not_draining(state: State, node_id: str) -> bool:
     node = state.nodes.get(node_id)
     return node is not None and node.status is NodeStatus.READY and not node.draining
 
@@ -125,9 +135,9 @@ def keeps_raft_majority(state: State, voters: Collection[str], leaving: Collecti
     If the cluster has only one Raft voter, that voter hands over its role before it leaves, so any other ready node is
     enough.
     """
-    stay = [voter for voter in voters if voter not in leaving and _is_ready(state, voter)]
+    stay = [voter for voter in voters if voter not in leaving and _is_node_ready_and_not_draining(state, voter)]
     if len(voters) <= 1:
-        return any(_is_ready(state, node_id) for node_id in state.nodes if node_id not in leaving)
+        return any(_is_node_ready_and_not_draining(state, node_id) for node_id in state.nodes if node_id not in leaving)
     return 2 * len(stay) > len(voters)
 
 
@@ -140,7 +150,7 @@ class ScaleDownSimulation:
     def __init__(self, state: State, cpu_use: Mapping[str, float], now_s: float) -> None:
         self._state = state
         self._now_s = now_s
-        self._cache = ReservedCache()
+        self._cache = ReservedResourcesCache()
         self._used_cores = sum(_get_cpu_cores(state, node_id) * use for node_id, use in cpu_use.items())
         self.leaving: list[str] = []
         # Drains that are already in progress get the free capacity first.
@@ -160,7 +170,9 @@ class ScaleDownSimulation:
             return False
         moved = [wish for task, wish in list_pending_tasks(draft.state) if task.id not in waiting]
         if moved:
-            placements = place(build_scheduler_snapshot(draft.state, moved, NodeMetrics(), self._cache), moved)
+            placements = place_tasks(
+                build_scheduler_snapshot(draft.state, moved, NodeLoadAndCoordinates(), self._cache), moved
+            )
             if any(placement.node_id is None for placement in placements):
                 return False
             apply_command(draft, PlaceTasks(placements))
@@ -191,15 +203,15 @@ def _simulate_volume_moves(draft: Draft, node_id: str) -> bool:
     """
     for group in _list_node_volume_groups(draft.state, node_id):
         state = draft.state
-        hosts, writer = MountLayout(state).make_host_evaluator(group.volumes), group.writer
+        hosts, writer = CoMountedVolumesCache(state).make_host_evaluator(group.volumes), group.writer
         if writer == node_id:
-            targets = list_targets(state, group, hosts)
+            targets = list_handover_target_nodes(state, group, hosts)
             if not targets or explain_min_available_block(state, group):
                 return False
             writer = targets[0]
             for name in group.volumes:
                 draft.put(replace(state.volumes[name], node_id=writer))
-        free = (node.id for node in list_free_hosts(state, group, hosts))
+        free = (node.id for node in list_nodes_for_additional_copy(state, group, hosts))
         wanted = merge_policies(state, group.volumes).copies - 1
         mirrors = [each for each in (*group.mirror_ids, *free) if each not in (node_id, writer)][:wanted]
         if len(mirrors) < wanted:

@@ -4,7 +4,7 @@ A firewall's default policy and the ports in its rules reveal little. For exampl
 rejects in its last rule, and any rule may apply only to one zone, interface or set of senders. The check therefore
 simulates packets passing through the rules.
 
-rules.py     a model of chains and rules, and the simulation of a packet in them
+packet_simulation.py  a model of chains and rules, and the simulation of a packet in them
 nftables.py  parses the output of `nft --json list ruleset`
 iptables.py  parses the output of iptables-save
 findings.py  tests the packets that a node needs, and suggests commands that allow them

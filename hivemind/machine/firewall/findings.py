@@ -12,8 +12,8 @@ from itertools import islice
 from msgspec import Struct
 from msgspec.structs import replace
 
-from hivemind.machine.findings import VRRP, Finding, Level, Port, format_ports
-from hivemind.machine.firewall.rules import Blocker, Network, Packet, Table, find_dropping_chains
+from hivemind.machine.doctor_findings import VRRP, Finding, FindingSeverity, Port, format_ports
+from hivemind.machine.firewall.packet_simulation import DroppingChain, Network, Packet, Table, find_dropping_chains
 from runtime.network.overlay.plan import BRIDGE, DNS_PORT, ECHO_PORT
 
 _MAX_SENDERS = 64
@@ -41,10 +41,10 @@ class PortGroup(Struct, frozen=True, kw_only=True):
     address: Network
     senders: tuple[Network, ...] = ()
     is_public: bool = False
-    if_closed: Level = Level.PROBLEM
+    if_closed: FindingSeverity = FindingSeverity.PROBLEM
 
 
-class OverlayPaths(Struct, frozen=True):
+class OverlayRangesAndInterface(Struct, frozen=True):
     """The overlay network's address ranges, and the interface on which other nodes' container traffic arrives."""
 
     ranges: tuple[Network, ...]
@@ -52,7 +52,7 @@ class OverlayPaths(Struct, frozen=True):
 
 
 def evaluate_firewall(
-    tables: Sequence[Table], doors: Sequence[PortGroup], overlay: OverlayPaths | None
+    tables: Sequence[Table], doors: Sequence[PortGroup], overlay: OverlayRangesAndInterface | None
 ) -> list[Finding]:
     """Return a finding for each port group that is or may be blocked, and a single one for all that are open."""
     internal = () if overlay is None else overlay.ranges
@@ -60,12 +60,12 @@ def evaluate_firewall(
     found = [finding for _, findings in by_door for finding in findings]
     opened = [port for door, findings in by_door if not findings for port in door.ports]
     if opened:
-        found.insert(0, Finding("firewall", Level.OK, f"this machine's rules accept {format_ports(opened)}"))
+        found.insert(0, Finding("firewall", FindingSeverity.OK, f"this machine's rules accept {format_ports(opened)}"))
     return found if overlay is None else [*found, *_evaluate_overlay(tables, overlay)]
 
 
 def _evaluate_port_group(tables: Sequence[Table], door: PortGroup, internal: Sequence[Network]) -> Iterator[Finding]:
-    dropped: dict[Port, list[Blocker]] = {}
+    dropped: dict[Port, list[DroppingChain]] = {}
     doubts: dict[str, list[Port]] = {}
     refused: list[Network] = []
     for port in door.ports:
@@ -87,15 +87,15 @@ def _evaluate_port_group(tables: Sequence[Table], door: PortGroup, internal: Seq
             f"{_describe_firewalls(blocking)} drops {format_ports(list(dropped))} from {door.users}{senders}"
             f" on {door.link}"
         )
-        advice = _format_commands(_list_open_port_commands(door, dropped))
+        advice = _join_firewall_commands(_list_commands_to_open_ports(door, dropped))
         yield Finding("firewall", door.if_closed, text, advice if door.is_public else f"{_FOR_EACH} {advice}")
     for reason, ports in doubts.items():
         text = f"cannot tell whether {door.users} reach {format_ports(list(dict.fromkeys(ports)))}: {reason}"
-        yield Finding("firewall", Level.NOTE, text, "try it from one of them")
+        yield Finding("firewall", FindingSeverity.NOTE, text, "try it from one of them")
 
 
 def _find_allowed_senders(
-    tables: Sequence[Table], packet: Packet, obstacles: Sequence[Blocker], internal: Sequence[Network]
+    tables: Sequence[Table], packet: Packet, obstacles: Sequence[DroppingChain], internal: Sequence[Network]
 ) -> list[Network]:
     """Return the source addresses, among those that the rules name, from which `packet` might be accepted."""
     named = dict.fromkeys(
@@ -112,7 +112,7 @@ def _find_allowed_senders(
     ]
 
 
-def _evaluate_overlay(tables: Sequence[Table], overlay: OverlayPaths) -> Iterator[Finding]:
+def _evaluate_overlay(tables: Sequence[Table], overlay: OverlayRangesAndInterface) -> Iterator[Finding]:
     # Check only native nftables tables. The daemon adds iptables rules for these packets, but cannot override other
     # tables.
     others = [table for table in tables if table.program == "nft"]
@@ -127,12 +127,15 @@ def _evaluate_overlay(tables: Sequence[Table], overlay: OverlayPaths) -> Iterato
         purposes = ", ".join(dict.fromkeys(purpose for purpose, _, _ in certain))
         commands = _list_allow_overlay_commands([(range_, obstacle) for _, range_, obstacle in certain])
         yield Finding(
-            "firewall", Level.PROBLEM, f"{firewalls} drops the overlay's {purposes}", _format_commands(commands)
+            "firewall",
+            FindingSeverity.PROBLEM,
+            f"{firewalls} drops the overlay's {purposes}",
+            _join_firewall_commands(commands),
         )
     elif traced:
         purpose, _, obstacle = traced[0]
         text = f"cannot tell whether the overlay's {purpose} pass: it depends on {obstacle.doubt}"
-        yield Finding("firewall", Level.NOTE, text, "`hivemind overlay ls` shows the results of its probes")
+        yield Finding("firewall", FindingSeverity.NOTE, text, "`hivemind overlay ls` shows the results of its probes")
 
 
 def _list_overlay_packets(range_: Network, link: str) -> Iterator[tuple[str, Packet]]:
@@ -146,7 +149,7 @@ def _list_overlay_packets(range_: Network, link: str) -> Iterator[tuple[str, Pac
         yield "packets between containers", replace(packet, link=arrival, out_link=departure)
 
 
-def _identify_firewall(obstacle: Blocker) -> str:
+def _identify_firewall(obstacle: DroppingChain) -> str:
     table = obstacle.table
     if table.name == "firewalld" or "INPUT_ZONES" in obstacle.visited:
         return "firewalld"
@@ -156,12 +159,12 @@ def _identify_firewall(obstacle: Blocker) -> str:
     return f"the nftables table {table.family} {table.name}" if table.program == "nft" else table.program
 
 
-def _describe_firewalls(obstacles: Iterable[Blocker]) -> str:
+def _describe_firewalls(obstacles: Iterable[DroppingChain]) -> str:
     first, *others = dict.fromkeys(map(_identify_firewall, obstacles))
     return f"{first} (like {' and '.join(others)})" if others else first
 
 
-def _list_open_port_commands(door: PortGroup, dropped: dict[Port, list[Blocker]]) -> Iterator[str]:
+def _list_commands_to_open_ports(door: PortGroup, dropped: dict[Port, list[DroppingChain]]) -> Iterator[str]:
     by_zone: dict[str, dict[str, None]] = {}
     for port, obstacles in dropped.items():
         for obstacle in obstacles:
@@ -193,10 +196,10 @@ def _format_ufw_rule(door: PortGroup, port: Port) -> str:
 
 def _format_nft_rule(door: PortGroup, port: Port) -> str:
     packets = f"meta l4proto {port[1]}" if port == VRRP else f"{port[1]} dport {port[0]}"
-    return packets if door.is_public else f"{_name_nft_family(door.address)} saddr ADDRESS {packets}"
+    return packets if door.is_public else f"{_get_nft_address_family(door.address)} saddr ADDRESS {packets}"
 
 
-def _name_nft_family(network: Network) -> str:
+def _get_nft_address_family(network: Network) -> str:
     return "ip" if network.version == 4 else "ip6"
 
 
@@ -205,16 +208,16 @@ def _format_iptables_rule(door: PortGroup, port: Port) -> str:
     return packets if door.is_public else f"-s ADDRESS {packets}"
 
 
-def _list_allow_overlay_commands(dropped: Iterable[tuple[Network, Blocker]]) -> Iterator[str]:
+def _list_allow_overlay_commands(dropped: Iterable[tuple[Network, DroppingChain]]) -> Iterator[str]:
     for range_, obstacle in dropped:
         if _identify_firewall(obstacle) == "firewalld":
             yield f"firewall-cmd --permanent --zone=trusted --add-source={range_}"
         else:
             place = f"{obstacle.table.family} {obstacle.table.name} {obstacle.entry.chain}"
-            yield f"nft insert rule {place} {_name_nft_family(range_)} saddr {range_} accept"
+            yield f"nft insert rule {place} {_get_nft_address_family(range_)} saddr {range_} accept"
 
 
-def _format_commands(commands: Iterable[str]) -> str:
+def _join_firewall_commands(commands: Iterable[str]) -> str:
     """Join the commands into one shell line, and add the step that applies or persists them."""
     line = list(dict.fromkeys(commands))
     programs = {command.partition(" ")[0] for command in line}

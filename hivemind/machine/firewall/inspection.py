@@ -14,18 +14,18 @@ import psutil
 from msgspec.structs import replace
 
 from consensus.model.domain_settings import DomainSettings
-from consensus.model.network import Encryption, OverlayMode
+from consensus.model.overlay_network import Encryption, OverlayMode
+from hivemind.advertise_address import find_interface_with_address, own_address
 from hivemind.cluster import known_peers
 from hivemind.config import DaemonConfig
-from hivemind.machine.findings import VRRP, Finding, Level, Port
+from hivemind.machine.doctor_findings import VRRP, Finding, FindingSeverity, Port
 from hivemind.machine.firewall import iptables, nftables
-from hivemind.machine.firewall.findings import OverlayPaths, PortGroup, evaluate_firewall
-from hivemind.machine.firewall.rules import Field, Match, Network, Table, parse_network
-from hivemind.machine.floating_addresses import runs_keepalived
-from hivemind.own_address import find_interface, own_address
-from runtime.network.overlay import netlink_reader, ranges
+from hivemind.machine.firewall.findings import OverlayRangesAndInterface, PortGroup, evaluate_firewall
+from hivemind.machine.firewall.packet_simulation import FieldMatch, Network, PacketField, Table, parse_network
+from hivemind.machine.keepalived_control import is_keepalived_running
+from runtime.network.overlay import address_ranges, netlink_reader
 from runtime.network.overlay.errors import OverlayError
-from runtime.network.overlay.firewall import CHAIN
+from runtime.network.overlay.iptables_rules import CHAIN
 from runtime.network.overlay.plan import TUNNEL_PORTS, VXLAN, WIREGUARD
 
 _COMMAND_TIMEOUT_S = 30.0
@@ -42,46 +42,50 @@ class _Unreadable(Exception):
 def check_firewall(config: DaemonConfig, *, has_overlay: bool) -> list[Finding]:
     """Check the firewall for a node with these settings. This call blocks, so run it in a thread."""
     try:
-        tables = _read_tables()
-        address = config.advertise if find_interface(config.advertise) else own_address(config.bind)
+        tables = _read_firewall_tables()
+        address = config.advertise if find_interface_with_address(config.advertise) else own_address(config.bind)
         tunnel = _find_tunnel_interface(config) if has_overlay else None
         doors = list(_list_port_groups(config, address, tunnel))
-        overlay = OverlayPaths(_find_overlay_ranges(config, tables), tunnel or doors[0].link) if has_overlay else None
+        overlay = (
+            OverlayRangesAndInterface(_find_overlay_ranges(config, tables), tunnel or doors[0].link)
+            if has_overlay
+            else None
+        )
     except (_Unreadable, OverlayError) as error:
-        return [Finding("firewall", Level.NOTE, f"cannot tell which ports are open: {error}")]
+        return [Finding("firewall", FindingSeverity.NOTE, f"cannot tell which ports are open: {error}")]
     return evaluate_firewall(tables, doors, overlay)
 
 
-def find_command(command: str) -> str | None:
+def find_command_path(command: str) -> str | None:
     """Return a command's path, also searching the sbin folders, which are often not in a non-root user's PATH."""
     return shutil.which(command, path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin")
 
 
-def _read_tables() -> list[Table]:
+def _read_firewall_tables() -> list[Table]:
     """Read the rules of nftables, iptables-nft and iptables-legacy, since all of them apply.
 
     Raises _Unreadable.
     """
     if os.geteuid() != 0:
         raise _Unreadable("only root can read the rules")
-    listed = _run("nft", "--json", "list", "ruleset")
+    listed = _run_command("nft", "--json", "list", "ruleset")
     modern, legacy = [], []
     for program, names in _LEGACY_TABLES.items():
-        if find_command(f"{program}-nft-save"):
-            modern += iptables.parse(_run(f"{program}-nft-save"), program)
+        if find_command_path(f"{program}-nft-save"):
+            modern += iptables.parse_iptables_save(_run_command(f"{program}-nft-save"), program)
         if names.exists() and names.read_text():
-            legacy += iptables.parse(_run(f"{program}-legacy-save"), f"{program}-legacy")
+            legacy += iptables.parse_iptables_save(_run_command(f"{program}-legacy-save"), f"{program}-legacy")
     known = {(table.family, table.name, chain) for table in modern for chain in table.chains}
     try:
-        native = nftables.parse(listed, known)
+        native = nftables.parse_nft_ruleset(listed, known)
     except ValueError as error:
         raise _Unreadable(f"the output of nft is not JSON: {error}") from error
     # Skip the daemon's own tables, which drop packets on purpose to enforce networks and policies.
     return [table for table in (*modern, *legacy, *native) if not table.name.startswith("hivemind")]
 
 
-def _run(command: str, *arguments: str) -> str:
-    path = find_command(command)
+def _run_command(command: str, *arguments: str) -> str:
+    path = find_command_path(command)
     if path is None:
         raise _Unreadable(f"there is no command {command}")
     try:
@@ -110,7 +114,7 @@ def _list_port_groups(config: DaemonConfig, address: str, tunnel: str | None) ->
 
     `address` is this machine's address at which other nodes' packets arrive.
     """
-    own, link = parse_network(address), find_interface(address) or "lo"
+    own, link = parse_network(address), find_interface_with_address(address) or "lo"
     between: list[Port] = [(config.peer_port, "tcp"), (config.peer_port, "udp")]
     between += [] if tunnel is None else [(TUNNEL_PORTS[tunnel], "udp")]
     known = {host for host, _ in config.join} | {host for _, host, _ in known_peers.load(config.data_dir)}
@@ -125,10 +129,10 @@ def _list_port_groups(config: DaemonConfig, address: str, tunnel: str | None) ->
         address=own,
         senders=tuple(sender for sender in senders if sender.version == own.version),
         # A single machine works, and is safer, with all of these ports closed.
-        if_closed=Level.PROBLEM if others else Level.NOTE,
+        if_closed=FindingSeverity.PROBLEM if others else FindingSeverity.NOTE,
     )
     yield nodes
-    if runs_keepalived(config.data_dir):
+    if is_keepalived_running(config.data_dir):
         yield replace(nodes, users="other holders of floating addresses", ports=(VRRP,))
     yield replace(nodes, users="clients of the API", ports=((config.api_port, "tcp"),), senders=())
     # Nodes may communicate over a VPN, while visitors arrive on the default route.
@@ -137,10 +141,10 @@ def _list_port_groups(config: DaemonConfig, address: str, tunnel: str | None) ->
     yield PortGroup(
         users="clients of domains",
         ports=tuple((port, "tcp") for port in proxied or (defaults.http_port, defaults.https_port)),
-        link=find_interface(public) or link,
+        link=find_interface_with_address(public) or link,
         address=parse_network(public),
         is_public=True,
-        if_closed=Level.PROBLEM if proxied else Level.NOTE,
+        if_closed=FindingSeverity.PROBLEM if proxied else FindingSeverity.NOTE,
     )
 
 
@@ -166,7 +170,7 @@ def _find_overlay_ranges(config: DaemonConfig, tables: Sequence[Table]) -> tuple
         for table in tables
         for rule in table.chains.get(CHAIN, ())
         for condition in rule.conditions
-        if isinstance(condition, Match) and condition.field is Field.SOURCE
+        if isinstance(condition, FieldMatch) and condition.field is PacketField.SOURCE
         for value in condition.values
         if isinstance(value, Network)
     )
@@ -174,6 +178,8 @@ def _find_overlay_ranges(config: DaemonConfig, tables: Sequence[Table]) -> tuple
         return tuple(in_rules)
     return (
         parse_network(
-            ranges.choose_ranges(netlink_reader.own_networks(), config.overlay_range, config.service_range)[0]
+            address_ranges.choose_ranges(
+                netlink_reader.read_own_networks(), config.overlay_range, config.service_range
+            )[0]
         ),
     )

@@ -8,19 +8,19 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 
-from hivemind.machine.firewall.rules import (
+from hivemind.machine.firewall.packet_simulation import (
     Action,
     BaseChain,
     Condition,
-    Field,
-    Match,
+    FieldMatch,
+    PacketField,
     Rule,
     Table,
     UnknownCondition,
     normalize_protocol,
     parse_network,
 )
-from runtime.network.overlay.firewall import tables
+from runtime.network.overlay.iptables_rules import split_by_table
 
 _WORD = re.compile(r'"(?:[^"\\]|\\.)*"|\S+')
 _HOOKS = ("PREROUTING", "INPUT", "FORWARD")
@@ -28,14 +28,14 @@ _ACTIONS = {"ACCEPT": Action.ACCEPT, "DROP": Action.DROP, "REJECT": Action.DROP,
 _DELEGATING_TARGETS = ("NFQUEUE", "QUEUE", "SYNPROXY", "TARPIT")
 """Targets that delegate the verdict to another program. Other extensions, such as LOG, give no verdict."""
 _NAMES = {
-    "-p": Field.PROTOCOL,
-    "-i": Field.LINK,
-    "-o": Field.OUT_LINK,
-    "--ctstate": Field.STATE,
-    "--state": Field.STATE,
-    "--dst-type": Field.DESTINATION_TYPE,
+    "-p": PacketField.PROTOCOL,
+    "-i": PacketField.LINK,
+    "-o": PacketField.OUT_LINK,
+    "--ctstate": PacketField.STATE,
+    "--state": PacketField.STATE,
+    "--dst-type": PacketField.DESTINATION_TYPE,
 }
-_ADDRESSES = {"-s": Field.SOURCE, "-d": Field.DESTINATION}
+_ADDRESSES = {"-s": PacketField.SOURCE, "-d": PacketField.DESTINATION}
 _PARAMETERS = ("-m", "--comment", "--limit-burst", "--name", "--mask", "--rsource", "--seconds", "--hitcount")
 _FIRST_PACKET_RESULTS = {"--limit": True, "--set": True, "--update": False, "--rcheck": False, "-f": False}
 """The results of rate limit, recent-sender and fragment matches for a first packet.
@@ -45,10 +45,10 @@ They assume a new sender and an idle machine.
 _FIRST_CLIENT_PORT = 1024
 
 
-def parse(saved: str, program: str) -> list[Table]:
+def parse_iptables_save(saved: str, program: str) -> list[Table]:
     """Parse the tables that can drop packets. `program` is the command that modifies them, such as ip6tables."""
     found = []
-    for name, lines in tables(saved).items():
+    for name, lines in split_by_table(saved).items():
         policies = dict(line[1:].split()[:2] for line in lines if line.startswith(":"))
         chains: dict[str, list[Rule]] = {chain: [] for chain in policies}
         for line in lines:
@@ -93,22 +93,24 @@ def _parse_condition(option: str, arguments: Sequence[str], *, is_negated: bool)
         return _FIRST_PACKET_RESULTS[option] != is_negated
     values = arguments[0].split(",")
     if option in ("-i", "-o"):
-        return Match(_NAMES[option], (re.sub(r"\+$", "*", arguments[0]),), is_negated)
+        return FieldMatch(_NAMES[option], (re.sub(r"\+$", "*", arguments[0]),), is_negated)
     if option == "-p":
-        return Match(_NAMES[option], (normalize_protocol(arguments[0].lower()),), is_negated)
+        return FieldMatch(_NAMES[option], (normalize_protocol(arguments[0].lower()),), is_negated)
     if option in _NAMES:
-        return Match(_NAMES[option], tuple(value.lower() for value in values), is_negated)
+        return FieldMatch(_NAMES[option], tuple(value.lower() for value in values), is_negated)
     if option in _ADDRESSES:
-        return Match(_ADDRESSES[option], (parse_network(arguments[0]),), is_negated)
+        return FieldMatch(_ADDRESSES[option], (parse_network(arguments[0]),), is_negated)
     if option in ("--dport", "--dports"):
-        return Match(Field.PORT, tuple(map(_parse_ports, values)), is_negated)
-    if option in ("--sport", "--sports") and all(_parse_ports(value).stop <= _FIRST_CLIENT_PORT for value in values):
+        return FieldMatch(PacketField.PORT, tuple(map(_parse_port_range, values)), is_negated)
+    if option in ("--sport", "--sports") and all(
+        _parse_port_range(value).stop <= _FIRST_CLIENT_PORT for value in values
+    ):
         return is_negated
     if option == "--tcp-flags":
         return (set(values) & {"SYN"} == set(arguments[1].split(",")) - {"NONE"}) != is_negated
     raise ValueError(option)
 
 
-def _parse_ports(text: str) -> range:
+def _parse_port_range(text: str) -> range:
     first, _, last = text.partition(":")
     return range(int(first), int(last or first) + 1)

@@ -8,12 +8,12 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from ipaddress import ip_address, summarize_address_range
 from typing import Any
 
-from hivemind.machine.firewall.rules import (
+from hivemind.machine.firewall.packet_simulation import (
     Action,
     BaseChain,
     Condition,
-    Field,
-    Match,
+    FieldMatch,
+    PacketField,
     Rule,
     Table,
     UnknownCondition,
@@ -27,29 +27,29 @@ _PASSIVE = ("counter", "log", "mangle", "set", "notrack", "continue", "flow", "c
 """Statements that neither test a packet nor give a verdict."""
 _DELEGATING_STATEMENTS = ("queue", "synproxy")
 _FIELDS = {
-    "meta nfproto": Field.VERSION,
-    "meta l4proto": Field.PROTOCOL,
-    "meta iif": Field.LINK,
-    "meta iifname": Field.LINK,
-    "meta oif": Field.OUT_LINK,
-    "meta oifname": Field.OUT_LINK,
-    "ip protocol": Field.PROTOCOL,
-    "ip6 nexthdr": Field.PROTOCOL,
-    "ip saddr": Field.SOURCE,
-    "ip6 saddr": Field.SOURCE,
-    "ip daddr": Field.DESTINATION,
-    "ip6 daddr": Field.DESTINATION,
-    "tcp dport": Field.PORT,
-    "udp dport": Field.PORT,
-    "th dport": Field.PORT,
-    "ct state": Field.STATE,
-    "ct status": Field.STATE,
-    "fib daddr type": Field.DESTINATION_TYPE,
+    "meta nfproto": PacketField.VERSION,
+    "meta l4proto": PacketField.PROTOCOL,
+    "meta iif": PacketField.LINK,
+    "meta iifname": PacketField.LINK,
+    "meta oif": PacketField.OUT_LINK,
+    "meta oifname": PacketField.OUT_LINK,
+    "ip protocol": PacketField.PROTOCOL,
+    "ip6 nexthdr": PacketField.PROTOCOL,
+    "ip saddr": PacketField.SOURCE,
+    "ip6 saddr": PacketField.SOURCE,
+    "ip daddr": PacketField.DESTINATION,
+    "ip6 daddr": PacketField.DESTINATION,
+    "tcp dport": PacketField.PORT,
+    "udp dport": PacketField.PORT,
+    "th dport": PacketField.PORT,
+    "ct state": PacketField.STATE,
+    "ct status": PacketField.STATE,
+    "fib daddr type": PacketField.DESTINATION_TYPE,
 }
 _REJECTED = {
-    "icmp": Match(Field.VERSION, ("ipv4",)),
-    "icmpv6": Match(Field.VERSION, ("ipv6",)),
-    "tcp reset": Match(Field.PROTOCOL, ("tcp",)),
+    "icmp": FieldMatch(PacketField.VERSION, ("ipv4",)),
+    "icmpv6": FieldMatch(PacketField.VERSION, ("ipv6",)),
+    "tcp reset": FieldMatch(PacketField.PROTOCOL, ("tcp",)),
 }
 """The condition that each kind of `reject` statement implies. nft omits these conditions when it lists the rules."""
 _VERSIONS = {"ip": "ipv4", "ip6": "ipv6"}
@@ -59,7 +59,7 @@ _Sets = Mapping[str, Sequence[Any]]
 """The elements of a table's sets and maps, by name, including the leading @."""
 
 
-def parse(listed: str, known: Collection[tuple[str, str, str]] = ()) -> list[Table]:
+def parse_nft_ruleset(listed: str, known: Collection[tuple[str, str, str]] = ()) -> list[Table]:
     """Parse a ruleset, skipping the `known` chains, which are given as (family, table, chain).
 
     Raises ValueError if `listed` is not JSON.
@@ -120,9 +120,9 @@ def _parse_match(match: Mapping[str, Any], sets: _Sets) -> Iterator[Condition]:
     name, operator = _format_expression(match["left"]), match["op"]
     header = name.partition(" ")[0]
     if header in _VERSIONS:
-        yield Match(Field.VERSION, (_VERSIONS[header],))
+        yield FieldMatch(PacketField.VERSION, (_VERSIONS[header],))
     elif header in _PROTOCOLS:
-        yield Match(Field.PROTOCOL, (header,))
+        yield FieldMatch(PacketField.PROTOCOL, (header,))
     if name.startswith("fib saddr") and match["right"] is False:
         # A reverse path filter. Assume that it passes, because a real sender has a route.
         yield operator == "!="
@@ -130,12 +130,12 @@ def _parse_match(match: Mapping[str, Any], sets: _Sets) -> Iterator[Condition]:
         field = _FIELDS[name]
         try:
             values = tuple(
-                value for each in _list_set_elements(match["right"], sets) for value in _parse_element(field, each)
+                value for each in _list_set_elements(match["right"], sets) for value in _parse_set_element(field, each)
             )
         except (ValueError, TypeError, KeyError):
             yield UnknownCondition(f"`{name}`")
         else:
-            yield Match(field, values, operator == "!=")
+            yield FieldMatch(field, values, operator == "!=")
     else:
         yield UnknownCondition(f"`{name}`")
 
@@ -169,26 +169,26 @@ def _list_set_elements(value: Any, sets: _Sets) -> Sequence[Any]:
     return [value]
 
 
-def _parse_element(field: Field, element: Any) -> Iterator[Value]:
+def _parse_set_element(field: PacketField, element: Any) -> Iterator[Value]:
     """Parse a set element or match operand for `field`.
 
     Raises ValueError, TypeError or KeyError if unsupported.
     """
-    is_address = field in (Field.SOURCE, Field.DESTINATION)
+    is_address = field in (PacketField.SOURCE, PacketField.DESTINATION)
     match element:
         case {"elem": {"val": value}}:
-            yield from _parse_element(field, value)
+            yield from _parse_set_element(field, value)
         case {"prefix": {"addr": address, "len": length}}:
             yield parse_network(f"{address}/{length}")
         case {"range": [first, last]} if is_address:
             yield from summarize_address_range(ip_address(first), ip_address(last))
-        case {"range": [first, last]} if field is Field.PORT:
+        case {"range": [first, last]} if field is PacketField.PORT:
             yield range(first, last + 1)
-        case int() if field is Field.PORT:
+        case int() if field is PacketField.PORT:
             yield range(element, element + 1)
-        case int() | str() if field is Field.PROTOCOL:
+        case int() | str() if field is PacketField.PROTOCOL:
             yield normalize_protocol(str(element))
-        case str() if field is not Field.PORT:
+        case str() if field is not PacketField.PORT:
             yield parse_network(element) if is_address else element
         case _:
             raise ValueError(element)

@@ -9,15 +9,15 @@ import trio
 from consensus import clock
 from hivemind.cluster.orchestrator_deps import RaftViewAdapter
 from hivemind.node.core import NodeCore
-from hivemind.observability import service_manager
-from hivemind.orchestrator.alerts.address_watch import AddressWatch
-from runtime.addresses.cleanup import find_folder
+from hivemind.observability import systemd_notify
+from hivemind.orchestrator.alerts.floating_address_alerts import FloatingAddressMonitor
+from runtime.addresses.cleanup import get_address_state_folder
 from runtime.addresses.holder import AddressHolder, Proxy
 from runtime.supervision.error_boundary import catch_and_report
 from runtime.supervision.supervisor import Component
 
 
-class AddressComponents:
+class FloatingAddressComponents:
     def __init__(self, core: NodeCore, proxy: Proxy, caught_up: Callable[[], Awaitable[None]]) -> None:
         self._core = core
 
@@ -26,14 +26,16 @@ class AddressComponents:
             with trio.move_on_after(core.config.leader_wait_s):
                 await caught_up()
 
-        folder = find_folder(core.identity.cluster_id, core.node_id)
+        folder = get_address_state_folder(core.identity.cluster_id, core.node_id)
         self.holder = AddressHolder(core.nodes, core.fsm, folder, proxy, catch_up)
-        self._watch = AddressWatch(core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), core.nodes, clock.now_s)
+        self._watch = FloatingAddressMonitor(
+            core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), core.nodes, clock.now_s
+        )
 
     def list_components(self) -> list[Component]:
         return [Component("addresses", self.holder.run), Component("address-alerts", self._watch.run)]
 
-    async def prepare_stop(self) -> None:
+    async def hand_over_if_machine_stops(self) -> None:
         """Hand the floating addresses over to other nodes if the machine is shutting down.
 
         If only the daemon is restarting, the addresses stay on this node.
@@ -41,7 +43,7 @@ class AddressComponents:
         if not self.holder.is_in_election:
             return
         with catch_and_report("floating addresses"):
-            if await service_manager.is_machine_stopping():
-                await self.holder.hand_over()
+            if await systemd_notify.is_machine_stopping():
+                await self.holder.hand_over_all_addresses()
             else:
-                self.holder.announce_restart(self._core.config.restart_grace_s)
+                self.holder.keep_addresses_through_restart(self._core.config.restart_grace_s)

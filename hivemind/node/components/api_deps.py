@@ -11,14 +11,14 @@ from api.stacks.catalog.model import PUBLIC_SOURCES
 from hivemind.api_server.image_comparer import ImageComparer
 from hivemind.api_server.image_inspector import ImageInspector
 from hivemind.api_server.image_resolver import ImageResolver, image_volumes
-from hivemind.api_server.installer import Installer
-from hivemind.api_server.planning import DeployPlanner
-from hivemind.certificates.uploads import Uploads
-from hivemind.cloud.gateway import CloudProviders
+from hivemind.api_server.installer import InstallerDownloads
+from hivemind.api_server.placement_dry_run import PlacementDryRunner
+from hivemind.certificates.uploads import CertificateUploadHandler
+from hivemind.cloud.gateway import CloudProviderGateway
 from hivemind.credentials.gossip_keys import GossipKeys
-from hivemind.credentials.token_keys import TokenKeys
+from hivemind.credentials.token_keys import TokenSigningKeys
 from hivemind.dashboard import load_static_files
-from hivemind.exports.gateway import Exports
+from hivemind.exports.gateway import ExportsGateway
 from hivemind.exports.tracer import RequestTracer
 from hivemind.lifecycle import cluster_init
 from hivemind.manual.site import site
@@ -27,12 +27,12 @@ from hivemind.node.components.containers import ContainerComponents
 from hivemind.node.components.images import ImageComponents
 from hivemind.node.components.keys import KeyComponents
 from hivemind.node.core import NodeCore
-from hivemind.node.git.repository_inspection import inspect_checkout, list_branches
+from hivemind.node.git.repository_inspection import describe_checkout_deploy, list_branches
 from hivemind.observability import metrics
-from hivemind.orchestrator.placing.dry_run import explain_unreschedulable
-from hivemind.orchestrator.stacks.restore_forecast import foresee_restore
+from hivemind.orchestrator.placing.dry_run import explain_stuck_apps_if_node_lost
+from hivemind.orchestrator.stacks.restore_forecast import predict_restore_blocker_and_pulls
 from membership import Membership
-from runtime.user_urls import UserUrls
+from runtime.ssrf_protection import UserUrlGuard
 
 
 def make_api_deps(
@@ -43,17 +43,17 @@ def make_api_deps(
     keys: KeyComponents,
     containers: ContainerComponents,
     images: ImageComponents,
-    certificates: Uploads,
-    exports: Exports,
-    cloud: CloudProviders,
+    certificates: CertificateUploadHandler,
+    exports: ExportsGateway,
+    cloud: CloudProviderGateway,
     tracer: RequestTracer,
-    figures: metrics.Metrics,
-    urls: UserUrls,
-    installer: Installer,
+    figures: metrics.MetricsRegistry,
+    urls: UserUrlGuard,
+    installer: InstallerDownloads,
     run_key: bytes,
 ) -> api_deps.Deps:
     config, limits = core.config, core.config.rate_limit
-    token_keys = TokenKeys(cluster.view.get_cluster_record, keys.member_keys)
+    token_keys = TokenSigningKeys(cluster.view.get_cluster_record, keys.member_keys)
 
     async def join_token() -> str:
         return str(
@@ -91,19 +91,19 @@ def make_api_deps(
         unseal=keys.member_keys.unseal,
         join_token=join_token,
         render_metrics=figures.render,
-        explain_homeless=explain_unreschedulable,
-        foresee_restore=foresee_restore,
-        plan_deploy=DeployPlanner(core.fsm, membership),
+        explain_homeless=explain_stuck_apps_if_node_lost,
+        foresee_restore=predict_restore_blocker_and_pulls,
+        plan_deploy=PlacementDryRunner(core.fsm, membership),
         resolve_image=ImageResolver(core.engine, keys.logins, lambda: core.fsm.state, now_s=trio.current_time),
         compare_images=ImageComparer(core.engine, keys.logins, images.content.manifest),
         inspect_image=ImageInspector(core.engine, keys.logins, images.pulls.name_on_engine, images.content),
-        inspect_checkout=inspect_checkout,
+        inspect_checkout=describe_checkout_deploy,
         list_branches=partial(list_branches, urls),
         image_volumes=partial(image_volumes, core.engine, images.pulls),
         logins=keys.logins,
         urls=urls,
         backup_cache=containers.repositories.cache,
-        registry=images.distribution.answer,
+        registry=images.distribution.handle_request,
         builder=images.builds,
         static=load_static_files,
         manual=site,

@@ -6,20 +6,20 @@ from functools import partial
 
 from consensus import clock
 from consensus.model.namespace import DEFAULT, split
-from consensus.model.versions import version_id
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.replica.acme_challenges import AcmeChallenges
+from consensus.model.secret_and_config_versions import make_version_row_key
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.replica.acme_challenges import AcmeChallengeResponder
 from consensus.replica.state_machine import StateMachine
-from consensus.store.names import find_or_make_key
-from hivemind.certificates.accounts import CredentialSources
+from consensus.store.name_resolution import find_or_make_row_key
+from hivemind.certificates.acme_accounts import CredentialSources
 from hivemind.certificates.backoff import FAST_TIMING
+from hivemind.certificates.challenge_readiness import make_challenge_waiter
+from hivemind.certificates.challenge_responder import ChallengeResponder
 from hivemind.certificates.controller import CertificateController
-from hivemind.certificates.ready_nodes import answering
-from hivemind.certificates.responder import ChallengeResponder
-from hivemind.certificates.store import ServedCertificates
-from hivemind.certificates.uploads import Uploads
+from hivemind.certificates.decrypted_cache import DecryptedCertificateCache
+from hivemind.certificates.uploads import CertificateUploadHandler
 from hivemind.cluster.orchestrator_deps import RaftViewAdapter
-from hivemind.credentials.data_keys import DataKeys
+from hivemind.credentials.data_keys import DataKeyCipher
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.node.core import NodeCore
 from hivemind.node.secret_reader import SecretReader
@@ -35,15 +35,15 @@ class CertificateComponents:
     This node's proxy uses `served`, and the API uses `uploads`. `answers_at` is a URL that responds to ACME challenges.
     """
 
-    def __init__(self, core: NodeCore, keys: DataKeys, member_keys: MemberKeys, secrets: SecretReader) -> None:
-        self.served = ServedCertificates(core.fsm, keys)
-        self.uploads = Uploads(keys, clock.now_s)
+    def __init__(self, core: NodeCore, keys: DataKeyCipher, member_keys: MemberKeys, secrets: SecretReader) -> None:
+        self.served = DecryptedCertificateCache(core.fsm, keys)
+        self.uploads = CertificateUploadHandler(keys, clock.now_s)
         # If the API requires client certificates, the proxy cannot reach it, so ACME challenges get their own
         # responder.
         self._responder = (
             None
             if core.config.tls_client_ca is None
-            else ChallengeResponder(AcmeChallenges(core.fsm), choose_loopback_address(core.config.bind))
+            else ChallengeResponder(AcmeChallengeResponder(core.fsm), choose_loopback_address(core.config.bind))
         )
         self.answers_at = core.config.own_url if self._responder is None else self._responder.url
         self._keeper = CertificateController(
@@ -52,14 +52,14 @@ class CertificateComponents:
             RaftViewAdapter(core.raft),
             keys,
             CredentialSources(
-                secret=secrets.named,
+                secret=secrets.read_by_reference,
                 config_file=partial(_read_config_file, core.fsm),
-                ca=partial(_unseal_ca, core.fsm, member_keys),
+                ca=partial(_decrypt_cluster_ca, core.fsm, member_keys),
             ),
             rng=core.rng,
             now_s=clock.now_s,
             pace=FAST_TIMING if core.config.preset == "local" else None,
-            answering=answering(lambda: core.fsm.state),
+            answering=make_challenge_waiter(lambda: core.fsm.state),
         )
 
     def list_components(self) -> list[Component]:
@@ -76,16 +76,18 @@ def _read_config_file(fsm: StateMachine, reference: str) -> bytes:
     """Return the current content of a config file. Raises `LookupError` if the file does not exist."""
     state, (namespace, name) = fsm.state, split(reference)
     row = state.config_files.get(
-        find_or_make_key(make_namespace_lookup(state, "config_files"), namespace or DEFAULT, name)
+        find_or_make_row_key(make_namespace_lookup(state, "config_files"), namespace or DEFAULT, name)
     )
     if row is None:
         raise LookupError(f"there is no config file {reference!r}")
-    return state.config_versions[version_id(row.name, row.version)].content
+    return state.config_versions[make_version_row_key(row.name, row.version)].content
 
 
-def _unseal_ca(fsm: StateMachine, member_keys: MemberKeys) -> ClusterCA:
+def _decrypt_cluster_ca(fsm: StateMachine, member_keys: MemberKeys) -> ClusterCA:
     """Return the cluster's CA with its key decrypted. Raises `CertificateInvalid` if it is unavailable."""
     cluster = fsm.state.cluster
     if cluster is None:
         raise CertificateInvalid("the cluster is not bootstrapped yet")
-    return ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *member_keys.all)
+    return ClusterCA.load_with_encrypted_key(
+        cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *member_keys.all
+    )

@@ -9,28 +9,28 @@ import structlog
 import trio
 from nacl.exceptions import CryptoError
 
-from api.interfaces.cloud_instance import CloudAway
+from api.interfaces.cloud_types import CloudAway
 from consensus import clock
 from consensus.log.errors import ConsensusError
 from consensus.model.cluster import Cluster
-from consensus.queries.nodes.machine_request import derive_token_secret
-from hivemind.cloud.addresses.controller import AddressController
-from hivemind.cloud.addresses.local_addresses import REPORT, LocalAddresses
-from hivemind.cloud.drivers import DriverCache
-from hivemind.cloud.gateway import CloudProviders
-from hivemind.cloud.machines import CloudMachines
+from consensus.queries.nodes.machine_request import derive_join_token_secret
+from hivemind.cloud.addresses.controller import FloatingAddressController
+from hivemind.cloud.addresses.local_addresses import REPORT, LocalFloatingAddressSync
+from hivemind.cloud.driver_cache import DriverCache
+from hivemind.cloud.gateway import CloudProviderGateway
+from hivemind.cloud.machine_controller import CloudMachineController
 from hivemind.cloud.pools.controller import NodePoolController
-from hivemind.cluster.orchestrator_deps import RaftViewAdapter, cpu_use_of
+from hivemind.cluster.orchestrator_deps import RaftViewAdapter, read_member_cpu_usage
 from hivemind.credentials.sealing import MemberKeys
-from hivemind.credentials.token_keys import TokenKeys
+from hivemind.credentials.token_keys import TokenSigningKeys
 from hivemind.lifecycle import leaving
 from hivemind.lifecycle.cluster_init import join_token
 from hivemind.node.core import NodeCore
 from hivemind.node.secret_reader import SecretReader
 from membership import Membership
 from runtime.peers.errors import PeerError, TrustError
+from runtime.ssrf_protection import UserUrlGuard
 from runtime.supervision.supervisor import Component
-from runtime.user_urls import UserUrls
 
 log = structlog.get_logger()
 METADATA_URL = "http://169.254.169.254"
@@ -51,17 +51,17 @@ class CloudComponents:
         secrets: SecretReader,
         cluster: Callable[[], Cluster],
         member_keys: MemberKeys,
-        urls: UserUrls,
+        urls: UserUrlGuard,
         membership: Membership,
         caught_up: Callable[[], Awaitable[None]],
     ) -> None:
-        keys = TokenKeys(cluster, member_keys)
+        keys = TokenSigningKeys(cluster, member_keys)
 
         async def token(operation: str) -> str:
             """Return a join token for a new machine, including the CA fingerprint that identifies the cluster."""
             try:
                 own = str(await trio.to_thread.run_sync(join_token, cluster(), member_keys.all))
-                secret = derive_token_secret(keys.get_fingerprint_key(), operation)
+                secret = derive_join_token_secret(keys.get_fingerprint_key(), operation)
             except (ConsensusError, TrustError, CryptoError) as error:
                 raise CloudAway(f"the leader cannot make a join token: {error}", refused=True) from error
             return f"{own.rpartition('.')[0]}.{secret}"
@@ -78,15 +78,15 @@ class CloudComponents:
         is_on_loopback = ipaddress.ip_address(core.facts.address).is_loopback
         self._drivers = DriverCache(
             urls,
-            secret=secrets.named,
+            secret=secrets.read_by_reference,
             metadata_url=None if is_on_loopback else METADATA_URL,
             rng=core.rng,
         )
-        self._machines = CloudMachines(
+        self._machines = CloudMachineController(
             core.fsm,
             core.leader_proposer,
             RaftViewAdapter(core.raft),
-            self._drivers.of,
+            self._drivers.get_driver,
             token=token,
             leave=leave,
             rng=core.rng,
@@ -99,10 +99,10 @@ class CloudComponents:
             self._drivers.types,
             key=keys.get_fingerprint_key,
             scheme=core.config.public_scheme,
-            cpu_use=lambda: cpu_use_of(membership),
+            cpu_use=lambda: read_member_cpu_usage(membership),
             now_s=clock.now_s,
         )
-        self._addresses = AddressController(
+        self._addresses = FloatingAddressController(
             core.fsm,
             core.leader_proposer,
             RaftViewAdapter(core.raft),
@@ -112,10 +112,14 @@ class CloudComponents:
         )
         record = core.config.data_dir / "cloud-addresses.json"
         bind = core.facts.address if is_on_loopback else core.config.bind
-        self._links = LocalAddresses(core.node_id, core.fsm, record, bind, caught_up)
+        self._links = LocalFloatingAddressSync(core.node_id, core.fsm, record, bind, caught_up)
         core.nodes.serve(REPORT, self._links.report)
-        self.providers = CloudProviders(
-            core.nodes, core.fsm, self._drivers, leader=lambda: core.raft.leader_id, check_address=self._addresses.check
+        self.providers = CloudProviderGateway(
+            core.nodes,
+            core.fsm,
+            self._drivers,
+            leader=lambda: core.raft.leader_id,
+            check_address=self._addresses.check_address_usable,
         )
 
     def list_components(self) -> list[Component]:

@@ -9,43 +9,43 @@ import trio
 
 from consensus.clock import CLOCK
 from consensus.commands import StartNode, TaskReport
-from consensus.log.features import FIELDS_SINCE
+from consensus.log.feature_levels import FIELDS_SINCE
 from consensus.store.state import State
 from hivemind.api_server import maintenance as upkeep
 from hivemind.api_server.maintenance import ClusterMaintenance
-from hivemind.cluster import last_time, link_watch, orchestrator_deps, state_check, view
+from hivemind.cluster import orchestrator_deps, partition_watch, state_check, stored_clock_state, view
 from hivemind.cluster.clock_watch import ClockWatch
-from hivemind.cluster.duplicates import DuplicateGuard
-from hivemind.cluster.future_times import watch_future_times
-from hivemind.cluster.gossip_exchange import serve_exchanges
+from hivemind.cluster.duplicate_identity import DuplicateIdentityGuard
+from hivemind.cluster.future_timestamps import watch_future_timestamps
+from hivemind.cluster.gossip_exchange import register_exchange_handlers
 from hivemind.cluster.known_peers import KnownPeersWriter
-from hivemind.cluster.link_watch import LinkWatch
-from hivemind.cluster.orchestrator_deps import GossipMembers, Ping
+from hivemind.cluster.log_reversion_watch import report_raft_log_reversions
+from hivemind.cluster.moved_member_search import MovedMemberSearch
+from hivemind.cluster.orchestrator_deps import GossipMembers, PeerPinger
+from hivemind.cluster.partition_watch import PartialPartitionWatch
 from hivemind.cluster.quorum_watch import QuorumWatch
-from hivemind.cluster.reversion_watch import report_reversions
-from hivemind.cluster.seed_search import SeedSearch
 from hivemind.cluster.slow_disk_watch import SlowDiskWatch, measure_fsync_s
-from hivemind.cluster.state_check import StateCheck
-from hivemind.cluster.udp_watch import watch_udp
+from hivemind.cluster.state_check import StateDivergenceChecker
+from hivemind.cluster.udp_watch import alert_while_udp_blocked
 from hivemind.cluster.view import ClusterView
 from hivemind.credentials import password_reset
 from hivemind.lifecycle import leaving
-from hivemind.lifecycle.admitting import JoinHandler
+from hivemind.lifecycle.join_handler import JoinHandler
 from hivemind.lifecycle.leaving import LeaveHandler
-from hivemind.lifecycle.presence import NodeAnnouncer
-from hivemind.lifecycle.removal import RemovalWatcher
-from hivemind.lifecycle.shutdown import ShutdownHandover
+from hivemind.lifecycle.node_announcer import NodeAnnouncer
+from hivemind.lifecycle.removal_watch import RemovalWatcher
+from hivemind.lifecycle.shutdown_handover import ShutdownHandover
 from hivemind.node.core import NodeCore
 from hivemind.node.host.address_change import AddressChangeWatcher
-from hivemind.node.monitors.crashes import report_crashes
-from hivemind.node.monitors.failure_reporter import FailureReporter
-from hivemind.node.monitors.memory_watch import OomKillWatch
+from hivemind.node.monitors.crash_loop import alert_while_crash_looping
+from hivemind.node.monitors.failure_reporter import ComponentFailureReporter
+from hivemind.node.monitors.oom_kill_watch import OomKillWatch
 from hivemind.node.monitors.problem_reporter import ProblemReporter
-from hivemind.observability import service_manager
+from hivemind.observability import systemd_notify
 from membership import Membership, MemberState
-from runtime.node.oom_kills import OomKills
-from runtime.supervision.failures import Failures
-from runtime.supervision.problems import Problems
+from runtime.node.oom_kills import OomKillDetector
+from runtime.supervision.failures import FailureTracker
+from runtime.supervision.problems import ProblemTracker
 from runtime.supervision.supervisor import Component
 
 
@@ -65,9 +65,9 @@ class ClusterComponents:
         unreported: Callable[[], Mapping[str, TaskReport]],
     ) -> None:
         config, node_id, fsm, channel = core.config, core.node_id, core.fsm, core.channel
-        core.addresses.use_members(membership.members)
+        core.addresses.use_gossip_addresses(membership.members)
         self.known_peers = KnownPeersWriter(config.data_dir, fsm, core.addresses.known_peers)
-        self._seed_search = SeedSearch(
+        self._seed_search = MovedMemberSearch(
             core.identity,
             config.join,
             core.addresses,
@@ -77,7 +77,7 @@ class ClusterComponents:
         )
         self._leader_calls = core.leader_calls
         self.state_check = _make_state_check(core, membership)
-        core.raft.image_failed = self.state_check.report_damage
+        core.raft.image_failed = self.state_check.replace_damaged_state
         self.members = GossipMembers(membership)
         self._address = AddressChangeWatcher(
             config,
@@ -86,9 +86,9 @@ class ClusterComponents:
             core.restart.request,
             lambda at_s: core.identity_keeper.identity.expired(at_s),
         )
-        self._watch_udp = partial(watch_udp, node_id, fsm, core.proposer, membership.health)
+        self._watch_udp = partial(alert_while_udp_blocked, node_id, fsm, core.proposer, membership.health)
         self.quorum = QuorumWatch(
-            core.raft, fsm, self.members, self._address.explain_loss, restart_grace_s=config.restart_grace_s
+            core.raft, fsm, self.members, self._address.explain_lost_address, restart_grace_s=config.restart_grace_s
         )
         self.view = ClusterView(
             core.raft,
@@ -96,10 +96,10 @@ class ClusterComponents:
             fsm,
             core.leader_calls,
             self.quorum,
-            unfit=lambda: self.state_check.unfit,
-            failing_parts=lambda: self.failure_reporter.list_components(),
+            unfit=lambda: self.state_check.state_unusable_reason,
+            failing_parts=lambda: self.failure_reporter.list_failing_component_names(),
         )
-        self._duplicates = DuplicateGuard(
+        self._duplicates = DuplicateIdentityGuard(
             core.boot_id,
             channel,
             core.addresses,
@@ -108,11 +108,11 @@ class ClusterComponents:
             core.proposer,
             read_barrier=self.view.read_barrier,
         )
-        self.failures = Failures()
-        self.failure_reporter: FailureReporter = FailureReporter(
+        self.failures = FailureTracker()
+        self.failure_reporter: ComponentFailureReporter = ComponentFailureReporter(
             node_id, fsm, core.proposer, self.failures, self.view.caught_up, safe_mode=config.safe_mode
         )
-        self.problems = Problems()
+        self.problems = ProblemTracker()
         self._problem_reporter = ProblemReporter(node_id, fsm, core.proposer, self.problems, self.view.caught_up)
         self.leaving = LeaveHandler(node_id, fsm, core.proposer, core.raft, membership, hand_over=hand_over)
         self.removal = RemovalWatcher(fsm, self.view, self.leaving, channel.removal_notices)
@@ -130,57 +130,63 @@ class ClusterComponents:
             fsm,
             core.proposer,
             has_leader=lambda: core.raft.leader_id is not None,
-            is_final=service_manager.is_stopping_without_restart,
+            is_final=systemd_notify.is_stopping_without_restart,
         )
-        self.ping = Ping(channel)
+        self.ping = PeerPinger(channel)
         self.upkeep = ClusterMaintenance(core.raft, channel, folder=config.data_dir)
-        self.clocks = ClockWatch(node_id, CLOCK, channel, fsm, core.proposer, partial(_list_clock_peers, core))
-        self._keep_time = partial(last_time.save_periodically, config.data_dir, CLOCK)
-        self._correct_times = partial(watch_future_times, CLOCK, fsm, core.leader_proposer, lambda: core.raft.is_leader)
-        self._report_reversions = partial(report_reversions, core.raft, fsm, core.proposer)
-        self._report_crashes = partial(report_crashes, node_id, core.crashes, fsm, core.proposer, self.view.caught_up)
-        self._memory_watch = OomKillWatch(
-            node_id, fsm, core.proposer, partial(OomKills, look_back=core.crashes.count > 0), self.view.caught_up
+        self.clocks = ClockWatch(
+            node_id, CLOCK, channel, fsm, core.proposer, partial(_list_clock_comparison_peers, core)
         )
-        self._link_watch = LinkWatch(
+        self._keep_time = partial(stored_clock_state.save_periodically, config.data_dir, CLOCK)
+        self._correct_times = partial(
+            watch_future_timestamps, CLOCK, fsm, core.leader_proposer, lambda: core.raft.is_leader
+        )
+        self._report_reversions = partial(report_raft_log_reversions, core.raft, fsm, core.proposer)
+        self._report_crashes = partial(
+            alert_while_crash_looping, node_id, core.crashes, fsm, core.proposer, self.view.caught_up
+        )
+        self._memory_watch = OomKillWatch(
+            node_id, fsm, core.proposer, partial(OomKillDetector, look_back=core.crashes.count > 0), self.view.caught_up
+        )
+        self._link_watch = PartialPartitionWatch(
             core.raft,
             fsm,
             core.leader_proposer,
             channel,
-            partial(_is_alive, membership),
+            partial(_is_node_alive_in_gossip, membership),
             lost_after_s=config.lost_after_s,
         )
         self._slow_disk_watch = SlowDiskWatch(
             node_id,
             fsm,
             core.proposer,
-            lambda: core.raft.flush_s,
+            lambda: core.raft.flush_duration_s,
             partial(measure_fsync_s, config.data_dir, trio.CapacityLimiter(1)),
         )
-        self._serve(core, membership)
+        self._register_peer_services(core, membership)
 
-    def _serve(self, core: NodeCore, membership: Membership) -> None:
+    def _register_peer_services(self, core: NodeCore, membership: Membership) -> None:
         fsm, channel = core.fsm, core.channel
         channel.set_caller_index_barrier(self.view.wait_for_caller_index)
-        serve_exchanges(channel, membership)
-        channel.on_contact(membership.contact)
-        channel.refuse_removed(self.view.why_removed)
+        register_exchange_handlers(channel, membership)
+        channel.register_contact_listener(membership.contact)
+        channel.register_removed_node_check(self.view.explain_node_removal)
         admissions = _make_join_handler(core, self.view)
-        channel.serve_join(admissions.admit)
-        channel.serve_secret_proof(admissions.vouch)
-        channel.serve(view.INDEX_SERVICE, self.view.serve_index)
-        channel.serve(view.BARRIER_SERVICE, self.view.serve_barrier)
+        channel.register_join_handler(admissions.admit_node)
+        channel.register_secret_proof_handler(admissions.prove_join_secret)
+        channel.serve(view.INDEX_SERVICE, self.view.serve_read_index)
+        channel.serve(view.BARRIER_SERVICE, self.view.serve_read_barrier)
         channel.serve(orchestrator_deps.PING_SERVICE, self.ping.serve)
-        channel.serve(link_watch.PROBE_SERVICE, self._link_watch.serve_probe)
+        channel.serve(partition_watch.PROBE_SERVICE, self._link_watch.serve_reachability_probe)
         channel.serve(leaving.SERVICE, self.leaving.serve)
-        reset = password_reset.PasswordReset(
+        reset = password_reset.PasswordResetHandler(
             fsm, core.proposer, hash_password=core.passwords.hash, catch_up=self.view.catch_up
         )
         channel.serve(password_reset.SERVICE, reset.serve)
-        channel.serve(upkeep.TRANSFER_SERVICE, self.upkeep.serve_transfer)
-        channel.serve(state_check.CHECKPOINT_SERVICE, self.state_check.serve_checkpoint)
-        channel.serve(state_check.WRONG_STATE_SERVICE, self.state_check.serve_wrong_state)
-        channel.serve_stream(state_check.STATE_SERVICE, self.state_check.serve_state)
+        channel.serve(upkeep.TRANSFER_SERVICE, self.upkeep.serve_leadership_transfer)
+        channel.serve(state_check.CHECKPOINT_SERVICE, self.state_check.serve_fingerprint_at_index)
+        channel.serve(state_check.WRONG_STATE_SERVICE, self.state_check.serve_divergence_notice)
+        channel.serve_stream(state_check.STATE_SERVICE, self.state_check.serve_state_snapshot)
 
     def list_components(self) -> list[Component]:
         return [
@@ -205,20 +211,20 @@ class ClusterComponents:
         ]
 
 
-def _is_alive(membership: Membership, node_id: str) -> bool:
+def _is_node_alive_in_gossip(membership: Membership, node_id: str) -> bool:
     return (member := membership.members.get(node_id)) is not None and member.state is MemberState.ALIVE
 
 
-def _list_clock_peers(core: NodeCore) -> list[str]:
+def _list_clock_comparison_peers(core: NodeCore) -> list[str]:
     """Return the nodes to compare clocks with, in order of preference."""
     leader = [core.raft.leader_id] if core.raft.leader_id else []
     # Three or more voters are enough to form a majority of clocks.
-    others = () if len(core.raft.voters) >= 3 else sorted(core.addresses.others(core.node_id))
+    others = () if len(core.raft.voters) >= 3 else sorted(core.addresses.map_other_node_addresses(core.node_id))
     return [*leader, *core.raft.voters, *others]
 
 
-def _make_state_check(core: NodeCore, membership: Membership) -> StateCheck:
-    return StateCheck(
+def _make_state_check(core: NodeCore, membership: Membership) -> StateDivergenceChecker:
+    return StateDivergenceChecker(
         core.fsm,
         core.raft,
         core.channel,
@@ -234,7 +240,7 @@ def _make_join_handler(core: NodeCore, cluster_view: ClusterView) -> JoinHandler
         core.proposer,
         identity=lambda: core.identity_keeper.identity,
         voters=lambda: core.raft.voters,
-        voteless=cluster_view.voteless,
+        voteless=cluster_view.wait_until_non_voter,
     )
 
 

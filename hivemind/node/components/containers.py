@@ -8,66 +8,66 @@ from functools import partial
 from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.task import Task, TaskStatus
 from consensus.replica.state_machine import StateMachine
-from hivemind.node.components.exports import Tracing
+from hivemind.node.components.exports import TracingComponents
 from hivemind.node.components.fences import make_fence_controller
 from hivemind.node.components.images import ImageComponents
 from hivemind.node.components.keys import KeyComponents
 from hivemind.node.components.network import NetworkComponents
 from hivemind.node.components.proxy import ProxyComponents
 from hivemind.node.core import NodeCore
-from hivemind.node.data_values import DataValues
 from hivemind.node.monitors.backup_target_watch import BackupTargetWatch
-from hivemind.node.monitors.mirror_watch import MirrorWatch
-from hivemind.node.monitors.volume_watch import VolumeWatch
+from hivemind.node.monitors.mirror_lag_watch import MirrorLagWatch
+from hivemind.node.monitors.volume_space_watch import VolumeSpaceWatch
+from hivemind.node.secret_config_values import SecretAndConfigReader
 from membership import Membership
+from runtime.adoption.adoption_runner import AdoptionRunner
 from runtime.adoption.inventory import ProjectInspector
-from runtime.adoption.node import NodeAdoptions
 from runtime.adoption.restart_alert import ProjectRestartWatch
 from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
-from runtime.backups.capture.node import NodeCaptures
+from runtime.backups.capture.rpc_handlers import CaptureRpcHandler
 from runtime.backups.capture.session import CaptureDeps
-from runtime.backups.host_paths.access import HostPathAccess
-from runtime.backups.host_paths.restores import PathRestorer
-from runtime.backups.opening import Repositories
-from runtime.backups.restore.checks import CHECK_DATABASE, check_database
-from runtime.backups.restore.fetch import Fetcher
-from runtime.backups.restore.node import NodeRestores
+from runtime.backups.host_paths.restores import HostPathRestorer
+from runtime.backups.host_paths.safe_access import HostPathAccess
+from runtime.backups.repository_opener import RepositoryOpener
+from runtime.backups.restore.database_check import CHECK_DATABASE, check_database
+from runtime.backups.restore.restore_runner import RestoreStepRunner
+from runtime.backups.restore.volume_fetch import VolumeFetcher
 from runtime.container_gateway.client import ContainerGateway
-from runtime.container_gateway.local import LAYER_DATA, NodeContainers
-from runtime.data_mounts.delivery import DataDelivery
+from runtime.container_gateway.local_handlers import LAYER_DATA, LocalContainerHandlers
+from runtime.data_mounts.delivery import SecretAndConfigDelivery
 from runtime.data_mounts.memory_folder import node_memory_folder
 from runtime.databases.helper_containers import HelperContainers
-from runtime.databases.node import NodeDatabases
+from runtime.databases.node_component import NodeDatabases
 from runtime.databases.repository_archive import open_archive
 from runtime.databases.supervisor import SupervisorDeps
 from runtime.engine.cgroups import Cgroups
 from runtime.logs.retained_logs import RetainedLogs
-from runtime.network.overlay.attachment import admit_all, attach_default_network
+from runtime.network.overlay.attachment import allow_every_task_start, attach_default_network
 from runtime.node.conditions import NodeConditions
-from runtime.node.former_nodes import FormerNodeCleaner
+from runtime.node.former_node_cleanup import FormerNodeCleaner
 from runtime.node.resource_sampler import ResourceSampler
+from runtime.ssrf_protection import UserUrlGuard
 from runtime.supervision.supervisor import Component
 from runtime.usage_history.sampler import READ_USAGE, UsageSampler
-from runtime.user_urls import UserUrls
+from runtime.volumes.backups.concurrency_slots import compute_slot_count
+from runtime.volumes.backups.dump_execution import DumpCommandRunner
 from runtime.volumes.backups.dump_restores import DumpRestores
-from runtime.volumes.backups.dumps import DumpCommands
 from runtime.volumes.backups.runner import BackupRunner
-from runtime.volumes.backups.slots import count_slots
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.copying.pool_moves import PoolMoves
 from runtime.volumes.data import VolumeData
 from runtime.volumes.fence.override import OverrideFile
 from runtime.volumes.folders.copies import FolderCopies
 from runtime.volumes.folders.store import FolderStore
+from runtime.volumes.free_space import VolumeFreeSpaceMeter
 from runtime.volumes.gateway import RESTORE_DUMP, VolumeGateway
-from runtime.volumes.kept.node import KeptFiles
+from runtime.volumes.kept.unreplicated_files import UnreplicatedFiles
 from runtime.volumes.mirrors.node import NodeVolumeReplication
 from runtime.volumes.pool.growth import GrowthPolicy
 from runtime.volumes.pool.location import get_pool_directory
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.pool.report import make_pool_reporter
-from runtime.volumes.space import VolumeSpace
 
 
 class ContainerComponents:
@@ -87,20 +87,20 @@ class ContainerComponents:
         network: NetworkComponents,
         images: ImageComponents,
         proxy: ProxyComponents,
-        tracing: Tracing,
+        tracing: TracingComponents,
         conditions: NodeConditions,
-        urls: UserUrls,
+        urls: UserUrlGuard,
         agent_config: AgentConfig,
     ) -> None:
         config, node_id, fsm, overlay = core.config, core.node_id, core.fsm, network.overlay
         self.kept_logs = kept_logs = RetainedLogs(
-            config.data_dir / "kept-logs", namespace_of=partial(_find_task_namespace, fsm)
+            config.data_dir / "kept-logs", namespace_of=partial(_find_removed_task_namespace, fsm)
         )
-        self.data_delivery = DataDelivery(
+        self.data_delivery = SecretAndConfigDelivery(
             fsm,
             core.engine,
             node_memory_folder(core.identity.cluster_id, node_id),
-            DataValues(fsm, keys.secret_values),
+            SecretAndConfigReader(fsm, keys.secret_values),
             remote=not core.engine_is_local,
         )
 
@@ -110,18 +110,18 @@ class ContainerComponents:
             docker_host=core.docker_host,
         )
         self.pool_reporter = make_pool_reporter(
-            node_id, core.boot_id, fsm, core.proposer, self.pool, lambda: self.mirrors.health.describe()
+            node_id, core.boot_id, fsm, core.proposer, self.pool, lambda: self.mirrors.health.get_damage_report()
         )
 
         def note_status(task_id: str, status: TaskStatus) -> None:
             network.packet_rules.on_task_report()
-            tracing.containers.note(task_id, status)
+            tracing.containers.on_status_change(task_id, status)
 
         async def drain(task_id: str) -> None:
             await proxy.drain.wait(task_id)
-            await network.packet_rules.delete_closed_connections(task_id)
+            await network.packet_rules.delete_closed_conntrack_entries(task_id)
 
-        self.fences = make_fence_controller(core, caught_up, lambda: self.mirrors.measure_lags())
+        self.fences = make_fence_controller(core, caught_up, lambda: self.mirrors.measure_remote_mirror_lags())
         self.folders = folders = FolderStore(images.content, lambda: fsm.state, config.data_dir / "folder-syncs")
         self.folder_copies = FolderCopies(core.engine, folders, cluster_id=core.identity.cluster_id, node_id=node_id)
         self.agent = Agent(
@@ -132,8 +132,10 @@ class ContainerComponents:
             engine=core.engine,
             caught_up=caught_up,
             config=agent_config,
-            attach=attach_default_network if overlay is None else overlay.attach,
-            admit=admit_all if network.container_network is None else network.container_network.admit,
+            attach=attach_default_network if overlay is None else overlay.get_container_network,
+            admit=allow_every_task_start
+            if network.container_network is None
+            else network.container_network.wait_until_ready_for_task,
             facts=core.facts,
             kept_logs=kept_logs,
             conditions=conditions,
@@ -145,7 +147,7 @@ class ContainerComponents:
             drain=drain,
             pool=self.pool,
             fences=self.fences,
-            provide_folder=self.folder_copies.provide,
+            provide_folder=self.folder_copies.ensure_local_copy,
         )
         self.former_nodes = FormerNodeCleaner(node_id, core.identity.cluster_id, fsm, core.engine, caught_up)
         self.vitals = ResourceSampler(
@@ -164,8 +166,8 @@ class ContainerComponents:
             requests=partial(proxy.figures.read, max_age_s=0.5),
         )
         core.nodes.serve(READ_USAGE, self.usage.read)
-        core.nodes.serve(LAYER_DATA, self.agent.layers.find)
-        self.local = NodeContainers(self.agent, core.engine, lambda: list(self.vitals.history), kept_logs)
+        core.nodes.serve(LAYER_DATA, self.agent.layers.get_scan_result)
+        self.local = LocalContainerHandlers(self.agent, core.engine, lambda: list(self.vitals.history), kept_logs)
         self.gateway = ContainerGateway(core.nodes, self.local)
 
         volume_data = VolumeData(core.engine, self.agent.volumes, self.agent.volume_cleaner)
@@ -179,8 +181,8 @@ class ContainerComponents:
             proposer=core.proposer,
             caught_up=caught_up,
         )
-        ProjectInspector(core.engine, is_local=core.engine_is_local).serve(core.nodes)
-        self._adoptions = NodeAdoptions(
+        ProjectInspector(core.engine, is_local=core.engine_is_local).register_rpcs(core.nodes)
+        self._adoptions = AdoptionRunner(
             node_id,
             fsm=fsm,
             proposer=core.proposer,
@@ -188,20 +190,20 @@ class ContainerComponents:
             data=volume_data,
             pool=self.pool,
             pulls=images.pulls,
-            report_ports=network.port_reporter.refresh,
+            report_ports=network.port_reporter.scan_and_report,
             caught_up=caught_up,
         )
         self._returns = ProjectRestartWatch(node_id, fsm, core.proposer, core.engine, caught_up)
-        dump_commands = DumpCommands(node_id, core.engine, lambda: fsm.state)
+        dump_commands = DumpCommandRunner(node_id, core.engine, lambda: fsm.state)
         # Prefer the cgroup limit: a machine that is itself a container reports its host's memory.
-        slots = count_slots(Cgroups().read_limit("memory", "") or core.facts.memory_bytes)
+        slots = compute_slot_count(Cgroups().read_limit("memory", "") or core.facts.memory_bytes)
         backups = VolumeBackups(
             volume_data,
             state=lambda: fsm.state,
             unseal=keys.member_keys.unseal,
             urls=urls,
             commands=dump_commands,
-            find_witness=lambda spec: self.databases.find_witness(spec.volume, spec.name),
+            find_witness=lambda spec: self.databases.find_backup_observer(spec.volume, spec.name),
             slots=slots,
             verify_archive=lambda schedule, check: self.databases.verify_archive(schedule, check),
         )
@@ -218,7 +220,7 @@ class ContainerComponents:
         self.backup_runner = BackupRunner(
             node_id, fsm, core.proposer, backups, caught_up, slots=slots, crashes=core.crashes.count
         )
-        self.repositories = Repositories(
+        self.repositories = RepositoryOpener(
             lambda: fsm.state, keys.member_keys.unseal, urls, config.data_dir / "backup-cache"
         )
         self.backup_slots = self.backup_runner.slots
@@ -232,10 +234,10 @@ class ContainerComponents:
             repositories=self.repositories,
             slots=self.backup_slots,
             scratch=config.data_dir,
-            find_witness=lambda volume: self.databases.find_witness(volume, POLICY_ARCHIVE),
+            find_witness=lambda volume: self.databases.find_backup_observer(volume, POLICY_ARCHIVE),
         )
         core.nodes.serve(CHECK_DATABASE, partial(check_database, capture_deps.dumps))
-        self._captures = NodeCaptures(fsm, core.nodes, capture_deps)
+        self._captures = CaptureRpcHandler(fsm, core.nodes, capture_deps)
         self._target_watch = BackupTargetWatch(node_id, fsm, core.proposer, backups, caught_up)
         self.volumes = VolumeGateway(core.nodes, volume_data, backups)
         self.mirrors: NodeVolumeReplication = NodeVolumeReplication(
@@ -248,10 +250,10 @@ class ContainerComponents:
             cleaner=self.agent.volume_cleaner,
             pulls=images.pulls,
             caught_up=caught_up,
-            complete=lambda *arguments: self.databases.receivers.complete(*arguments),
+            complete=lambda *arguments: self.databases.receivers.add_wal_to_copy(*arguments),
             is_unfenced=OverrideFile(config.data_dir).taken.exists,
         )
-        self._kept_files = KeptFiles(
+        self._kept_files = UnreplicatedFiles(
             fsm=fsm,
             proposer=core.proposer,
             nodes=core.nodes,
@@ -268,7 +270,7 @@ class ContainerComponents:
             open_archive=lambda volume, name: open_archive(backups, self.repositories, fsm.state, volume, name),
             find_link=self.mirrors.find_link,
             is_unfenced=OverrideFile(config.data_dir).taken.exists,
-            locate_volume=volume_data.locate,
+            locate_volume=volume_data.find_accessible_copy,
         )
         helpers = HelperContainers(core.engine, images.pulls, core.identity.cluster_id, node_id)
         self.databases: NodeDatabases = NodeDatabases(
@@ -281,12 +283,16 @@ class ContainerComponents:
             config.data_dir,
             caught_up,
         )
-        fetcher = Fetcher(self.agent.volumes, volume_data, dump_commands, self.repositories, self.databases.workbench)
-        paths = PathRestorer(host_paths, self.repositories)
-        self._restores = NodeRestores(node_id, fsm, core.proposer, fetcher, paths, self.backup_slots, caught_up)
-        self.copy_watch = MirrorWatch(fsm, core.proposer, self.mirrors)
-        space = VolumeSpace(core.engine, core.identity.cluster_id, node_id, self.pool)
-        self.volume_watch = VolumeWatch(node_id, fsm, core.proposer, space, caught_up) if core.engine_is_local else None
+        fetcher = VolumeFetcher(
+            self.agent.volumes, volume_data, dump_commands, self.repositories, self.databases.workbench
+        )
+        paths = HostPathRestorer(host_paths, self.repositories)
+        self._restores = RestoreStepRunner(node_id, fsm, core.proposer, fetcher, paths, self.backup_slots, caught_up)
+        self.copy_watch = MirrorLagWatch(fsm, core.proposer, self.mirrors)
+        space = VolumeFreeSpaceMeter(core.engine, core.identity.cluster_id, node_id, self.pool)
+        self.volume_watch = (
+            VolumeSpaceWatch(node_id, fsm, core.proposer, space, caught_up) if core.engine_is_local else None
+        )
 
     def list_components(self) -> list[Component]:
         """Return the container, volume and backup components, except the agent and the fence controller."""
@@ -315,7 +321,7 @@ class ContainerComponents:
         ]
 
 
-def _find_task_namespace(fsm: StateMachine, task: Task) -> str | None:
+def _find_removed_task_namespace(fsm: StateMachine, task: Task) -> str | None:
     """Return the namespace of a task that is no longer in the cluster state, or None if its app or job is gone.
 
     An app or job created after the task does not count: it only reuses the name, perhaps in another namespace.

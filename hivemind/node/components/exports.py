@@ -7,38 +7,42 @@ from functools import partial
 
 from consensus import clock
 from hivemind.alerting.notifier import FAST_TIMING, AlertNotifier, NotificationTiming
-from hivemind.alerting.quorum_notifier import QuorumAlertSource, QuorumNotifier
+from hivemind.alerting.quorum_notifier import QuorumAlertSource, QuorumLossNotifier
 from hivemind.alerting.senders import NotificationSender
 from hivemind.cluster.orchestrator_deps import RaftViewAdapter
 from hivemind.exports.audit_export import AuditExport
-from hivemind.exports.container_spans import ContainerSpans
-from hivemind.exports.gateway import Exports
+from hivemind.exports.container_spans import ContainerStartupTracer
+from hivemind.exports.gateway import ExportsGateway
 from hivemind.exports.log_export import LogExport
-from hivemind.exports.metrics_port import MetricsPort
+from hivemind.exports.metrics_port import MetricsServer
 from hivemind.exports.trace_export import TraceExport
 from hivemind.exports.tracer import RequestTracer
 from hivemind.node.core import NodeCore
 from hivemind.node.secret_reader import SecretReader
-from hivemind.observability.logs import own_lines
-from hivemind.orchestrator.leading import run_while_leader
-from runtime.container_gateway.local import NodeContainers
+from hivemind.observability.logging_setup import own_lines
+from hivemind.orchestrator.leader_only import run_while_leader
+from runtime.container_gateway.local_handlers import LocalContainerHandlers
+from runtime.ssrf_protection import UserUrlGuard
 from runtime.supervision.supervisor import Component
-from runtime.user_urls import UserUrls
 
 
-class Tracing:
+class TracingComponents:
     """The tracing components. They are built before the agent, because the agent reports container state changes to
     this object's `containers` attribute.
     """
 
     def __init__(self, core: NodeCore, secrets: SecretReader) -> None:
-        self.export = TraceExport(core.node_id, core.fsm, login=secrets.named, rng=core.rng, now_s=clock.now_s)
-        self.requests = RequestTracer(self.export.settings, self.export.keep, rng=core.rng, now_s=clock.now_s)
-        self.containers = ContainerSpans(
+        self.export = TraceExport(
+            core.node_id, core.fsm, login=secrets.read_by_reference, rng=core.rng, now_s=clock.now_s
+        )
+        self.requests = RequestTracer(
+            self.export.get_tracing_settings, self.export.enqueue_span, rng=core.rng, now_s=clock.now_s
+        )
+        self.containers = ContainerStartupTracer(
             core.node_id,
             core.fsm,
-            lambda: bool(self.export.settings().endpoint),
-            self.export.keep,
+            lambda: bool(self.export.get_tracing_settings().endpoint),
+            self.export.enqueue_span,
             rng=core.rng,
             now_s=clock.now_s,
         )
@@ -53,32 +57,32 @@ class ExportComponents:
     def __init__(
         self,
         core: NodeCore,
-        tracing: Tracing,
+        tracing: TracingComponents,
         render_metrics: Callable[[Collection[str]], bytes],
-        containers: NodeContainers,
+        containers: LocalContainerHandlers,
         secrets: SecretReader,
-        urls: UserUrls,
+        urls: UserUrlGuard,
         caught_up: Callable[[], Awaitable[None]],
         quorum: QuorumAlertSource,
     ) -> None:
         self._caught_up = caught_up
         config, fsm = core.config, core.fsm
         self._tracing = tracing
-        self._metrics = MetricsPort(fsm, render_metrics, bind=config.bind)
+        self._metrics = MetricsServer(fsm, render_metrics, bind=config.bind)
         self._logs = LogExport(
             core.node_id,
             fsm,
             containers,
             own_lines,
             AuditExport(fsm, core.leader_proposer, partial(run_while_leader, RaftViewAdapter(core.raft))),
-            login=secrets.named,
+            login=secrets.read_by_reference,
             folder=config.data_dir,
             rng=core.rng,
             now_s=clock.now_s,
         )
-        senders = NotificationSender(urls, secret=secrets.named, now_s=clock.now_s)
+        senders = NotificationSender(urls, secret=secrets.read_by_reference, now_s=clock.now_s)
         pace = FAST_TIMING if config.preset == "local" else NotificationTiming()
-        self._quorum_alert = QuorumNotifier(fsm, quorum, senders, now_s=clock.now_s, pace=pace)
+        self._quorum_alert = QuorumLossNotifier(fsm, quorum, senders, now_s=clock.now_s, pace=pace)
         self._alerts = AlertNotifier(
             fsm,
             core.leader_proposer,
@@ -89,7 +93,7 @@ class ExportComponents:
             pace=pace,
             describe_crash_loop=core.crashes.describe_crash_loop,
         )
-        self.on_nodes = Exports(
+        self.on_nodes = ExportsGateway(
             core.nodes,
             [self._metrics, self._alerts],
             {"tracing": tracing.export, "logging": self._logs},

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from hivemind.cluster.broken_connections import reset_old_writer_connections
+from hivemind.cluster.connection_reset import reset_old_writer_connections
 from hivemind.node.core import NodeCore
 from runtime.engine.docker.engine import DockerEngine
-from runtime.engine.docker.holder import has_program
-from runtime.network.nft.resets import reset_connections
-from runtime.volumes.fence.grants import LeaseRequester
+from runtime.engine.docker.pause_image import has_program
+from runtime.network.nft.connection_resets import reset_connections
 from runtime.volumes.fence.kernel import LinuxKernel
 from runtime.volumes.fence.lease_renewer import FenceController
+from runtime.volumes.fence.lease_requests import LeaseRequester
 from runtime.volumes.fence.override import OverrideFile
 from runtime.volumes.mirrors.services import LEASE, PROMISE, LeaseRequest
 from runtime.volumes.results import VolumeUnreachable

@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from hivemind.node.core import NodeCore
 from hivemind.node.host.facts_reporter import FactsReporter
-from runtime.node.conditions import NodeConditions, condition_reporter
+from runtime.node.conditions import NodeConditions, make_condition_reporter
 from runtime.node.devices import DeviceWatch
 from runtime.node.disks import DiskWatch
 from runtime.supervision.supervisor import Component
-from runtime.volumes.mounting.host_paths import FIND_PATHS, HostPaths, path_reporter
+from runtime.volumes.mounting.host_paths import FIND_PATHS, HostPathMonitor, make_host_path_reporter
 
 
 class HostComponents:
     def __init__(self, core: NodeCore) -> None:
         config, node_id, fsm = core.config, core.node_id, core.fsm
         self.conditions = NodeConditions()
-        host_paths = HostPaths(fsm, core.engine, local=core.engine_is_local)
-        core.nodes.serve(FIND_PATHS, host_paths.find)
-        self.path_reporter = path_reporter(node_id, core.boot_id, fsm, core.proposer, host_paths)
-        self.condition_reporter = condition_reporter(node_id, core.boot_id, fsm, core.proposer, self.conditions)
+        host_paths = HostPathMonitor(fsm, core.engine, local=core.engine_is_local)
+        core.nodes.serve(FIND_PATHS, host_paths.filter_existing)
+        self.path_reporter = make_host_path_reporter(node_id, core.boot_id, fsm, core.proposer, host_paths)
+        self.condition_reporter = make_condition_reporter(node_id, core.boot_id, fsm, core.proposer, self.conditions)
         self.fact_keeper = FactsReporter(
             node_id,
             core.boot_id,

@@ -8,33 +8,33 @@ from functools import partial
 from consensus import clock
 from hivemind.node.core import NodeCore
 from runtime.backups.engine_images import EngineImageDeps, ImageLoader, ImageSaver
-from runtime.backups.opening import Repositories
-from runtime.builds.gateway import BuildGateway
-from runtime.builds.node import NodeBuilder
+from runtime.backups.repository_opener import RepositoryOpener
+from runtime.builds.build_router import BuildGateway
+from runtime.builds.node_builder import NodeBuilder
 from runtime.builds.step_limits import compute_step_limits
 from runtime.engine.base import Engine
+from runtime.engine.docker.build_step_cgroups import StepLimits
 from runtime.engine.docker.engine import DockerEngine
-from runtime.engine.docker.step_cgroups import StepLimits
 from runtime.engine.registry_login import RegistryLogins
-from runtime.images.cleaner import ImageCleaner
-from runtime.images.node import NodeImages
+from runtime.images.garbage_collector import ImageCleaner
 from runtime.images.peer_images import PeerImages
+from runtime.images.rpc_services import NodeImages
 from runtime.node.conditions import NodeConditions
-from runtime.registry.content import Content
-from runtime.registry.distribution import Distribution
+from runtime.registry.cluster_store import Content
+from runtime.registry.distribution import DistributionApi
 from runtime.registry.listener import RegistryListener
 from runtime.registry.maintenance import RegistryMaintenance
-from runtime.registry.paths import to_user_facing_name
-from runtime.registry.server import PeerBlobServer
-from runtime.registry.source import ClusterImageSource
-from runtime.scanning.database import JavaDatabase, VulnerabilityDatabase, derive_java_repository
-from runtime.scanning.gateway import ScanGateway
-from runtime.scanning.node import NodeScans
-from runtime.scanning.packages import PackageLists
+from runtime.registry.peer_blob_server import PeerBlobServer
+from runtime.registry.pull_source import ClusterImageSource
+from runtime.registry.repository_paths import to_user_facing_name
+from runtime.scanning.node_scanner import NodeImageScanner
+from runtime.scanning.package_list_cache import PackageListCache
 from runtime.scanning.running_images import RunningImageScanner
+from runtime.scanning.scan_dispatch import ScanGateway
 from runtime.scanning.trivy import Trivy
+from runtime.scanning.trivy_databases import JavaDatabase, VulnerabilityDatabase, derive_java_repository
 from runtime.supervision.supervisor import Component
-from runtime.tasks.image_pulls import ImagePulls
+from runtime.tasks.image_pulls import ImagePuller
 from runtime.tasks.temporary_image_tags import TemporaryImageTags
 
 
@@ -69,7 +69,7 @@ class ImageComponents:
             local=core.engine_is_local,
             now_s=clock.now_s,
             caught_up=caught_up,
-            free_cache=None if docker is None else docker.builds.free_cache,
+            free_cache=None if docker is None else docker.builds.prune_build_cache,
         )
         self.content = Content(
             folder=config.data_dir / "registry",
@@ -77,12 +77,12 @@ class ImageComponents:
             proposer=core.proposer,
             nodes=core.nodes,
         )
-        self.distribution = Distribution(self.content)
+        self.distribution = DistributionApi(self.content)
         self.registry = RegistryListener(self.distribution, bind=config.bind, port=config.registry_port)
         self.upkeep = RegistryMaintenance(node_id, fsm, core.proposer, self.content, caught_up)
-        source = ClusterImageSource(lambda: fsm.state, self.registry, obstacle=_find_registry_blocker(core))
+        source = ClusterImageSource(lambda: fsm.state, self.registry, obstacle=_explain_registry_pull_blocker(core))
         lent_names = TemporaryImageTags(None if docker is None else docker.builds, config.data_dir)
-        self.pulls = ImagePulls(
+        self.pulls = ImagePuller(
             engine, logins, self.cleaner, source, parallel_pulls=parallel_pulls, lent_names=lent_names
         )
         self.pulls.fetch = PeerImages(
@@ -105,7 +105,7 @@ class ImageComponents:
             logins,
             conditions,
             self.step_limits,
-            on_built=self.cleaner.note_build,
+            on_built=self.cleaner.on_build_finished,
         )
         self.builds = BuildGateway(
             local=self.builder,
@@ -117,13 +117,13 @@ class ImageComponents:
         trivy = Trivy(None if config.trivy == "off" else config.trivy, config.data_dir / "trivy")
         vulnerabilities = VulnerabilityDatabase(trivy, config.trivy_db_repository, now_s=clock.now_s)
         java_repository = config.trivy_java_db_repository or derive_java_repository(config.trivy_db_repository)
-        self._scans = NodeScans(
+        self._scans = NodeImageScanner(
             engine,
             self.pulls,
             trivy,
             vulnerabilities,
             JavaDatabase(trivy, java_repository, now_s=clock.now_s),
-            PackageLists(trivy.folder / "packages"),
+            PackageListCache(trivy.folder / "packages"),
             core.proposer,
             node_id=node_id,
             now_s=clock.now_s,
@@ -133,10 +133,10 @@ class ImageComponents:
             self._scans, vulnerabilities, fsm, node_id=node_id, caught_up=caught_up
         )
         self.scans = ScanGateway(core.nodes, self._scans, fsm)
-        self.local.serve(core.nodes)
-        PeerBlobServer(self.content).serve(core.nodes)
+        self.local.register_handlers(core.nodes)
+        PeerBlobServer(self.content).register_handlers(core.nodes)
 
-    def connect_backups(self, core: NodeCore, logins: RegistryLogins, repositories: Repositories) -> None:
+    def enable_image_backups(self, core: NodeCore, logins: RegistryLogins, repositories: RepositoryOpener) -> None:
         """Enable saving this engine's images to backups, and loading backed-up images that no registry or node has."""
         deps = EngineImageDeps(
             get_state=lambda: core.fsm.state,
@@ -164,7 +164,7 @@ class ImageComponents:
         ]
 
 
-def _find_registry_blocker(core: NodeCore) -> str:
+def _explain_registry_pull_blocker(core: NodeCore) -> str:
     """Return why the engine cannot pull from this node's registry, or "" if it can."""
     engine: Engine = core.engine
     if not isinstance(engine, DockerEngine):

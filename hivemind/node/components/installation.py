@@ -9,9 +9,9 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from consensus.log import features
+from consensus.log import feature_levels
 from consensus.model.node import NodeStatus
-from hivemind.api_server.installer import Installer
+from hivemind.api_server.installer import InstallerDownloads
 from hivemind.installation import method, trial
 from hivemind.installation.services import BEGIN_SWAP, FETCH_PROGRAM, INSTALLATION
 from hivemind.installation.swapper import Swapper
@@ -26,25 +26,25 @@ class InstallationComponents:
         config = core.config
         self._core = core
         self._refresh_facts = refresh_facts
-        self._home = method.find_home()
-        self.installer = Installer(
+        self._home = method.find_installation_folder()
+        self.installer = InstallerDownloads(
             config.data_dir, config.peer_port, core.fsm, core.facts, speaks_tls=config.speaks_tls
         )
         swapper = Swapper(core.nodes, core.facts.version, self._home)
         core.nodes.serve(INSTALLATION, swapper.describe)
         core.nodes.serve(BEGIN_SWAP, swapper.begin)
-        core.nodes.serve_streaming(FETCH_PROGRAM, self.installer.download)
+        core.nodes.serve_streaming(FETCH_PROGRAM, self.installer.stream_archive_to_peer)
 
     def list_components(self) -> list[Component]:
         return (
             []
             if self._home is None
-            else [Component("upgrade-trial", partial(self._confirm_upgrade_trial, self._home), False)]
+            else [Component("upgrade-trial", partial(self._confirm_upgrade_is_healthy, self._home), False)]
         )
 
-    async def _confirm_upgrade_trial(self, home: Path) -> None:
+    async def _confirm_upgrade_is_healthy(self, home: Path) -> None:
         await trial.send_heartbeats(home, self._has_rejoined_cluster)
-        if self._core.facts.feature_level < features.LEVEL:
+        if self._core.facts.feature_level < feature_levels.LEVEL:
             self._refresh_facts()
 
     def _has_rejoined_cluster(self) -> bool:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from consensus import clock
 from hivemind.credentials.ca_rotation import CaRotator
-from hivemind.credentials.data_keys import DataKeys
-from hivemind.credentials.member_key_rotation import MemberKeyRotation
-from hivemind.credentials.mount_passwords import MountPasswordSealer
+from hivemind.credentials.certificate_renewal import CertificateRenewer
+from hivemind.credentials.data_keys import DataKeyCipher
+from hivemind.credentials.member_key_rotation import MemberKeyRotator
+from hivemind.credentials.mount_password_encryption import MountPasswordSealer
 from hivemind.credentials.registry_logins import RegistryCredentialResolver
-from hivemind.credentials.renewal import CertificateRenewer
 from hivemind.credentials.sealing import MemberKeys
-from hivemind.credentials.secret_values import SecretValues
-from hivemind.credentials.token_keys import TokenKeyRotation
+from hivemind.credentials.secret_values import SecretValueCipher
+from hivemind.credentials.token_keys import TokenKeyRotator
 from hivemind.node.core import NodeCore
 from hivemind.node.secret_reader import SecretReader
 from runtime.supervision.supervisor import Component
@@ -21,10 +21,10 @@ class KeyComponents:
     def __init__(self, core: NodeCore) -> None:
         config, fsm, channel = core.config, core.fsm, core.channel
         self.member_keys = member_keys = MemberKeys(lambda: core.identity_keeper.identity.member_keys)
-        self.member_key_rotation = MemberKeyRotation(core.identity_keeper, fsm, core.proposer, channel, clock.now_s)
+        self.member_key_rotation = MemberKeyRotator(core.identity_keeper, fsm, core.proposer, channel, clock.now_s)
         self.ca_rotator = CaRotator(core.identity_keeper, fsm, core.proposer, channel, member_keys, clock.now_s)
         self.renewal = CertificateRenewer(core.identity_keeper, fsm, channel)
-        self.token_key_rotation = TokenKeyRotation(
+        self.token_key_rotation = TokenKeyRotator(
             fsm,
             core.proposer,
             leads=lambda: core.raft.is_leader,
@@ -34,8 +34,8 @@ class KeyComponents:
         self.mount_passwords = MountPasswordSealer(
             fsm, core.proposer, leads=lambda: core.raft.is_leader, seal=member_keys.seal
         )
-        self.data_keys = DataKeys(lambda: fsm.state, member_keys, clock.now_s)
-        self.secret_values = SecretValues(self.data_keys)
+        self.data_keys = DataKeyCipher(lambda: fsm.state, member_keys, clock.now_s)
+        self.secret_values = SecretValueCipher(self.data_keys)
         self.logins = RegistryCredentialResolver(lambda: fsm.state, self.secret_values.open, config.credential_helpers)
         self.secrets = SecretReader(fsm, self.secret_values)
 

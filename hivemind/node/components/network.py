@@ -6,39 +6,39 @@ from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 
 from consensus.commands import TaskReport
-from consensus.model.network import OverlayMode
+from consensus.model.overlay_network import OverlayMode
 from consensus.replica.state_machine import StateMachine
-from hivemind.cluster.broken_connections import ConnectionResetter
+from hivemind.cluster.connection_reset import ConnectionResetter
 from hivemind.cluster.dead_nodes import DeadNodes
-from hivemind.cluster.lost_machines import LostMachines
+from hivemind.cluster.lost_machine_probe import LostMachineProber
+from hivemind.cluster.routing_state import RoutingStateView
 from hivemind.cluster.silent_nodes import SilentNodes
-from hivemind.cluster.traffic_replica import RoutingStateView
 from hivemind.node.core import NodeCore
-from hivemind.node.host.container_network import ContainerNetwork, ProbeTargets
+from hivemind.node.host.overlay_network import ContainerNetwork, OverlayProbeTargets
 from hivemind.peer.identity import FOLDER as IDENTITY_FOLDER
 from membership import Membership, MemberState
 from runtime import labels
-from runtime.adoption.inventory import describe_port_holder
+from runtime.adoption.inventory import describe_container_using_port
 from runtime.engine.docker.engine import DockerEngine
-from runtime.network.closed_ports import ClosedPorts
 from runtime.network.dns import resolv_conf
-from runtime.network.dns.addresses import is_resolver_address
+from runtime.network.dns.address_lookup import is_resolver_address
 from runtime.network.dns.server import Resolver
-from runtime.network.dns.service import NameService
-from runtime.network.dns.standby_keeper import StandbyController, socket_path
+from runtime.network.dns.service import DnsService
+from runtime.network.dns.standby_keeper import StandbyController, get_standby_socket_path
 from runtime.network.dns.upstream import UpstreamResolvers
 from runtime.network.mesh import Mesh, MeshConfig
-from runtime.network.nft.compiler import local_overlay
-from runtime.network.nft.driver import PacketRules, PacketRulesConfig
-from runtime.network.nft.resets import reset_connections
-from runtime.network.overlay import keys, rule_store
-from runtime.network.overlay.driver import Overlay
+from runtime.network.nft.compiler import find_local_overlay_config
+from runtime.network.nft.connection_resets import reset_connections
+from runtime.network.nft.driver import NftablesController, NftablesControllerConfig
+from runtime.network.occupied_port_reporter import OccupiedPortReporter, ports_in_use
+from runtime.network.overlay import engine_rule_store, wireguard_keys
+from runtime.network.overlay.driver import OverlayController
 from runtime.network.overlay.kernel import HostKernel
 from runtime.network.overlay.plan import BRIDGE
 from runtime.network.overlay.prober import Prober
 from runtime.network.overlay.reporter import make_overlay_reporter
 from runtime.network.pings import ping
-from runtime.network.port_reporter import PortReporter, ports_in_use
+from runtime.network.port_failures import PortOpenFailureReporter
 from runtime.node.conditions import NodeConditions
 from runtime.proxy.ports import expand_bind_address
 from runtime.supervision.supervisor import Component
@@ -65,7 +65,7 @@ class NetworkComponents:
     ) -> None:
         config, node_id, fsm, channel = core.config, core.node_id, core.fsm, core.channel
         silent = SilentNodes(fsm, lambda: membership.members, members_changed, restart_grace_s=config.restart_grace_s)
-        self._machines = machines = LostMachines(fsm, node_id, ping, silent)
+        self._machines = machines = LostMachineProber(fsm, node_id, ping, silent)
         self._broken_connections = ConnectionResetter(fsm, node_id, machines, reset_connections, caught_up)
         self.traffic = traffic = RoutingStateView(
             fsm,
@@ -73,7 +73,7 @@ class NetworkComponents:
             unreported=unreported,
             heard=lambda: {name for name, member in membership.members.items() if member.state is MemberState.ALIVE},
             silent=silent,
-            find_serving=machines.find_serving,
+            find_serving=machines.find_lost_nodes_still_serving,
             caught_up=caught_up,
             alone_after_s=config.offline_start_after_s,
         )
@@ -83,17 +83,17 @@ class NetworkComponents:
             peers=channel,
             rng=core.rng,
             config=MeshConfig(bind_address="::" if "::" in expand_bind_address(config.bind) else config.bind),
-            local_overlay=local_overlay,
-            closed=ClosedPorts(
+            local_overlay=find_local_overlay_config,
+            closed=PortOpenFailureReporter(
                 conditions,
                 lambda port: fsm.state.find_app_publishing_port(port),
-                partial(describe_port_holder, core.engine),
+                partial(describe_container_using_port, core.engine),
             ),
         )
-        self.port_reporter = PortReporter(
+        self.port_reporter = OccupiedPortReporter(
             node_id, core.boot_id, fsm, core.proposer, self.mesh, scan=partial(ports_in_use, config.bind)
         )
-        self.packet_rules = packet_rules = PacketRules(
+        self.packet_rules = packet_rules = NftablesController(
             node_id=node_id,
             fsm=traffic,
             mesh=self.mesh,
@@ -102,13 +102,15 @@ class NetworkComponents:
             caught_up=caught_up,
             unreported=unreported,
             drained=drained,
-            config=PacketRulesConfig(longest_adoption_s=config.offline_start_after_s),
+            config=NftablesControllerConfig(longest_adoption_s=config.offline_start_after_s),
         )
         dead = DeadNodes(membership)
         self.resolver = resolver = _make_dns_resolver(traffic, dead, packet_rules)
-        names = NameService(resolver, _make_dns_standby_controller(core, traffic, dead), caught_up)
-        targets = ProbeTargets(fsm, membership)
-        prober = Prober(targets.must_respond, containers_of=targets.containers_of, ping=ping_daemon)
+        names = DnsService(resolver, _make_dns_standby_controller(core, traffic, dead), caught_up)
+        targets = OverlayProbeTargets(fsm, membership)
+        prober = Prober(
+            targets.is_node_expected_to_respond, containers_of=targets.list_container_addresses, ping=ping_daemon
+        )
         self.overlay = overlay = _make_overlay(core, names, prober)
         self.container_network = (
             None
@@ -140,8 +142,8 @@ class NetworkComponents:
         return parts
 
 
-def _make_dns_resolver(fsm: StateMachine, dead: DeadNodes, packet_rules: PacketRules) -> Resolver:
-    upstream = UpstreamResolvers(lambda: resolv_conf.read(partial(is_resolver_address, fsm.state)))
+def _make_dns_resolver(fsm: StateMachine, dead: DeadNodes, packet_rules: NftablesController) -> Resolver:
+    upstream = UpstreamResolvers(lambda: resolv_conf.read_resolv_conf(partial(is_resolver_address, fsm.state)))
     return Resolver(fsm, dead=lambda: dead.ids, upstream=upstream, filter_=packet_rules)
 
 
@@ -152,21 +154,21 @@ def _make_dns_standby_controller(core: NodeCore, fsm: StateMachine, dead: DeadNo
         node_id=core.node_id,
         dead=lambda: dead.ids,
         identity=core.config.data_dir / IDENTITY_FOLDER,
-        path=socket_path(),
+        path=get_standby_socket_path(),
     )
 
 
-def _make_overlay(core: NodeCore, names: NameService, prober: Prober) -> Overlay | None:
+def _make_overlay(core: NodeCore, names: DnsService, prober: Prober) -> OverlayController | None:
     """Build the overlay network, or return None if this node does not use it."""
     if core.facts.overlay is OverlayMode.OFF or not isinstance(core.engine, DockerEngine):
         return None
-    return Overlay(
+    return OverlayController(
         node_id=core.node_id,
         fsm=core.fsm,
         networks=core.engine.networks,
-        kernel=HostKernel(keys.load_or_create(core.config.data_dir)),
-        labels=labels.own_labels(core.identity.cluster_id, core.node_id),
+        kernel=HostKernel(wireguard_keys.load_or_create(core.config.data_dir)),
+        labels=labels.make_node_ownership_labels(core.identity.cluster_id, core.node_id),
         names=names,
         probes=prober,
-        rule_store=rule_store.FileRuleStore(core.config.data_dir),
+        rule_store=engine_rule_store.FileRuleStore(core.config.data_dir),
     )

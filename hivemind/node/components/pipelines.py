@@ -7,24 +7,24 @@ from functools import partial
 
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.pipeline import Pipeline
-from consensus.queries.apps.image_policy import list_policies
-from consensus.queries.namespaces import make_namespace_lookup
-from consensus.store.names import find_or_make_key
+from consensus.queries.apps.image_policy import list_namespace_security_policies
+from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.store.name_resolution import find_or_make_row_key
 from hivemind.node.components.images import ImageComponents
 from hivemind.node.core import NodeCore
-from hivemind.node.git.stack_deploys import StackDeploys
+from hivemind.node.git.stack_deploys import GitStackDeployer
 from hivemind.node.secret_reader import SecretReader
 from runtime.data_mounts.memory_folder import node_memory_folder
 from runtime.engine.docker.engine import DockerEngine
 from runtime.node.conditions import NodeConditions
+from runtime.pipelines.deps import PipelineDeps
 from runtime.pipelines.logs import READ_LOG, RunLogs
+from runtime.pipelines.notification_sender import NoticePoster
 from runtime.pipelines.notifier import Notifier
 from runtime.pipelines.poller import POLL_ONCE, PipelinePoller
-from runtime.pipelines.poster import NoticePoster
 from runtime.pipelines.runner import PipelineRunner, record_progress
-from runtime.pipelines.tools import Tools
+from runtime.ssrf_protection import UserUrlGuard
 from runtime.supervision.supervisor import Component
-from runtime.user_urls import UserUrls
 
 
 class PipelineComponents:
@@ -34,12 +34,12 @@ class PipelineComponents:
         images: ImageComponents,
         conditions: NodeConditions,
         secrets: SecretReader,
-        urls: UserUrls,
+        urls: UserUrlGuard,
         caught_up: Callable[[], Awaitable[None]],
     ) -> None:
         fsm, run_logs = core.fsm, RunLogs(core.config.data_dir / "pipeline-logs")
         core.nodes.serve(READ_LOG, lambda request: run_logs.read(request.run_id, request.offset))
-        self.stacks = StackDeploys(fsm, secrets.open)
+        self.stacks = GitStackDeployer(fsm, secrets.open)
         tools = _make_pipeline_tools(core, images, run_logs, conditions, secrets, urls)
         notifier = Notifier(
             fsm, NoticePoster(urls), node_id=core.node_id, secret=secrets.value, logs=run_logs, report=tools.report
@@ -61,24 +61,26 @@ def _make_pipeline_tools(
     logs: RunLogs,
     conditions: NodeConditions,
     secrets: SecretReader,
-    urls: UserUrls,
-) -> Tools:
+    urls: UserUrlGuard,
+) -> PipelineDeps:
     def architectures(namespace: str, image: str) -> list[str]:
-        held = core.fsm.state.find_held_image(image, namespace)
+        held = core.fsm.state.find_registry_image(image, namespace)
         return [] if held is None else held.architectures
 
     def rollout(pipeline: Pipeline) -> str:
         state = core.fsm.state
-        app = state.apps.get(find_or_make_key(make_namespace_lookup(state, "apps"), pipeline.namespace, pipeline.app))
-        found = None if app is None else state.find_deployment(app)
+        app = state.apps.get(
+            find_or_make_row_key(make_namespace_lookup(state, "apps"), pipeline.namespace, pipeline.app)
+        )
+        found = None if app is None else state.find_active_deployment(app)
         # Ignore a paused rollout, because it waits for a user.
         return found.id if found and found.status.active and found.status is not DeploymentStatus.PAUSED else ""
 
     def needs_scan(namespace: str) -> bool:
-        return any(policy.enforce for policy in list_policies(core.fsm.state, namespace))
+        return any(policy.enforce for policy in list_namespace_security_policies(core.fsm.state, namespace))
 
     engine = core.engine
-    return Tools(
+    return PipelineDeps(
         node_id=core.node_id,
         folder=core.config.data_dir / "pipelines",
         memory=node_memory_folder(core.identity.cluster_id, f"{core.node_id}-pipelines"),

@@ -13,14 +13,14 @@ from hivemind.node.core import NodeCore
 from hivemind.node.secret_reader import SecretReader
 from runtime.data_mounts.memory_folder import node_memory_folder
 from runtime.network.dial import Dialer
-from runtime.network.nft.compiler import local_overlay
+from runtime.network.nft.compiler import find_local_overlay_config
 from runtime.node.conditions import NodeConditions
 from runtime.proxy.access_log import READ_REQUESTS, AccessLog
 from runtime.proxy.drain import RequestDrain
 from runtime.proxy.driver import ProxyDriver
-from runtime.proxy.gate import ResponseGate
-from runtime.proxy.observer import DomainObserver
+from runtime.proxy.durable_response_gate import DurableResponseGate
 from runtime.proxy.prober import Prober
+from runtime.proxy.route_monitor import RouteHealthMonitor
 from runtime.proxy.sync import SYNC_PROXY
 from runtime.supervision.supervisor import Component
 from runtime.volumes.mirrors.barrier import ReplicationBarrier
@@ -56,23 +56,25 @@ class ProxyComponents:
             api=certificates.answers_at,
             # HAProxy terminates TLS, so behind it the API could not verify client certificates.
             to_api=to_api.send if config.tls_client_ca is None else None,
-            gate=ResponseGate(self._barrier.wait).serve,
+            gate=DurableResponseGate(self._barrier.wait).serve,
             certificates=certificates.served,
             secret=secret,
             token_key=token_key,
-            local_overlay=local_overlay,
+            local_overlay=find_local_overlay_config,
             conditions=conditions,
             caught_up=caught_up,
         )
 
         prober = Prober("127.0.0.1" if config.bind in ("0.0.0.0", "::") else config.bind)
-        self._observer = DomainObserver(node_id, core.fsm, core.proposer, self.driver, prober, caught_up)
+        self._observer = RouteHealthMonitor(node_id, core.fsm, core.proposer, self.driver, prober, caught_up)
         self._log = AccessLog(requests)
         core.nodes.serve(READ_REQUESTS, lambda query: trio.to_thread.run_sync(self._log.read, query))
         core.nodes.serve(SYNC_PROXY, lambda _: self.driver.sync())
         self.figures = self.driver.figures
         """Metrics of the requests to apps."""
-        self.drain = RequestDrain(core.nodes, lambda: core.fsm.state, self.driver.find_busy, self.driver.may_route_to)
+        self.drain = RequestDrain(
+            core.nodes, lambda: core.fsm.state, self.driver.find_replicas_with_requests, self.driver.may_route_to
+        )
 
     def has_opened(self, port: int) -> bool:
         return port in self.driver.open_ports

@@ -12,24 +12,24 @@ from __future__ import annotations
 
 from functools import partial
 
-from api.restores.contents import collect_contents
+from api.restores.contents import collect_namespace_contents
 from consensus import clock
 from consensus.model.setting import read_settings_section
-from consensus.model.tls_settings import TlsSettings
+from consensus.model.trusted_ca_settings import TlsSettings
 from hivemind.api_server.server import ApiServer
 from hivemind.api_server.tls import ApiCertificates
-from hivemind.backups.driver import BackupDriver
-from hivemind.backups.run import BackupRunDeps
-from hivemind.backups.verify_driver import RestoreTestDriver
-from hivemind.cluster.orchestrator_deps import CpuCounters, LogTailReader, RaftViewAdapter
-from hivemind.credentials.token_keys import TokenKeys
-from hivemind.node.components.addresses import AddressComponents
+from hivemind.backups.backup_run import BackupRunDeps
+from hivemind.backups.backup_scheduler import BackupDriver
+from hivemind.backups.restore_test_driver import RestoreTestDriver
+from hivemind.cluster.orchestrator_deps import CpuCounterReader, LogTailReader, RaftViewAdapter
+from hivemind.credentials.token_keys import TokenSigningKeys
+from hivemind.node.components.addresses import FloatingAddressComponents
 from hivemind.node.components.api_deps import make_api_deps
 from hivemind.node.components.certificates import CertificateComponents
 from hivemind.node.components.cloud import CloudComponents
 from hivemind.node.components.cluster import ClusterComponents
 from hivemind.node.components.containers import ContainerComponents
-from hivemind.node.components.exports import ExportComponents, Tracing
+from hivemind.node.components.exports import ExportComponents, TracingComponents
 from hivemind.node.components.host import HostComponents
 from hivemind.node.components.images import ImageComponents
 from hivemind.node.components.installation import InstallationComponents
@@ -39,38 +39,38 @@ from hivemind.node.components.pipelines import PipelineComponents
 from hivemind.node.components.proxy import ProxyComponents
 from hivemind.node.components.recovery import RecoveryComponents
 from hivemind.node.core import NodeCore
-from hivemind.node.monitors.node_metrics import make_metrics
-from hivemind.observability.address_metrics import collect_address_metrics
-from hivemind.observability.export_metrics import collect_export_metrics
+from hivemind.node.monitors.metrics_registration import register_component_metrics
+from hivemind.observability.export_metrics import make_export_metrics_source
+from hivemind.observability.floating_ip_metrics import make_floating_ip_metrics_source
 from hivemind.orchestrator.alerts.misplaced_data_alerts import MisplacedDataWatcher
-from hivemind.orchestrator.alerts.owner_alerts import OwnerWatcher
-from hivemind.orchestrator.alerts.reference_alerts import ReferenceWatcher
-from hivemind.orchestrator.apps.image_updates import ImageWatcher
+from hivemind.orchestrator.alerts.owner_alerts import OwnerPermissionWatcher
+from hivemind.orchestrator.alerts.secret_reference_alerts import SecretReferenceWatcher
+from hivemind.orchestrator.apps.image_updates import ImageUpdateWatcher
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import OrchestratorDeps
 from hivemind.orchestrator.loop import Orchestrator
+from hivemind.orchestrator.volumes.automatic_mirrors import AutomaticMirrorController
 from hivemind.orchestrator.volumes.controller import VolumeController
-from hivemind.orchestrator.volumes.growth import ReplicaGrowth
 from hivemind.reboots.controller import RebootController
-from hivemind.reboots.machine import MachineRebooter
-from hivemind.recovery.project_snapshot import add_project_snapshot
+from hivemind.reboots.machine_rebooter import MachineRebooter
+from hivemind.recovery.project_snapshot import add_compose_project_snapshot
 from hivemind.stack_drivers.deploys import DeployDriver
 from hivemind.stack_drivers.restores import RestoreDriver
 from hivemind.upgrade.upgrader import Upgrader
 from membership import Membership
-from runtime.addresses.listeners import AddressChanges
-from runtime.agent_config import AgentConfig, choose_parallel_starts
+from runtime.addresses.listeners import FloatingAddressWatcher
+from runtime.agent_config import AgentConfig, choose_container_start_concurrency
 from runtime.backups.clusters.saved_states import verify_newest_state
-from runtime.backups.images import load_images, store_images
+from runtime.backups.registry_images import download_image_blobs, upload_image_blobs
 from runtime.container_gateway.client import ContainerGateway
 from runtime.engine.docker.engine import DockerEngine
 from runtime.outgoing_tls import PRIVATE_CAS, PrivateCas
-from runtime.proxy.sync import sync_proxies
+from runtime.proxy.sync import wait_for_proxies_to_sync
+from runtime.ssrf_protection import UserUrlGuard
 from runtime.supervision.supervisor import Component
-from runtime.user_urls import UserUrls
 
 
-class Components:
+class NodeComponents:
     """All components of a node, connected to each other. The daemon supervises those that `list_components` returns."""
 
     def __init__(self, core: NodeCore, membership: Membership) -> None:
@@ -85,26 +85,26 @@ class Components:
         self.cluster = cluster = ClusterComponents(
             core,
             membership,
-            hand_over=lambda: self.images.upkeep.hand_over(),
-            unreported=lambda: self.containers.agent.unreported,
+            hand_over=lambda: self.images.upkeep.hand_over_images(),
+            unreported=lambda: self.containers.agent.unreported_task_statuses,
         )
         self.keys = keys = KeyComponents(core)
         self.host = HostComponents(core)
         self.installation = InstallationComponents(core, refresh_facts=self.host.fact_keeper.refresh_soon)
         caught_up, conditions, secrets = cluster.view.caught_up, self.host.conditions, keys.secrets
-        urls = UserUrls(config.allowed_targets, self._is_app_port)
+        urls = UserUrlGuard(config.allowed_targets, self._is_port_open_for_apps)
         agent_config = AgentConfig(
             offline_start_after_s=config.offline_start_after_s,
-            parallel_starts=choose_parallel_starts(core.facts.cpu_cores),
+            parallel_starts=choose_container_start_concurrency(core.facts.cpu_cores),
         )
-        tracing = Tracing(core, secrets)
+        tracing = TracingComponents(core, secrets)
 
         self.network: NetworkComponents = NetworkComponents(
             core,
             membership,
             conditions,
             caught_up,
-            unreported=lambda: self.containers.agent.unreported,
+            unreported=lambda: self.containers.agent.unreported_task_statuses,
             members_changed=cluster.members.changed,
             ping_daemon=cluster.ping,
             drained=lambda task_id: self.proxy.drain.wait(task_id),
@@ -114,11 +114,11 @@ class Components:
             core, keys.logins, conditions, caught_up, parallel_pulls=agent_config.parallel_pulls
         )
         self.pipelines = PipelineComponents(core, self.images, conditions, secrets, urls, caught_up)
-        token_key = TokenKeys(cluster.view.get_cluster_record, keys.member_keys).current
+        token_key = TokenSigningKeys(cluster.view.get_cluster_record, keys.member_keys).current
         self.proxy = ProxyComponents(
             core, self.network.traffic, self.certificates, secrets, conditions, caught_up, token_key
         )
-        self.addresses = AddressComponents(core, self.proxy.driver, caught_up)
+        self.addresses = FloatingAddressComponents(core, self.proxy.driver, caught_up)
         self.containers: ContainerComponents = ContainerComponents(
             core,
             membership,
@@ -132,11 +132,11 @@ class Components:
             urls=urls,
             agent_config=agent_config,
         )
-        self.images.connect_backups(core, keys.logins, self.containers.repositories)
+        self.images.enable_image_backups(core, keys.logins, self.containers.repositories)
         self.orchestrator = _make_orchestrator(core, cluster, self.containers.gateway)
         keeper = VolumeController(core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), core.nodes, clock.now_s)
         self._keep_volumes = partial(keeper.run, safe_mode=config.safe_mode)
-        self._growth = ReplicaGrowth(core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), core.nodes)
+        self._growth = AutomaticMirrorController(core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), core.nodes)
         self._reboots = RebootController(
             core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), core.nodes, clock.now_s
         )
@@ -147,12 +147,14 @@ class Components:
             core, secrets, cluster.view.get_cluster_record, keys.member_keys, urls, membership, caught_up
         )
 
-        figures = make_metrics(core, membership, cluster, self.network, self.containers, self.images, self.proxy)
+        figures = register_component_metrics(
+            core, membership, cluster, self.network, self.containers, self.images, self.proxy
+        )
         self.exports = ExportComponents(
             core, tracing, figures.render, self.containers.local, secrets, urls, caught_up, cluster.quorum
         )
-        figures.add("network", collect_address_metrics(self.addresses.holder.list_held))
-        figures.add("health", collect_export_metrics(self.exports.on_nodes.here))
+        figures.add("network", make_floating_ip_metrics_source(self.addresses.holder.list_address_hold_states))
+        figures.add("health", make_export_metrics_source(self.exports.on_nodes.list_local_statuses))
         deps = make_api_deps(
             core,
             membership,
@@ -169,7 +171,7 @@ class Components:
             urls=urls,
             run_key=self.pipelines.stacks.key,
         )
-        self._image_watcher = ImageWatcher(
+        self._image_watcher = ImageUpdateWatcher(
             core.fsm,
             core.leader_proposer,
             RaftViewAdapter(core.raft),
@@ -182,18 +184,18 @@ class Components:
             fsm=core.fsm,
             nodes=core.nodes,
             repositories=self.containers.repositories,
-            collect=partial(collect_contents, deps),
-            store_images=lambda repository, versions: store_images(repository, self.images.content, versions),
-            add_project=add_project_snapshot,
+            collect=partial(collect_namespace_contents, deps),
+            store_images=lambda repository, versions: upload_image_blobs(repository, self.images.content, versions),
+            add_project=add_compose_project_snapshot,
         )
         self._recovery = RecoveryComponents(
             core, self.containers.repositories.open, self.images.content, keys.member_keys
         )
         self._backup_driver = BackupDriver(backup_deps, core.leader_proposer, RaftViewAdapter(core.raft))
-        self._owner_watcher = OwnerWatcher(
+        self._owner_watcher = OwnerPermissionWatcher(
             core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), wall_s=clock.now_s
         )
-        self._reference_watcher = ReferenceWatcher(
+        self._reference_watcher = SecretReferenceWatcher(
             core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), keys.secret_values.open, wall_s=clock.now_s
         )
         self._misplaced_data_watcher = MisplacedDataWatcher(
@@ -201,7 +203,7 @@ class Components:
         )
         tls = ApiCertificates(config, core.identity, core.fsm, keys.member_keys) if config.speaks_tls else None
         if tls is not None:
-            keys.ca_rotator.renew_api = tls.renew
+            keys.ca_rotator.renew_api = tls.renew_if_needed
         self.api = ApiServer(
             config,
             deps,
@@ -209,17 +211,17 @@ class Components:
             self.images.registry,
             self.proxy.api_connections,
             self.pipelines.stacks.api_connections,
-            AddressChanges(core.fsm),
+            FloatingAddressWatcher(core.fsm),
         )
         self._restore_driver = RestoreDriver(
             core.node_id,
             self.api.services,
             core.leader_proposer,
             RaftViewAdapter(core.raft),
-            lambda access, versions: load_images(
+            lambda access, versions: download_image_blobs(
                 self.containers.repositories.open(access), self.images.content, versions
             ),
-            lambda: sync_proxies(core.nodes, core.fsm.state),
+            lambda: wait_for_proxies_to_sync(core.nodes, core.fsm.state),
         )
         self._verify_driver = RestoreTestDriver(
             self.api.services,
@@ -278,7 +280,7 @@ class Components:
             Component("upgrade", self.upgrader.run, optional=False),
         ]
 
-    def _is_app_port(self, port: int, ipv6: bool) -> bool:
+    def _is_port_open_for_apps(self, port: int, ipv6: bool) -> bool:
         """Return whether this node has opened the TCP port for apps, on IPv6 if `ipv6` is set and otherwise on IPv4."""
         return self.network.mesh.has_opened(port, ipv6) or self.proxy.has_opened(port)
 
@@ -293,7 +295,7 @@ def _make_orchestrator(core: NodeCore, cluster: ClusterComponents, containers: C
             raft=RaftViewAdapter(core.raft),
             members=cluster.members,
             ping=cluster.ping,
-            cpu_times=CpuCounters(core.nodes),
+            cpu_times=CpuCounterReader(core.nodes),
             last_lines=LogTailReader(containers),
         ),
         OrchestratorConfig(

@@ -13,15 +13,15 @@ from pathlib import Path
 import msgspec
 import trio
 
-from api.formats.detection.description import InspectionRequest, ProjectDescription
+from api.formats.detection.inspection_types import InspectionRequest, ProjectDescription
 from api.http.errors import InternalError
 from hivemind.git_deploy_worker.start import INSPECT_COMMAND
 from runtime import oom_scores
-from runtime.pipelines.tools import open_repository
-from runtime.user_urls import UserUrls
+from runtime.pipelines.deps import open_repository
+from runtime.ssrf_protection import UserUrlGuard
 
 
-async def inspect_checkout(request: InspectionRequest) -> ProjectDescription:
+async def describe_checkout_deploy(request: InspectionRequest) -> ProjectDescription:
     """Return a description of what deploying the checkout would do.
 
     Cancellation stops the child process. Raises `InternalError` or `OSError`.
@@ -36,14 +36,14 @@ async def inspect_checkout(request: InspectionRequest) -> ProjectDescription:
         cwd=request.checkout,
     )
     if done.returncode == -signal.SIGKILL:
-        return ProjectDescription(problem=request.describe_limits())
+        return ProjectDescription(problem=request.format_limit_exceeded_message())
     if done.returncode:
         reason = done.stderr.decode(errors="replace").strip().rpartition("\n")[2][:500]
         raise InternalError(f"the inspection process exited with code {done.returncode}: {reason}")
     return msgspec.msgpack.decode(done.stdout, type=ProjectDescription)
 
 
-async def list_branches(urls: UserUrls, url: str, login: str, host_keys: Sequence[str]) -> tuple[str, list[str]]:
+async def list_branches(urls: UserUrlGuard, url: str, login: str, host_keys: Sequence[str]) -> tuple[str, list[str]]:
     """Return the repository's default branch and all of its branches. Raises `CheckoutFailed` or `OSError`."""
 
     async def trust(_host_key: str) -> None:

@@ -14,18 +14,18 @@ from pathlib import Path
 import structlog
 import trio
 
-from api.auth import run_tokens
-from api.auth.run_identity import build_run_identity, format_ownership_hint
-from api.deploy_engine.settings_store import read_settings
-from api.formats.detection.stored_method import StoredMethods
+from api.auth import pipeline_run_tokens
+from api.auth.pipeline_run_identity import build_run_identity, format_take_ownership_hint
+from api.deploy_engine.settings_store import read_settings_with_secret_values
+from api.formats.detection.deploy_method_history import DeployMethodHistory
 from api.formats.helm.releases import find_release_secret
 from api.http.errors import AuthenticationFailed, Conflict, PermissionDenied
-from api.resources.names import get_read_permission
+from api.resources.name_resolution import get_read_permission
 from consensus import clock
 from consensus.apply.pipeline_run import runs_of
-from consensus.apply.rollout import is_only_monitoring
+from consensus.apply.rollout import is_in_monitoring_phase
 from consensus.authorization.access import VIEW_ENV
-from consensus.log.features import IGNORED_FILES, OBSERVED_SYNC, OWNERS, SECRET_REFERENCES, WHOLE_DEPLOYS
+from consensus.log.feature_levels import IGNORED_FILES, OBSERVED_SYNC, OWNERS, SECRET_REFERENCES, WHOLE_DEPLOYS
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import DEPLOY, PipelineRun
@@ -33,26 +33,26 @@ from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.secret import SecretUnavailable
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.stack_settings import StackSettings
-from consensus.queries.apps.unresolved_references import OpenSecret
-from consensus.queries.security import owners
-from consensus.queries.stacks.stack_deploys import find_open_deploy, list_deploys
+from consensus.queries.apps.unresolved_secret_references import OpenSecret
+from consensus.queries.security import owner_authorization
+from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, list_deploys
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.deploying.sops import KEY_VARIABLE
 from hivemind.git_deploy_worker.start import COMMAND
-from hivemind.orchestrator.stacks.stack_deploys import roll_back_or_fail
+from hivemind.orchestrator.stacks.stack_deploys import make_rollback_or_fail_command
 from runtime.backoff import Backoff
-from runtime.pipelines.deploy_request import RETRY_EXIT_CODE, DeployRequest
-from runtime.pipelines.progress import Progress
-from runtime.pipelines.stack_process import run_deploy_process
-from runtime.pipelines.tools import StepFailed
+from runtime.pipelines.deploy_process_protocol import RETRY_EXIT_CODE, DeployRequest
+from runtime.pipelines.deps import StepFailed
+from runtime.pipelines.progress import AttemptProgress
+from runtime.pipelines.stack_deploy_process import run_deploy_process
 
 log = structlog.get_logger()
 
 _MAX_ATTEMPTS = 8
 
 
-class StackDeploys:
+class GitStackDeployer:
     """Deploys stacks from Git checkouts.
 
     Attributes:
@@ -61,7 +61,7 @@ class StackDeploys:
     """
 
     def __init__(self, fsm: StateMachine, open_secret: OpenSecret) -> None:
-        self.key = run_tokens.make_key()
+        self.key = pipeline_run_tokens.generate_signing_key()
         self._to_api, self.api_connections = trio.open_memory_channel[trio.SocketStream](0)
         self._fsm = fsm
         self._open_secret = open_secret
@@ -72,13 +72,13 @@ class StackDeploys:
             identity = build_run_identity(
                 self._fsm.state, _make_run_token_claims(self._fsm.state, pipeline, run), clock.now_s()
             )
-            identity.authorise_in(VIEW_ENV, pipeline.namespace)
+            identity.authorise_in_namespace(VIEW_ENV, pipeline.namespace)
             if pipeline.spec.secrets:
-                identity.authorise_in(get_read_permission("secrets"), pipeline.namespace)
+                identity.authorise_in_namespace(get_read_permission("secrets"), pipeline.namespace)
         except AuthenticationFailed as error:
             raise StepFailed(error.message) from error
         except PermissionDenied as error:
-            advice = format_ownership_hint(self._fsm.state, pipeline)
+            advice = format_take_ownership_hint(self._fsm.state, pipeline)
             raise StepFailed(f"the stack's owner may not deploy it: {error.message}; {advice}") from error
 
     async def deploy(
@@ -87,7 +87,7 @@ class StackDeploys:
         run: PipelineRun,
         checkout: Path,
         commit_variables: Mapping[str, str],
-        progress: Progress,
+        progress: AttemptProgress,
         is_superseded: Callable[[], Awaitable[bool]],
     ) -> None:
         """Deploy the files in `checkout`, and wait until the deploy succeeds. Raises `StepFailed` or `OSError`.
@@ -100,10 +100,10 @@ class StackDeploys:
         await scratch.mkdir()
         backoff = Backoff(first_s=2.0, last_s=60.0)
         for tries in range(1, _MAX_ATTEMPTS + 1):
-            await self._wait_for_rollouts(run, progress)
+            await self._wait_for_blocking_rollouts(run, progress)
             self.check_owner_permissions(pipeline, run)
-            settings = self._read_settings(pipeline.namespace)
-            progress.hide([value for _, value in settings.secret_variables])
+            settings = self._read_stack_settings(pipeline.namespace)
+            progress.add_secrets_to_mask([value for _, value in settings.secret_variables])
             age_keys, values = settings.all_variables.get(KEY_VARIABLE), _select_pipeline_variables(settings)
             has_references = self._fsm.state.feature_level >= SECRET_REFERENCES
             config = config or await self._choose_build_method(pipeline, run, root, settings, progress)
@@ -115,14 +115,14 @@ class StackDeploys:
                     checkout=str(root),
                     scratch=str(await scratch.resolve()),
                     variables={} if has_references else values,
-                    secret_values=settings.git_secret_values,
+                    secret_values=settings.referenced_secret_values,
                     commit_variables=dict(commit_variables),
                     run_id=run.id,
                     age_keys="" if age_keys is None else age_keys.value,
                     port=listener.socket.getsockname()[1],
-                    token=run_tokens.issue(_make_run_token_claims(self._fsm.state, pipeline, run), self.key),
+                    token=pipeline_run_tokens.issue(_make_run_token_claims(self._fsm.state, pipeline, run), self.key),
                 )
-                progress.hide([request.token])
+                progress.add_secrets_to_mask([request.token])
                 give_way = partial(self._end_when_superseded, run, progress, is_superseded)
                 code, reason, paths = await run_deploy_process(
                     COMMAND, request, listener, self._to_api, progress, give_way
@@ -132,12 +132,12 @@ class StackDeploys:
             if code == 0:
                 return
             if code != RETRY_EXIT_CODE or tries == _MAX_ATTEMPTS:
-                raise progress.failed(reason or f"the deploy process exited with code {code}")
-            await progress.line(f"{reason}; trying again")
-            await trio.sleep(backoff.next_s())
+                raise progress.make_step_failure(reason or f"the deploy process exited with code {code}")
+            await progress.append_log_line(f"{reason}; trying again")
+            await trio.sleep(backoff.next_delay_s())
 
     async def _choose_build_method(
-        self, pipeline: Pipeline, run: PipelineRun, root: Path, settings: StackSettings, progress: Progress
+        self, pipeline: Pipeline, run: PipelineRun, root: Path, settings: StackSettings, progress: AttemptProgress
     ) -> PipelineStack:
         """Return the pipeline's config with the build method for this run, and report any file that it ignores.
 
@@ -148,7 +148,7 @@ class StackDeploys:
 
         state = self._fsm.state
         stack = pipeline.namespace if pipeline.preview_of is None else pipeline.preview_of.stack
-        stored = StoredMethods(state, stack, settings, self._open_secret)
+        stored = DeployMethodHistory(state, stack, settings, self._open_secret)
         choose = partial(
             choose_deploy_method,
             names_compose_file="COMPOSE_FILE" in settings.all_variables,
@@ -157,19 +157,19 @@ class StackDeploys:
         try:
             choice = await trio.to_thread.run_sync(choose, pipeline, run, root, stored)
         except (MethodChanged, SecretUnavailable) as error:
-            raise progress.failed(str(error)) from error
+            raise progress.make_step_failure(str(error)) from error
         if choice.warning:
-            await progress.line(f"warning: {choice.warning}")
+            await progress.append_log_line(f"warning: {choice.warning}")
         # A rollback does not read the newest commit.
         is_news = choice.ignored != pipeline.ignored_file and run.reason != "rollback"
         if is_news and state.feature_level >= IGNORED_FILES:
             await progress.report_ignored_file(choice.ignored)
         return choice.config
 
-    def _read_settings(self, stack: str) -> StackSettings:
+    def _read_stack_settings(self, stack: str) -> StackSettings:
         """Return the stack's current settings, which may be newer than the run. Raises `StepFailed`."""
         try:
-            settings = read_settings(self._fsm.state, self._open_secret, stack)
+            settings = read_settings_with_secret_values(self._fsm.state, self._open_secret, stack)
         except SecretUnavailable as error:
             raise StepFailed(str(error)) from error
         except Conflict as error:
@@ -179,7 +179,7 @@ class StackDeploys:
         return settings
 
     async def _end_when_superseded(
-        self, run: PipelineRun, progress: Progress, is_superseded: Callable[[], Awaitable[bool]]
+        self, run: PipelineRun, progress: AttemptProgress, is_superseded: Callable[[], Awaitable[bool]]
     ) -> None:
         """Wait until the pipeline has a newer run, and then mark this waiting run as superseded.
 
@@ -189,16 +189,16 @@ class StackDeploys:
         index, newer = self._fsm.watch.index, run
         while True:
             while (found := _find_newer_run(self._fsm.state, newer)) is None:
-                index = await self._fsm.watch.wait_past(index)
+                index = await self._fsm.watch.wait_past_index(index)
             newer = found
             if newer.reason != "push" or newer.commit is not None or await is_superseded():
                 break
         try:
-            await progress.give_way(newer)
+            await progress.cancel_as_superseded(newer)
         except StepFailed as refusal:
             log.info("pipeline_run_ended_elsewhere", run=run.id, reason=str(refusal))
 
-    async def _wait_for_rollouts(self, run: PipelineRun, progress: Progress) -> None:
+    async def _wait_for_blocking_rollouts(self, run: PipelineRun, progress: AttemptProgress) -> None:
         """Wait for rollouts that would make the cluster reject the deploy, such as a user's `app update`.
 
         Deploys of Helm charts cannot be queued. If an earlier push's rollouts block such a deploy, they are rolled back
@@ -208,14 +208,18 @@ class StackDeploys:
         while awaited := min(_list_blocking_rollouts(state := self._fsm.state, run), default=""):
             if awaited != shown:
                 shown = awaited
-                await progress.line(f"waiting for {shown}, which is changing the stack")
-            row = find_open_deploy(state, run.namespace) if _is_helm_release(state, run.namespace) else None
+                await progress.append_log_line(f"waiting for {shown}, which is changing the stack")
+            row = find_deploy_in_progress(state, run.namespace) if _is_helm_release(state, run.namespace) else None
             if row is not None and row.source.run_id and row.status is StackDeployStatus.APPLYING:
                 try:
-                    await progress.cancel_deploy(roll_back_or_fail(state, row, f"cancelled by run {run.number}"))
+                    await progress.cancel_unfinished_stack_deploy(
+                        make_rollback_or_fail_command(state, row, f"cancelled by run {run.number}")
+                    )
                 except StepFailed as refusal:
-                    await progress.line(f"deploy {row.number} of an earlier run was not cancelled: {refusal}")
-            index = await self._fsm.watch.wait_past(index)
+                    await progress.append_log_line(
+                        f"deploy {row.number} of an earlier run was not cancelled: {refusal}"
+                    )
+            index = await self._fsm.watch.wait_past_index(index)
 
 
 def _select_pipeline_variables(settings: StackSettings) -> dict[str, str]:
@@ -252,21 +256,23 @@ def _list_blocking_rollouts(state: State, run: PipelineRun) -> list[str]:
     changes = (each for row in rows for each in (*row.changes, *(row.rollback_changes or ())))
     queued_behind = set() if is_chart else {each.deployment_id for each in changes}
     changing = map(state.apps.__getitem__, state.changing_apps)
-    found = (state.find_deployment(app) for app in changing if app.spec.namespace == stack)
+    found = (state.find_active_deployment(app) for app in changing if app.spec.namespace == stack)
     active = (each for each in found if each is not None and each.status.active and each.id not in queued_behind)
     return [
-        each.id for each in active if each.status is not DeploymentStatus.PAUSED and not is_only_monitoring(state, each)
+        each.id
+        for each in active
+        if each.status is not DeploymentStatus.PAUSED and not is_in_monitoring_phase(state, each)
     ]
 
 
-def _make_run_token_claims(state: State, pipeline: Pipeline, run: PipelineRun) -> run_tokens.RunClaims:
+def _make_run_token_claims(state: State, pipeline: Pipeline, run: PipelineRun) -> pipeline_run_tokens.RunClaims:
     """Return the API token claims for a run of `pipeline`. Raises `StepFailed`.
 
     The `pipeline` row may be outdated, so the owner is looked up in `state`.
     """
-    owner = owners.find_owner(state, "pipeline", pipeline.name)
+    owner = owner_authorization.find_owner(state, "pipeline", pipeline.name)
     if owner is None:
-        raise StepFailed(f"the stack's owner was deleted; {format_ownership_hint(state, pipeline)}")
+        raise StepFailed(f"the stack's owner was deleted; {format_take_ownership_hint(state, pipeline)}")
     if state.feature_level < OWNERS and pipeline.owner is not None:
         owner = pipeline.owner
-    return run_tokens.RunClaims(run.id, run.attempt, owner)
+    return pipeline_run_tokens.RunClaims(run.id, run.attempt, owner)

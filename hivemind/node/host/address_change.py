@@ -16,8 +16,8 @@ import trio
 
 from consensus.clock import read_system_time_s
 from consensus.replica.state_machine import StateMachine
+from hivemind.advertise_address import LOOPBACK, find_interface_with_address, own_address
 from hivemind.config import DaemonConfig
-from hivemind.own_address import LOOPBACK, find_interface, own_address
 from runtime.supervision.problems import record_problem
 
 log = structlog.get_logger()
@@ -50,7 +50,7 @@ class AddressChangeWatcher:
         self._original = original
         self._restart = restart
         self._is_expired = is_expired
-        self._was_local = find_interface(config.advertise) is not None
+        self._was_local = find_interface_with_address(config.advertise) is not None
         """Whether the advertised address was on a local interface at startup. Always false behind NAT."""
 
     async def run(self) -> None:
@@ -71,10 +71,10 @@ class AddressChangeWatcher:
                     self._restart()
                 since_s = now_s
 
-    def explain_loss(self) -> str:
+    def explain_lost_address(self) -> str:
         """Return advice for the operator if the machine has lost the advertised address, or else ""."""
         address = self._config.advertise
-        if not self._was_local or find_interface(address) is not None:
+        if not self._was_local or find_interface_with_address(address) is not None:
             return ""
         if self._config.is_address_automatic and self._is_expired(read_system_time_s()):
             advice = f"Check its clock: {_EXPIRED}"
@@ -95,5 +95,5 @@ class AddressChangeWatcher:
                 not ip_address(node.facts.address).is_loopback for node in state.nodes.values()
             )
         else:
-            is_replaced = found == self._original or find_interface(current) is None
+            is_replaced = found == self._original or find_interface_with_address(current) is None
         return found if is_replaced else None

@@ -9,11 +9,11 @@ from pathlib import Path
 import structlog
 
 from consensus.store.state import State
-from hivemind.cluster import known_peers, last_time
+from hivemind.cluster import known_peers, stored_clock_state
 from hivemind.lifecycle.errors import StartupError
 from hivemind.node.host import stored_engine
 from hivemind.peer import identity
-from runtime.registry.garbage_collection import list_images_only_on_node
+from runtime.registry.maintenance_plan import list_images_only_on_node
 from runtime.volumes.pool import location
 
 log = structlog.get_logger()
@@ -22,7 +22,7 @@ _MANAGED_FOLDERS = ("identity", "kept-logs", "membership", "pipeline-logs", "pip
 """The subdirectories whose contents the daemon eventually deletes."""
 
 
-def refuse_foreign_files(data_dir: Path) -> None:
+def refuse_unrelated_files(data_dir: Path) -> None:
     """Raise `StartupError` if a new data directory contains unrelated files that the daemon would delete.
 
     For example, `hivemind daemon --data-dir .` would otherwise destroy a project's `pipelines` folder.
@@ -37,13 +37,13 @@ def refuse_foreign_files(data_dir: Path) -> None:
             raise StartupError(f"data_dir: expected a directory of its own; the files in {folder} would be deleted")
 
 
-def place_storage_pool(data_dir: Path, pool_dir: Path | None) -> None:
+def set_storage_pool_location(data_dir: Path, pool_dir: Path | None) -> None:
     """Put the storage pool in the configured directory.
 
     Raises `StartupError` if that would leave an existing pool's data behind.
     """
     try:
-        location.apply_pool_dir(data_dir, pool_dir)
+        location.link_pool_directory(data_dir, pool_dir)
     except location.PoolElsewhere as error:
         raise StartupError(str(error)) from error
     except OSError as error:
@@ -59,8 +59,8 @@ def forget_cluster(data_dir: Path, state: State, node_id: str) -> None:
     for name in ("identity", "raft", "membership"):
         shutil.rmtree(data_dir / name, ignore_errors=True)
     (data_dir / known_peers.FILE).unlink(missing_ok=True)
-    (data_dir / last_time.FILE).unlink(missing_ok=True)
-    stored_engine.forget(data_dir)
+    (data_dir / stored_clock_state.FILE).unlink(missing_ok=True)
+    stored_engine.delete_engine_file(data_dir)
     if images := sorted({row.id for row, _ in list_images_only_on_node(state, node_id)}):
         log.warning("left_with_images", images=images, folder=str(data_dir / "registry"))
     else:

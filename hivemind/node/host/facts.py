@@ -6,16 +6,16 @@ from pathlib import Path
 
 import psutil
 
-from consensus.log import features
-from consensus.model.network import OverlayMode
+from consensus.log import feature_levels
 from consensus.model.node import NodeFacts
+from consensus.model.overlay_network import OverlayMode
 from hivemind.config import DaemonConfig
 from hivemind.installation import method, trial
 from hivemind.node.host import stored_engine
 from runtime.engine.base import EngineInfo
 from runtime.engine.emulation import emulated_architectures
-from runtime.network.overlay import keys
-from runtime.network.overlay.choice import OverlayChoice
+from runtime.network.overlay import wireguard_keys
+from runtime.network.overlay.mode_selection import OverlayChoice
 
 
 def gather(config: DaemonConfig, engine: EngineInfo, overlay: OverlayChoice, version: str) -> NodeFacts:
@@ -37,18 +37,18 @@ def gather(config: DaemonConfig, engine: EngineInfo, overlay: OverlayChoice, ver
         memory_bytes=engine.memory_bytes or psutil.virtual_memory().total,
         disk_bytes=psutil.disk_usage(str(config.data_dir)).total,
         labels=dict(config.labels),
-        feature_level=_find_feature_level(config.data_dir),
+        feature_level=_find_feature_level_to_report(config.data_dir),
         overlay=overlay.mode,
         overlay_reason=overlay.reason,
-        overlay_key="" if overlay.mode is OverlayMode.OFF else keys.load_or_create(config.data_dir).public,
+        overlay_key="" if overlay.mode is OverlayMode.OFF else wireguard_keys.load_or_create(config.data_dir).public,
     )
 
 
-def _find_feature_level(data_dir: Path) -> int:
+def _find_feature_level_to_report(data_dir: Path) -> int:
     """Return the feature level to report. While an upgrade can be rolled back, report the old version's level.
 
     The cluster's level rises as soon as all nodes report a higher one, and the old version could no longer run after
     that.
     """
-    before = stored_engine.load(data_dir) if trial.is_on_trial(method.find_home()) else None
-    return features.LEVEL if before is None else min(features.LEVEL, before.facts.feature_level)
+    before = stored_engine.load(data_dir) if trial.is_on_trial(method.find_installation_folder()) else None
+    return feature_levels.LEVEL if before is None else min(feature_levels.LEVEL, before.facts.feature_level)

@@ -24,7 +24,7 @@ from runtime.engine.base import Engine, EngineInfo
 from runtime.engine.emulation import emulated_architectures
 from runtime.engine.errors import EngineError
 from runtime.node.conditions import NodeConditions
-from runtime.node.reporter import NodeReporter
+from runtime.node.node_record_reporter import NodeRecordReporter
 from runtime.waiting import wait_first
 
 log = structlog.get_logger()
@@ -91,11 +91,13 @@ class FactsReporter:
         def due(node: Node) -> ReportFacts | None:
             return None if node.facts == self._facts else ReportFacts(node_id, boot_id=boot_id, facts=self._facts)
 
-        self._reporter = NodeReporter(node_id, boot_id, fsm, proposer, due=due, changed=self._refresh_when_outdated)
+        self._reporter = NodeRecordReporter(
+            node_id, boot_id, fsm, proposer, due=due, changed=self._refresh_when_outdated
+        )
 
     async def run(self) -> None:
         """Gather the facts and report every change, until cancelled."""
-        await self._refresh()
+        await self._gather_and_report_facts()
         await self._reporter.run()
 
     def refresh_soon(self) -> None:
@@ -105,7 +107,7 @@ class FactsReporter:
     async def _refresh_when_outdated(self) -> None:
         await wait_first(self._wait_for_engine_recovery, self._wait_for_machine_change, self._outdated.wait)
         self._outdated = trio.Event()
-        await self._refresh()
+        await self._gather_and_report_facts()
 
     async def _wait_for_machine_change(self) -> None:
         while True:
@@ -117,9 +119,9 @@ class FactsReporter:
         away = False
         while not away or self._conditions.has(ConditionKind.ENGINE_UNAVAILABLE):
             away = away or self._conditions.has(ConditionKind.ENGINE_UNAVAILABLE)
-            await self._conditions.changed()
+            await self._conditions.wait_for_change()
 
-    async def _refresh(self) -> None:
+    async def _gather_and_report_facts(self) -> None:
         try:
             info = await self._engine.info()
         except EngineError as error:

@@ -12,7 +12,7 @@ import msgspec
 import structlog
 from msgspec import Struct
 
-from consensus import durable
+from consensus import atomic_files
 from consensus.model.node import NodeFacts
 from hivemind.recovery import backup_file, offline
 
@@ -47,16 +47,16 @@ def save(data_dir: Path, memory: StoredEngine) -> None:
     if load(data_dir) == memory:
         return
     try:
-        durable.write(data_dir / FILE, msgspec.json.format(msgspec.json.encode(memory), indent=1))
+        atomic_files.write(data_dir / FILE, msgspec.json.format(msgspec.json.encode(memory), indent=1))
     except OSError as error:
         log.warning("engine_memory_not_kept", reason=str(error))
 
 
-def forget(data_dir: Path) -> None:
+def delete_engine_file(data_dir: Path) -> None:
     (data_dir / FILE).unlink(missing_ok=True)
 
 
-def recover_from_log(data_dir: Path, node_id: str) -> StoredEngine | None:
+def recover_engine_from_raft_log(data_dir: Path, node_id: str) -> StoredEngine | None:
     """Recover the engine choice from the local Raft log, for data directories that predate the engine file.
 
     Return None if the replicated state has no engine for the node, or cannot be read.

@@ -15,16 +15,16 @@ import trio
 
 from consensus import clock
 from consensus.encoding.timestamp import format_utc
-from consensus.log.features import ALERT_KINDS_SINCE
+from consensus.log.feature_levels import ALERT_KINDS_SINCE
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup import BackupSchedule
-from consensus.queries.alerts import Problem, reconcile_alert
+from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert
 from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from runtime.databases.catalog import Chunk, parse_entry
+from runtime.databases.wal_catalog import Chunk, parse_entry
 from runtime.supervision.error_boundary import catch_and_report
-from runtime.volumes.backups.names import parse_name
+from runtime.volumes.backups.naming_and_retention import parse_backup_name
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
 
@@ -43,28 +43,28 @@ _LISTING_S = 300.0
 _KIND = AlertKind.TARGET_SHARED
 
 
-def find_foreign_write(names: Iterable[str], own_mark: str, since_s: float, now_s: float) -> float | None:
+def find_other_cluster_write_time(names: Iterable[str], own_mark: str, since_s: float, now_s: float) -> float | None:
     """Return the Unix time of another cluster's latest recent backup or WAL chunk after `since_s`, or None.
 
     Each object's name has a mark that identifies its cluster. This cluster's mark is `own_mark`.
     """
     times_s = []
     for text in names:
-        if (name := parse_name(text)) is not None and not name.may_belong_to(own_mark):
+        if (name := parse_backup_name(text)) is not None and not name.may_belong_to(own_mark):
             times_s.append(name.began_s)
         elif isinstance(chunk := parse_entry(text), Chunk) and chunk.history.owner != own_mark:
             times_s.append(chunk.until_ms / 1000)
     return max((at_s for at_s in times_s if max(since_s, now_s - RECENT_S) < at_s < now_s + _AHEAD_S), default=None)
 
 
-def describe_shared_target(schedule: BackupSchedule, at_s: float) -> Problem:
+def make_shared_target_alert(schedule: BackupSchedule, at_s: float) -> ObservedProblem:
     message = (
         f"another cluster wrote to the target of backup schedule {schedule.name} at"
         f" {format_utc(at_s)[:16].replace('T', ' ')} UTC. If one of the two was restored from the other, both may serve"
         " your apps, each with its own data: shut down the one that is not in use. Otherwise give one of the schedules"
         " another prefix or directory"
     )
-    return Problem(Severity.CRITICAL, f"volume/{schedule.spec.volume}", message)
+    return ObservedProblem(Severity.CRITICAL, f"volume/{schedule.spec.volume}", message)
 
 
 class BackupTargetWatch:
@@ -122,9 +122,9 @@ class BackupTargetWatch:
             # Older objects come from the lost cluster, or from an earlier use of the target.
             since_s = max(schedule.updated_at_s, state.cluster.created_at_s)
             mark = self._backups.mark_owner(schedule)
-            at_s = await trio.to_thread.run_sync(find_foreign_write, names, mark, since_s, clock.now_s())
+            at_s = await trio.to_thread.run_sync(find_other_cluster_write_time, names, mark, since_s, clock.now_s())
         if name in self._fsm.state.backup_schedules:
-            problem = None if at_s is None else describe_shared_target(schedule, at_s)
+            problem = None if at_s is None else make_shared_target_alert(schedule, at_s)
             await try_propose_all(self._proposer, reconcile_alert(self._fsm.state, _KIND, name, problem, clock.now_s()))
 
     async def _list_object_names(self, schedule: BackupSchedule) -> list[str]:

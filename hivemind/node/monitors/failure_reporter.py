@@ -13,20 +13,20 @@ from consensus import clock
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.component_alerts import SAFE_MODE, list_failing_components, make_alert_subject
-from consensus.queries.alerts import Problem, reconcile_alert
+from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert
 from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.backoff import Backoff
-from runtime.supervision.failures import Failure, Failures
+from runtime.supervision.failures import Failure, FailureTracker
 
 _MAX_LISTED_UNITS = 3
 _PAUSE_S = 1.0
 """Minimum interval between reports, so that a flood of errors does not become a flood of Raft log entries."""
 
 
-class FailureReporter:
+class ComponentFailureReporter:
     """Keeps the cluster's alerts about this node's components in sync with `failures`.
 
     Args:
@@ -39,7 +39,7 @@ class FailureReporter:
         node_id: str,
         fsm: StateMachine,
         proposer: Proposer,
-        failures: Failures,
+        failures: FailureTracker,
         caught_up: Callable[[], Awaitable[None]],
         *,
         safe_mode: bool = False,
@@ -51,7 +51,7 @@ class FailureReporter:
         self._caught_up = caught_up
         self._safe_mode = safe_mode
 
-    def list_components(self) -> list[str]:
+    def list_failing_component_names(self) -> list[str]:
         """Return the names of the components that are failing now. Works without a leader."""
         return list(self._describe_failures(self._failures.list_current()))
 
@@ -62,21 +62,21 @@ class FailureReporter:
         while True:
             if self._node_id not in self._fsm.state.nodes:
                 await self._fsm.wait_for_change(nodes=self._fsm.state.nodes)
-            elif commands := list(self._plan(self._fsm.state)):
+            elif commands := list(self._plan_alerts(self._fsm.state)):
                 if await try_propose_all(self._proposer, commands):
                     pauses.reset()
-                await trio.sleep(pauses.next_s())
+                await trio.sleep(pauses.next_delay_s())
             else:
                 await self._failures.wait_changed()
 
-    def _plan(self, state: State) -> Iterator[RaiseAlert | ResolveAlert]:
+    def _plan_alerts(self, state: State) -> Iterator[RaiseAlert | ResolveAlert]:
         problems = self._describe_failures(self._failures.list_current())
         raised = {part for node_id, part in list_failing_components(state.alerts.values()) if node_id == self._node_id}
         for part in sorted(raised | problems.keys()):
             subject = make_alert_subject(self._node_id, part)
             yield from reconcile_alert(state, AlertKind.PART_FAILED, subject, problems.get(part), clock.now_s())
 
-    def _describe_failures(self, current: Mapping[str, Sequence[Failure]]) -> dict[str, Problem]:
+    def _describe_failures(self, current: Mapping[str, Sequence[Failure]]) -> dict[str, ObservedProblem]:
         node = f"node {self._node_id}"
         resource, problems = f"node/{self._node_id}", {}
         for part, failures in current.items():
@@ -87,11 +87,11 @@ class FailureReporter:
                 causes.append(f"{len(failures) - _MAX_LISTED_UNITS} more")
             severity = Severity.WARNING if all(each.unit for each in failures) else Severity.CRITICAL
             message = f"{node}: component {part} is failing ({'; '.join(causes)}); the node's log has the traceback"
-            problems[part] = Problem(severity, resource, message)
+            problems[part] = ObservedProblem(severity, resource, message)
         if self._safe_mode:
             message = (
                 f"{node} runs in safe mode: it does not start, stop or check containers, and schedules nothing while"
                 " it is the leader; restart it without --safe-mode"
             )
-            problems[SAFE_MODE] = Problem(Severity.CRITICAL, resource, message)
+            problems[SAFE_MODE] = ObservedProblem(Severity.CRITICAL, resource, message)
         return problems

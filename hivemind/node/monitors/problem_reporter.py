@@ -14,12 +14,12 @@ from consensus import clock
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.component_alerts import make_alert_subject, split_alert_subject
-from consensus.queries.alerts import Problem, reconcile_alert
+from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert
 from consensus.replica.background_proposals import try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from runtime.supervision.problems import DESCRIPTIONS, Problems
+from runtime.supervision.problems import DESCRIPTIONS, ProblemTracker
 
 CHECK_S = 10.0
 REFRESH_S = 600.0
@@ -28,7 +28,7 @@ _MAX_REASONS, _MAX_REASON_LENGTH = 3, 300
 _KIND = AlertKind.NODE_PROBLEM
 
 
-def plan(
+def plan_problem_alerts(
     state: State, node_id: str, lasting: Mapping[str, Sequence[str]], *, refresh: bool
 ) -> Iterator[RaiseAlert | ResolveAlert]:
     """Yield the commands that make the node's alerts match `lasting`, which maps event names to reasons."""
@@ -41,12 +41,14 @@ def plan(
         yield from reconcile_alert(state, _KIND, subject, problems.get(name), clock.now_s(), refresh=refresh)
 
 
-def _make_node_problem(node_id: str, event: str, reasons: Sequence[str]) -> Problem:
+def _make_node_problem(node_id: str, event: str, reasons: Sequence[str]) -> ObservedProblem:
     failure, step = DESCRIPTIONS[event]
     named = [reason[:_MAX_REASON_LENGTH] for reason in reasons[:_MAX_REASONS]]
     if reasons[_MAX_REASONS:]:
         named.append(f"{len(reasons) - _MAX_REASONS} more")
-    return Problem(Severity.WARNING, f"node/{node_id}", f"node {node_id} {failure} ({'; '.join(named)}): {step}")
+    return ObservedProblem(
+        Severity.WARNING, f"node/{node_id}", f"node {node_id} {failure} ({'; '.join(named)}): {step}"
+    )
 
 
 class ProblemReporter:
@@ -60,7 +62,7 @@ class ProblemReporter:
         node_id: str,
         fsm: StateMachine,
         proposer: Proposer,
-        problems: Problems,
+        problems: ProblemTracker,
         caught_up: Callable[[], Awaitable[None]],
     ) -> None:
         self._node_id = node_id
@@ -75,8 +77,10 @@ class ProblemReporter:
         refresh_at_s = -math.inf
         while True:
             now_s = trio.current_time()
-            lasting = self._problems.list_lasting() if self._node_id in self._fsm.state.nodes else {}
-            if commands := list(plan(self._fsm.state, self._node_id, lasting, refresh=now_s >= refresh_at_s)):
+            lasting = self._problems.list_persistent() if self._node_id in self._fsm.state.nodes else {}
+            if commands := list(
+                plan_problem_alerts(self._fsm.state, self._node_id, lasting, refresh=now_s >= refresh_at_s)
+            ):
                 refresh_at_s = now_s + REFRESH_S
                 await try_propose_all(self._proposer, commands)
             else:

@@ -13,23 +13,23 @@ from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app import App
 from consensus.model.component_alerts import list_failing_components, make_alert_subject, split_alert_subject
-from consensus.model.copy_record import live_copy_id
 from consensus.model.namespace import format_for_command
 from consensus.model.node import ConditionKind, NodeStatus
 from consensus.model.task import Health, Task, TaskState
-from consensus.queries.alerts import Problem, reconcile_alert, reconcile_alerts
+from consensus.model.volume_copies import live_copy_id
+from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert, reconcile_alerts
 from consensus.queries.network.domain_health import (
     describe_domain_problem,
-    list_likely_causes,
+    list_known_problems_in_stack,
     list_persistent_problems,
 )
 from consensus.queries.nodes.drain import omit_waiting_successors
-from consensus.queries.volumes.copy_records import is_lost_or_removed, is_member, list_full_volumes
+from consensus.queries.volumes.copy_records import is_member, is_node_lost_or_removed, list_full_volumes
 from consensus.queries.volumes.volume_groups import list_orphaned_lag_alerts
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 from hivemind.orchestrator.alerts import job_alerts
-from runtime.supervision.error_boundary import collect
+from runtime.supervision.error_boundary import collect_skipping_failures
 
 _APP_ALERT_KINDS = (AlertKind.APP_FAILING, AlertKind.ROLLOUT_FAILED, AlertKind.DATA_LEFT_BEHIND, AlertKind.SITE_FAILING)
 _ALERT_KIND_BY_CONDITION = {
@@ -56,7 +56,7 @@ _CRASH_LOOP_RESTARTS = 2
 _MAX_REASONS = 3
 
 
-def plan(
+def plan_failure_alerts(
     state: State, apps: Iterable[str], wall_s: float, *, refresh: bool = True, recheck: bool = True
 ) -> list[RaiseAlert | ResolveAlert]:
     """Return commands that raise, update and resolve the alerts about `apps` and about all nodes.
@@ -78,15 +78,22 @@ def plan(
         yield from reconcile_alert(state, AlertKind.SITE_FAILING, name, site, wall_s, refresh=refresh)
         yield from reconcile_alert(state, AlertKind.ROLLOUT_FAILED, name, failed_rollout, wall_s, refresh=refresh)
         yield from reconcile_alert(
-            state, AlertKind.DATA_LEFT_BEHIND, name, _find_abandoned_data_problem(state, name), wall_s, refresh=refresh
+            state,
+            AlertKind.DATA_LEFT_BEHIND,
+            name,
+            _find_left_behind_volumes_problem(state, name),
+            wall_s,
+            refresh=refresh,
         )
 
     unalerted = (
         app
-        for app in state.list_terms(lookups.FAILING_DOMAINS_BY_APP)
+        for app in state.list_terms(secondary_indexes.FAILING_DOMAINS_BY_APP)
         if AlertKind.SITE_FAILING.get_lifecycle_id(app) not in state.alerts
     )
-    commands = collect("app", sorted({*apps, *unalerted, *(list_apps_with_alerts(state) if recheck else ())}), plan_app)
+    commands = collect_skipping_failures(
+        "app", sorted({*apps, *unalerted, *(list_apps_with_alerts(state) if recheck else ())}), plan_app
+    )
     commands += reconcile_alerts(state, _NODE_ALERT_KINDS, dict(_list_node_problems(state)), wall_s, refresh=refresh)
     # Each node resolves the alerts about its own components. Do it here for nodes that are gone.
     for node_id, part in list_failing_components(state.list_alerts(AlertKind.PART_FAILED)):
@@ -97,7 +104,7 @@ def plan(
             commands.append(ResolveAlert(alert.id))
     # Likewise for full volumes, which nobody measures while their node is unreachable.
     for volume, node_id in list_full_volumes(state):
-        if is_lost_or_removed(state, node_id):
+        if is_node_lost_or_removed(state, node_id):
             commands.append(ResolveAlert(AlertKind.VOLUME_FULL.get_lifecycle_id(live_copy_id(volume, node_id))))
     commands += [ResolveAlert(alert.id) for alert in list_orphaned_lag_alerts(state)]
     return [*commands, *job_alerts.resolve_deleted_job_alerts(state)]
@@ -106,15 +113,17 @@ def plan(
 def list_apps_with_alerts(state: State) -> Iterator[str]:
     """Yield the names of the apps that have an alert, once per alert."""
     for kind in _APP_ALERT_KINDS:
-        yield from (state.alerts[key].topic[1] for key in state.get_indexed_keys(lookups.ALERTS_BY_KIND, kind))
+        yield from (
+            state.alerts[key].topic[1] for key in state.get_indexed_keys(secondary_indexes.ALERTS_BY_KIND, kind)
+        )
 
 
-def _get_existing_alert_problem(state: State, kind: AlertKind, subject: str) -> Problem | None:
+def _get_existing_alert_problem(state: State, kind: AlertKind, subject: str) -> ObservedProblem | None:
     alert = state.alerts.get(kind.get_lifecycle_id(subject))
-    return None if alert is None else Problem(alert.severity, alert.resource, alert.message)
+    return None if alert is None else ObservedProblem(alert.severity, alert.resource, alert.message)
 
 
-def _list_node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Problem]]:
+def _list_node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], ObservedProblem]]:
     """Yield the nodes' problems, keyed by (alert kind, node id).
 
     A lost node's conditions are omitted, because its last report is outdated.
@@ -125,8 +134,8 @@ def _list_node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], P
                 f"node {node.id} is lost: {node.status_message}; check the machine and its network, or only if it is"
                 f" permanently gone, remove it with `hivemind node rm {node.id} --force`"
             )
-            yield (AlertKind.NODE_LOST, node.id), Problem(Severity.CRITICAL, f"node/{node.id}", message)
-        if node.has_live_tasks:
+            yield (AlertKind.NODE_LOST, node.id), ObservedProblem(Severity.CRITICAL, f"node/{node.id}", message)
+        if node.tasks_count_as_alive:
             # Missing support for memory limits is not a failure: deploys warn the users who set a limit.
             for condition in (each for each in node.conditions if each.kind in _ALERT_KIND_BY_CONDITION):
                 is_critical = condition.kind.blocks_container_starts or condition.kind is ConditionKind.NO_ISOLATION
@@ -134,28 +143,31 @@ def _list_node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], P
                 message = f"node {node.id}: {condition.message}"
                 if condition.kind is ConditionKind.ENGINE_UNAVAILABLE:
                     message += "; start the engine on that machine, usually with `systemctl start docker`"
-                yield (_ALERT_KIND_BY_CONDITION[condition.kind], node.id), Problem(severity, f"node/{node.id}", message)
+                yield (
+                    (_ALERT_KIND_BY_CONDITION[condition.kind], node.id),
+                    ObservedProblem(severity, f"node/{node.id}", message),
+                )
 
 
 def _list_desired_tasks(state: State, app: App) -> list[Task]:
     return [task for task in state.list_app_tasks(app.name) if task.wanted]
 
 
-def _find_failing_replicas_problem(state: State, app: App) -> Problem | None:
+def _find_failing_replicas_problem(state: State, app: App) -> ObservedProblem | None:
     tasks = omit_waiting_successors(state, _list_desired_tasks(state, app))
-    failing = [task for task in tasks if _is_failing(task)]
+    failing = [task for task in tasks if _is_replica_failing(task)]
     if not failing:
         return None
     reasons = sorted({task.message or task.placement_message or task.health.value for task in failing})
     serving = any(task.serving for task in tasks)
-    return Problem(
+    return ObservedProblem(
         Severity.WARNING if serving else Severity.CRITICAL,
         f"app/{app.name}",
         f"{len(failing)} of {len(tasks)} replicas of {app.name} fail: {'; '.join(reasons[:_MAX_REASONS])}",
     )
 
 
-def _find_route_error_problem(state: State, app: App) -> Problem | None:
+def _find_route_error_problem(state: State, app: App) -> ObservedProblem | None:
     """Return the first persistent error of the app's routes, or None.
 
     For a pull request preview the error is only a warning, because it concerns only the pull request's author.
@@ -166,17 +178,17 @@ def _find_route_error_problem(state: State, app: App) -> Problem | None:
     others = len({domain for domain, _ in found}) - 1
     argument = format_for_command(app.name, app.spec.namespace)
     requests = f"hivemind app requests {argument}" + ("" if found[0][1].is_slow else " --status 5xx")
-    causes = "".join(f"; {cause}" for cause in islice(list_likely_causes(state, app), _MAX_REASONS))
+    causes = "".join(f"; {cause}" for cause in islice(list_known_problems_in_stack(state, app), _MAX_REASONS))
     message = (
         f"{describe_domain_problem(*found[0])}{f', and {others} more of its domains' if others else ''}"
         f"{causes}; see the"
         f" requests with `{requests}`, and the app's latest logs with `hivemind logs {argument} --tail 20`"
     )
     is_preview = app.spec.namespace in state.previews
-    return Problem(Severity.WARNING if is_preview else Severity.CRITICAL, f"app/{app.name}", message)
+    return ObservedProblem(Severity.WARNING if is_preview else Severity.CRITICAL, f"app/{app.name}", message)
 
 
-def _is_failing(task: Task) -> bool:
+def _is_replica_failing(task: Task) -> bool:
     """Return whether a replica is unhealthy, unready, crash-looping, unschedulable, or has failed to start.
 
     A replica that will not be restarted after a failure also counts.
@@ -185,7 +197,7 @@ def _is_failing(task: Task) -> bool:
     if task.node_id is None and not status.final:
         # A replica that waits for another app has not failed. That app has its own alert.
         return task.is_unschedulable
-    if task.health in (Health.UNHEALTHY, Health.UNREADY) or status.has_wrong_port or status.keeps_crashing:
+    if task.health in (Health.UNHEALTHY, Health.UNREADY) or status.listens_on_wrong_port or status.keeps_crashing:
         return True
     loops = status.unexpected_restarts >= _CRASH_LOOP_RESTARTS
     if status.state is TaskState.FAILED:
@@ -206,7 +218,7 @@ def _are_restarted_replicas_stable(state: State, app: App, wall_s: float) -> boo
     return True
 
 
-def _find_abandoned_data_problem(state: State, app: str) -> Problem | None:
+def _find_left_behind_volumes_problem(state: State, app: str) -> ObservedProblem | None:
     """Return a problem if replicas had to leave anonymous volumes behind, or None.
 
     The problem lasts until a user deletes those volumes or mounts them by name.
@@ -214,7 +226,7 @@ def _find_abandoned_data_problem(state: State, app: str) -> Problem | None:
     row = state.app_volumes.get(app)
     if row is None or not row.left_behind:
         return None
-    named = {mount.name for mount in state.apps[app].spec.all_volumes}
+    named = {mount.name for mount in state.apps[app].spec.all_volume_mounts}
     left = [state.volumes[name] for name in row.left_behind if name in state.volumes and name not in named]
     if not left:
         return None
@@ -225,12 +237,12 @@ def _find_abandoned_data_problem(state: State, app: str) -> Problem | None:
         " by name to use it again, or delete it with `hivemind volume rm"
         f" {format_for_command(left[-1].name, left[-1].namespace)}`"
     )
-    return Problem(Severity.WARNING, f"app/{app}", message)
+    return ObservedProblem(Severity.WARNING, f"app/{app}", message)
 
 
-def _find_failed_rollout_problem(state: State, app: App) -> Problem | None:
+def _find_failed_rollout_problem(state: State, app: App) -> ObservedProblem | None:
     deployment = state.deployments.get(app.failed_rollout)
     if deployment is None:
         return None
     message = f"deployment {deployment.id} of {app.name} failed: {deployment.message}"
-    return Problem(Severity.WARNING, f"deployment/{deployment.id}", message)
+    return ObservedProblem(Severity.WARNING, f"deployment/{deployment.id}", message)

@@ -9,12 +9,12 @@ from collections.abc import Iterator
 
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import Alert, AlertKind, Severity
+from consensus.model.cron_schedule import next_due_s
 from consensus.model.job import Job
-from consensus.model.namespace import short
-from consensus.model.run import JobRunStatus, Run
-from consensus.model.schedule import next_due_s
+from consensus.model.job_run import JobRunStatus, Run
+from consensus.model.namespace import strip_namespace
 from consensus.model.task import Task, TaskState
-from consensus.queries.alerts import Problem, reconcile_alert, resolve_alerts
+from consensus.queries.alert_reconciliation import ObservedProblem, make_resolve_alert_commands, reconcile_alert
 from consensus.queries.apps.job_dependencies import explain_run_blocker
 from consensus.store.state import State
 
@@ -29,7 +29,7 @@ _OVERDUE_ALERT_DELAY_S = 1800.0
 """How long a due run may wait for the job's dependencies without an alert: longer than a slow migration."""
 
 
-def plan(state: State, job: Job, wall_s: float) -> Iterator[RaiseAlert | ResolveAlert]:
+def plan_job_alert(state: State, job: Job, wall_s: float) -> Iterator[RaiseAlert | ResolveAlert]:
     """Yield the commands that raise, update or resolve the alert about `job`. `wall_s` is Unix time.
 
     The caller must plan the alert and the pruning of old runs from the same state, and propose the alert first.
@@ -37,7 +37,7 @@ def plan(state: State, job: Job, wall_s: float) -> Iterator[RaiseAlert | Resolve
     if (hold := explain_run_blocker(state, job)) and wall_s >= compute_overdue_alert_time_s(job):
         headline = f"job {job.name} is overdue"
         message = f"{headline}: its new version {hold}; deploy a fix, or roll back"
-        problem = Problem(Severity.WARNING, f"{_RESOURCE}{job.name}", message, headline=headline)
+        problem = ObservedProblem(Severity.WARNING, f"{_RESOURCE}{job.name}", message, headline=headline)
         yield from reconcile_alert(state, _KIND, job.name, problem, wall_s, refresh=False)
         return
     run = _find_latest_conclusive_run(state, job)
@@ -48,7 +48,7 @@ def plan(state: State, job: Job, wall_s: float) -> Iterator[RaiseAlert | Resolve
     elif run is not None:
         message = _describe_failed_run(job, run)
         # `failed_replicas` appends the last log lines to this message when it is raised.
-        problem = Problem(Severity.WARNING, f"{_RESOURCE}{job.name}", message, headline=message)
+        problem = ObservedProblem(Severity.WARNING, f"{_RESOURCE}{job.name}", message, headline=message)
         yield from reconcile_alert(state, _KIND, job.name, problem, wall_s, refresh=False)
 
 
@@ -65,10 +65,10 @@ def has_job_alert(state: State, job: Job) -> bool:
 
 def resolve_deleted_job_alerts(state: State) -> list[ResolveAlert]:
     """Resolve the alerts about jobs that no longer exist."""
-    return resolve_alerts(state, [_KIND], kept=state.jobs)
+    return make_resolve_alert_commands(state, [_KIND], kept=state.jobs)
 
 
-def find_failed_attempt(state: State, alert: Alert) -> Task | None:
+def find_attempt_explaining_alert(state: State, alert: Alert) -> Task | None:
     """Return the attempt whose output explains `alert`; None if none has run, or the alert is not about a job."""
     job = state.jobs.get(alert.resource.removeprefix(_RESOURCE)) if alert.topic[0] is _KIND else None
     run = None if job is None else _find_latest_conclusive_run(state, job)
@@ -91,7 +91,7 @@ def _find_latest_conclusive_run(state: State, job: Job) -> Run | None:
 
 
 def _describe_failed_run(job: Job, run: Run) -> str:
-    name, namespace = short(job.name), job.spec.namespace
+    name, namespace = strip_namespace(job.name), job.spec.namespace
     outcome = "failed" if run.status is JobRunStatus.FAILED else f"has failed {run.failures} times"
     return (
         f"run {run.number} of job {job.name} {outcome}: {run.message}; `hivemind job logs {name} {run.id} -n"

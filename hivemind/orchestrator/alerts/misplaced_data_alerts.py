@@ -14,22 +14,22 @@ import structlog
 import trio
 
 from consensus.commands import RaiseAlert, ResolveAlert
-from consensus.log.features import DATA_HOLDS
+from consensus.log.feature_levels import DATA_HOLDS
 from consensus.model.alert import Severity
 from consensus.model.app_spec import AppSpec
-from consensus.model.misplaced_data import find_misplaced_directory, has_secret_in_data_directory
+from consensus.model.misplaced_data_directory import find_misplaced_directory, has_secret_in_data_directory
 from consensus.model.mounts import DataMount
 from consensus.model.secret import SecretUnavailable
 from consensus.model.side_container import SideContainer
-from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.queries.apps.unresolved_references import OpenSecret
-from consensus.queries.volumes.data_holds import KIND, advise_rescue, list_endangered_tasks
+from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert
+from consensus.queries.apps.unresolved_secret_references import OpenSecret
+from consensus.queries.volumes.data_holds import KIND, describe_data_rescue_steps, list_tasks_with_secret_in_data_path
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.persistent_map import EMPTY, Map
 from consensus.store.state import State
-from hivemind.orchestrator.leading import run_while_leader
+from hivemind.orchestrator.leader_only import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.supervision.error_boundary import catch_and_report
 
@@ -61,17 +61,17 @@ class MisplacedDataWatcher:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await self._watch(below_level=DATA_HOLDS)
-        await run_while_leader(self._raft, lambda _term: self._watch())
+        await self._watch_while_below_feature_level(below_level=DATA_HOLDS)
+        await run_while_leader(self._raft, lambda _term: self._watch_while_below_feature_level())
 
-    async def _watch(self, *, below_level: float = math.inf) -> None:
+    async def _watch_while_below_feature_level(self, *, below_level: float = math.inf) -> None:
         seen: Map[str, Any] = EMPTY
         suspects: set[str] = set()
         while (state := self._fsm.state).feature_level < below_level:
             changed = (key for key in state.apps.diff(seen) if key in state.apps)
             suspects.update(key for key in changed if has_secret_in_data_directory(state.apps[key].spec))
             suspects.update(alert.resource.removeprefix("app/") for alert in state.list_alerts(KIND))
-            commands = [command for key in sorted(suspects) for command in self._plan(state, key)]
+            commands = [command for key in sorted(suspects) for command in self._plan_app_alert(state, key)]
             suspects = {
                 key for key in suspects if key in state.apps and has_secret_in_data_directory(state.apps[key].spec)
             }
@@ -83,24 +83,28 @@ class MisplacedDataWatcher:
             if not (suspects or commands):
                 await self._fsm.wait_for_change(apps=seen, cluster=cluster)
 
-    def _plan(self, state: State, key: str) -> list[RaiseAlert | ResolveAlert]:
+    def _plan_app_alert(self, state: State, key: str) -> list[RaiseAlert | ResolveAlert]:
         """Return the commands that update an app's alert. The alert is left alone if the app cannot be checked."""
         with catch_and_report(f"app {key}"):
             try:
-                return list(reconcile_alert(state, KIND, key, self._find_misplaced_data(state, key), self._wall_s()))
+                return list(
+                    reconcile_alert(state, KIND, key, self._find_data_outside_volumes(state, key), self._wall_s())
+                )
             except SecretUnavailable as error:
                 # For example, this node has not received the new key of a rotation yet.
                 log.info("data_directory_not_checked", app=key, reason=str(error))
         return []
 
-    def _find_misplaced_data(self, state: State, key: str) -> Problem | None:
+    def _find_data_outside_volumes(self, state: State, key: str) -> ObservedProblem | None:
         def read(mount: DataMount) -> bytes:
             return self._open_secret(state, mount.name, mount.used_version or state.secrets[mount.name].version)
 
-        for task in list_endangered_tasks(state, key):
-            spec = state.resolve_spec(task)
+        for task in list_tasks_with_secret_in_data_path(state, key):
+            spec = state.resolve_task_spec(task)
             containers: dict[str, AppSpec | SideContainer] = {"": spec, **{side.name: side for side in spec.sidecars}}
             for name, container in containers.items():
                 if (found := find_misplaced_directory(container, read)) is not None:
-                    return Problem(Severity.CRITICAL, f"app/{key}", advise_rescue(state, key, name, found))
+                    return ObservedProblem(
+                        Severity.CRITICAL, f"app/{key}", describe_data_rescue_steps(state, key, name, found)
+                    )
         return None

@@ -13,15 +13,15 @@ import trio
 
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.ownership import OWNED_TABLES, DelegateKind
-from consensus.queries.alerts import Problem, reconcile_alerts
+from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alerts
 from consensus.queries.security.delegates import find_delegate, list_delegates
-from consensus.queries.security.owners import explain_stopped_delegate, make_alert_subject
-from consensus.queries.security.provider_users import find_login_expiry_s
+from consensus.queries.security.owner_authorization import explain_stopped_delegate, make_alert_subject
+from consensus.queries.security.sso_users import find_login_expiry_s
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.orchestrator.leading import run_while_leader
+from hivemind.orchestrator.leader_only import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 
 _PERMISSION_TABLES = ("cluster", "users", "roles", "groups", "tenants", "api_keys", "provider_users", "login_providers")
@@ -32,7 +32,7 @@ _MAX_WAIT_S = 3600.0
 Key = tuple[DelegateKind, str]
 
 
-class OwnerWatcher:
+class OwnerPermissionWatcher:
     """The alerting loop, which runs on every node but acts only on the leader.
 
     `proposer` must submit only to this node's own Raft log.
@@ -46,9 +46,9 @@ class OwnerWatcher:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await run_while_leader(self._raft, lambda _term: self._lead())
+        await run_while_leader(self._raft, lambda _term: self._watch_as_leader())
 
-    async def _lead(self) -> None:
+    async def _watch_as_leader(self) -> None:
         inputs: dict[str, Any] = {}
         lapse_s, stopped = -math.inf, set[Key]()
         while True:
@@ -61,7 +61,7 @@ class OwnerWatcher:
             else:
                 rows = map(state.ownerships.get, state.ownerships.diff(inputs["ownerships"]))
                 keys = stopped | {(row.kind, row.key) for row in rows if row is not None}
-            stopped, is_settled = await self._match(state, keys)
+            stopped, is_settled = await self._sync_alerts(state, keys)
             # Keep only these tables, because the loop may sleep for long, and must not pin a large table in memory.
             inputs = {name: getattr(state, name) for name in (*_PERMISSION_TABLES, "ownerships")}
             # An edit may allow a stopped object to resume.
@@ -72,7 +72,7 @@ class OwnerWatcher:
             with trio.move_on_after(wait_s if is_settled else 0):
                 await self._fsm.wait_for_change(**inputs)
 
-    async def _match(self, state: State, keys: Iterable[Key]) -> tuple[set[Key], bool]:
+    async def _sync_alerts(self, state: State, keys: Iterable[Key]) -> tuple[set[Key], bool]:
         """Sync the alerts with the stopped objects. Return those objects, and whether the alerts already matched.
 
         `keys` must include every object that may have stopped.
@@ -83,7 +83,7 @@ class OwnerWatcher:
                 stop := explain_stopped_delegate(state, kind, key, now_s)
             ):
                 severity = Severity.CRITICAL if kind in ("backup-schedule", "alert-receiver") else Severity.WARNING
-                problems[AlertKind.OWNER_LOST, make_alert_subject(kind, key)] = Problem(
+                problems[AlertKind.OWNER_LOST, make_alert_subject(kind, key)] = ObservedProblem(
                     severity, delegate.resource, stop
                 )
                 stopped.add((kind, key))

@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from consensus.commands import ScaleApp
 from consensus.model.app import App
-from consensus.model.autoscale import Autoscale, Autoscaled
+from consensus.model.autoscale import Autoscale, LastAutoscaleChange
 from consensus.model.task import Task
 from consensus.store.state import State
 from hivemind.orchestrator.apps.cpu_use import CpuUsageHistory
@@ -32,7 +32,7 @@ MIN_GROWTH_STEP = 4
 _ROUNDING = 1e-6
 
 
-class Recommendation(Struct, frozen=True):
+class ReplicaCountRecommendation(Struct, frozen=True):
     """A recommended replica count, valid from `at_s` (event loop time) until the next recommendation."""
 
     at_s: float
@@ -40,19 +40,19 @@ class Recommendation(Struct, frozen=True):
     reason: str = ""
 
 
-class _AppHistory(Struct):
+class _RecommendationHistory(Struct):
     """One app's recommendation history, oldest first. It starts with the app's initial replica count."""
 
     created_at_s: float
     replicas: int
-    autoscaled: Autoscaled | None
-    recommendations: list[Recommendation]
+    autoscaled: LastAutoscaleChange | None
+    recommendations: list[ReplicaCountRecommendation]
 
-    def add(self, new: Recommendation, longest_s: float) -> None:
+    def add(self, new: ReplicaCountRecommendation, longest_s: float) -> None:
         """Append a recommendation, and drop those that ended more than `longest_s` ago."""
         history = self.recommendations
         if history[-1].replicas == new.replicas:
-            new = Recommendation(history.pop().at_s, new.replicas, new.reason)
+            new = ReplicaCountRecommendation(history.pop().at_s, new.replicas, new.reason)
         history.append(new)
         while len(history) > 1 and history[1].at_s <= new.at_s - longest_s:
             del history[0]
@@ -65,7 +65,7 @@ class Autoscaler:
         self.use = CpuUsageHistory()
         self._touched: set[str] = set()
         self._names: set[str] = set()
-        self._watched: dict[str, _AppHistory] = {}
+        self._watched: dict[str, _RecommendationHistory] = {}
 
     def mark_apps_changed(self, apps: Iterable[str]) -> None:
         """Record that these apps, or their tasks, have changed."""
@@ -83,22 +83,22 @@ class Autoscaler:
         self._touched.clear()
         return frozenset(self._names)
 
-    def check_once(self, state: State, now_s: float) -> None:
+    def record_recommendations(self, state: State, now_s: float) -> None:
         """Record a recommendation for each app from the latest measurements. `now_s` is event loop time."""
         kept: set[str] = set()
         for name in self.apps(state):
             with catch_and_report(f"app {name}"):
                 app = state.apps[name]
-                tasks = list_measured_tasks(state, app)
+                tasks = list_tasks_counted_for_cpu(state, app)
                 kept.update(task.id for task in tasks)
                 watched = self._get_history(app, now_s)
-                used = self.use.cores((task.id for task in tasks), now_s)
+                used = self.use.compute_cores_by_task((task.id for task in tasks), now_s)
                 # Without measurements the recommendation is to change nothing.
-                new = recommend_replica_count(app, used, now_s) or Recommendation(now_s, app.spec.replicas)
+                new = recommend_replica_count(app, used, now_s) or ReplicaCountRecommendation(now_s, app.spec.replicas)
                 watched.add(new, max(_get_stabilisation_windows_s(app)))
         self.use.keep_only(kept)
 
-    def _get_history(self, app: App, now_s: float) -> _AppHistory:
+    def _get_history(self, app: App, now_s: float) -> _RecommendationHistory:
         """Return the app's history, resetting it if a user has changed the replica count.
 
         A manually set count thus holds for a whole window.
@@ -109,7 +109,9 @@ class Autoscaler:
             if watched.replicas == replicas or (ours and app.autoscaled != watched.autoscaled):
                 watched.replicas, watched.autoscaled = replicas, app.autoscaled
                 return watched
-        watched = _AppHistory(app.created_at_s, replicas, app.autoscaled, [Recommendation(now_s, replicas)])
+        watched = _RecommendationHistory(
+            app.created_at_s, replicas, app.autoscaled, [ReplicaCountRecommendation(now_s, replicas)]
+        )
         self._watched[app.name] = watched
         return watched
 
@@ -122,7 +124,7 @@ class Autoscaler:
             if watched is None or autoscale is None or watched.replicas != replicas:
                 continue
             with catch_and_report(f"app {name}"):
-                wanted = autoscale.within(
+                wanted = autoscale.clamp(
                     apply_stabilisation_windows(watched.recommendations, replicas, autoscale, now_s)
                 )
                 if wanted != replicas:
@@ -138,12 +140,12 @@ def _get_stabilisation_windows_s(app: App) -> tuple[float, float]:
     return (0.0, 0.0) if autoscale is None else (autoscale.up_window_s, autoscale.down_window_s)
 
 
-def list_measured_tasks(state: State, app: App) -> list[Task]:
+def list_tasks_counted_for_cpu(state: State, app: App) -> list[Task]:
     """Return the replicas whose CPU usage counts: those that receive requests."""
     return [task for task in state.list_app_tasks(app.name) if task.serving and not state.is_on_standby(task)]
 
 
-def recommend_replica_count(app: App, used: Mapping[str, float], now_s: float) -> Recommendation | None:
+def recommend_replica_count(app: App, used: Mapping[str, float], now_s: float) -> ReplicaCountRecommendation | None:
     """Make a recommendation from the cores that each replica uses, by task id; None without measurements."""
     autoscale, replicas = app.spec.autoscale, app.spec.replicas
     if autoscale is None or not used:
@@ -151,7 +153,9 @@ def recommend_replica_count(app: App, used: Mapping[str, float], now_s: float) -
     target = autoscale.cpu_target / 100 * (app.spec.resources.cpu or DEFAULT_CORES)
     total = sum(used.values())
     reason = f"{len(used)} of {replicas} replicas use {total:.2f} cores, the target is {target:.2f} each"
-    return Recommendation(now_s, compute_desired_replicas(autoscale, target, replicas, len(used), total), reason)
+    return ReplicaCountRecommendation(
+        now_s, compute_desired_replicas(autoscale, target, replicas, len(used), total), reason
+    )
 
 
 def compute_desired_replicas(autoscale: Autoscale, target: float, replicas: int, measured: int, used: float) -> int:
@@ -166,7 +170,7 @@ def compute_desired_replicas(autoscale: Autoscale, target: float, replicas: int,
         wanted = min(_ceil_with_tolerance(used / target), max(MAX_GROWTH_FACTOR * replicas, replicas + MIN_GROWTH_STEP))
     elif at_most < replicas * target * (1 - autoscale.tolerance):
         wanted = _ceil_with_tolerance(at_most / target)
-    return autoscale.within(wanted)
+    return autoscale.clamp(wanted)
 
 
 def _ceil_with_tolerance(value: float) -> int:
@@ -174,7 +178,7 @@ def _ceil_with_tolerance(value: float) -> int:
 
 
 def apply_stabilisation_windows(
-    history: Iterable[Recommendation], replicas: int, autoscale: Autoscale, now_s: float
+    history: Iterable[ReplicaCountRecommendation], replicas: int, autoscale: Autoscale, now_s: float
 ) -> int:
     """Return the replica count to scale to: as close to `replicas` as the recent recommendations allow.
 
@@ -189,7 +193,9 @@ def apply_stabilisation_windows(
     return least if least > replicas else min(most, replicas)
 
 
-def _list_recommendations_since(history: list[Recommendation], at_s: float) -> list[Recommendation]:
+def _list_recommendations_since(
+    history: list[ReplicaCountRecommendation], at_s: float
+) -> list[ReplicaCountRecommendation]:
     """Return the recommendations after `at_s`, and the one that was valid at that time."""
     first = next((i for i, each in enumerate(history) if each.at_s > at_s), len(history))
     return history[max(0, first - 1) :]

@@ -16,7 +16,7 @@ MIN_SAMPLE_SPAN_S = 0.5
 """The minimum time between two readings that are compared, because the counters advance in ticks."""
 
 
-class _Reading(Struct, frozen=True):
+class _CpuCounterReading(Struct, frozen=True):
     heard_s: float
     time: CpuTime
 
@@ -28,9 +28,9 @@ class CpuUsageHistory:
     """
 
     def __init__(self) -> None:
-        self._readings: dict[str, list[_Reading]] = {}
+        self._readings: dict[str, list[_CpuCounterReading]] = {}
 
-    def note(self, times: Mapping[str, CpuTime], now_s: float) -> None:
+    def add_readings(self, times: Mapping[str, CpuTime], now_s: float) -> None:
         """Add readings, by task id."""
         for task_id, time in times.items():
             known = self._readings.setdefault(task_id, [])
@@ -38,11 +38,11 @@ class CpuUsageHistory:
             if known and (time.cpu_s < known[-1].time.cpu_s or time.at_s < known[-1].time.at_s):
                 known.clear()
             if not known or time.at_s > known[-1].time.at_s:
-                known.append(_Reading(now_s, time))
+                known.append(_CpuCounterReading(now_s, time))
             while len(known) > 2 and known[1].heard_s <= now_s - WINDOW_S:
                 del known[0]
 
-    def cores(self, task_ids: Iterable[str], now_s: float) -> dict[str, float]:
+    def compute_cores_by_task(self, task_ids: Iterable[str], now_s: float) -> dict[str, float]:
         """Return each task's recent usage in cores. Tasks without enough readings are omitted.
 
         All tasks are averaged over the same period. Otherwise work that moves from one task to another would count
@@ -65,7 +65,7 @@ class CpuUsageHistory:
         self._readings = {task_id: known for task_id, known in self._readings.items() if task_id in task_ids}
 
 
-def _compute_mean_cores(readings: list[_Reading], since_s: float) -> float | None:
+def _compute_mean_cores(readings: list[_CpuCounterReading], since_s: float) -> float | None:
     """Return the mean usage in cores since `since_s`, or None if the readings are too close together."""
     first = next((reading.time for reading in readings if reading.heard_s >= since_s), None)
     last = readings[-1].time

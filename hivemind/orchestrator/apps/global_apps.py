@@ -22,9 +22,9 @@ from consensus.store.state import State
 from hivemind.orchestrator.nodes import mass_loss
 
 
-def plan(state: State, names: Iterable[str]) -> list[PlaceGlobalApp]:
+def plan_global_app_nodes(state: State, names: Iterable[str]) -> list[PlaceGlobalApp]:
     """Return commands that update the nodes of the global apps among `names`."""
-    commands, paused = [], mass_loss.pauses_rescheduling(state)
+    commands, paused = [], mass_loss.is_rescheduling_paused(state)
     for name in sorted(names):
         app = state.apps.get(name)
         if app is None or not app.spec.is_global:
@@ -48,23 +48,25 @@ def _list_eligible_nodes(state: State, app: App, *, paused: bool) -> list[str]:
         node.id
         for node in state.nodes.values()
         if _may_keep_replica(node, spec, terms)
-        and node.belongs_to(state.find_required_tenant_label(spec.namespace))
+        and node.is_dedicated_to_tenant(state.find_required_tenant_label(spec.namespace))
         # A new network policy stops no running replica. Only its replacement waits, and reports why.
         and (
             isolation_allows_node(state, app.name, spec, node)
-            or (node.id in current and not state.is_isolated(spec.namespace))
+            or (node.id in current and not state.is_namespace_isolated(spec.namespace))
         )
         and (not app.confined or accepts_namespace_users(node, spec.namespace))
         and (
             _may_get_new_replica(node, spec)
-            or (node.id in current and (node.has_live_tasks or _is_lost_but_awaited(node, awaited)))
+            or (node.id in current and (node.tasks_count_as_alive or _is_lost_but_awaited(node, awaited)))
         )
     }
     leaving = (
         task for task in state.list_app_tasks(app.name) if task.bound_to in current and task.bound_to not in fitting
     )
     # Exclude replicas that a deploy or a restart has outdated, because a user asked for those to stop.
-    staying = {task.bound_to for task in leaving if state.is_initializing(task) and not state.is_outdated(task)}
+    staying = {
+        task.bound_to for task in leaving if state.is_task_initializing_data(task) and not state.is_outdated(task)
+    }
     return sorted(fitting | staying)
 
 
@@ -79,13 +81,13 @@ def would_run_on_new_node(state: State, app: App, node: Node) -> bool:
         app.name not in state.stopped_apps
         and _may_keep_replica(node, spec, terms)
         and _may_get_new_replica(node, spec)
-        and node.belongs_to(state.find_required_tenant_label(spec.namespace))
+        and node.is_dedicated_to_tenant(state.find_required_tenant_label(spec.namespace))
     )
 
 
 def _get_spec_for_new_replicas(state: State, app: App) -> AppSpec:
     """Return the spec that new replicas will get: the running deployment's, or else the app's own."""
-    deployment = state.find_deployment(app)
+    deployment = state.find_active_deployment(app)
     if deployment is None or deployment.status is DeploymentStatus.ROLLING_BACK:
         return app.spec
     return state.specs[app.name, deployment.new_revision]

@@ -3,29 +3,29 @@
 from __future__ import annotations
 
 from consensus.commands import ForgetRuns
-from consensus.model.deployment import Deployment, Move
-from consensus.model.run import JobRunStatus
+from consensus.model.deployment import Deployment, DeploymentAction
+from consensus.model.job_run import JobRunStatus
 from consensus.store.state import State
 
 KEPT_DEPLOYMENTS = 5
 """Number of finished deployments per app whose hook runs, and thus their logs, are kept."""
 
-Advance = tuple[Move, str]
+Advance = tuple[DeploymentAction, str]
 """A deployment's next transition, and its message."""
 
 
-def decide_after_hook(state: State, deployment: Deployment, name: str, then: Advance) -> Advance | None:
+def decide_transition_from_hook(state: State, deployment: Deployment, name: str, then: Advance) -> Advance | None:
     """Return a deployment's next transition, given the state of the hook `name`.
 
     Return `then` if the hook has succeeded or does not exist, and None while the hook runs. If the hook must start or
     has failed, return the transition for that case.
     """
     hooks = deployment.strategy.hooks
-    if hooks is None or hooks.named(name) is None or name in deployment.skipped_hooks:
+    if hooks is None or hooks.get_by_name(name) is None or name in deployment.skipped_hooks:
         return then
     run_id = deployment.find_hook_run_id(name)
     if run_id is None:
-        return Move.HOOK, f"the {name} hook runs"
+        return DeploymentAction.HOOK, f"the {name} hook runs"
     run = state.runs.get(run_id)
     if run is None or run.status is JobRunStatus.SUCCEEDED:
         return then
@@ -34,10 +34,10 @@ def decide_after_hook(state: State, deployment: Deployment, name: str, then: Adv
     failure = f"the {name} hook failed: {run.message}"
     if name == "rollback":
         return then[0], f"{then[1]}; {failure}"
-    return then if deployment.strategy.failure_action == "continue" else (Move.FAIL, failure)
+    return then if deployment.strategy.failure_action == "continue" else (DeploymentAction.FAIL, failure)
 
 
-def plan_pruning(state: State) -> list[ForgetRuns]:
+def plan_hook_run_pruning(state: State) -> list[ForgetRuns]:
     """Return a command that prunes the hook runs of all but each app's newest `KEPT_DEPLOYMENTS` deployments."""
     by_app: dict[str, list[Deployment]] = {}
     stale: list[str] = []

@@ -13,7 +13,7 @@ import structlog
 import trio
 
 from api.deps import CompareImages, ImageUnresolved, ResolveImage
-from api.specs.identical_images import is_identical
+from api.specs.identical_images import is_same_image
 from consensus.commands import DeployNewImages, RaiseAlert, RecordImageCheck, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app import App
@@ -21,16 +21,20 @@ from consensus.model.app_spec import STACK_LABEL
 from consensus.model.image import pinned
 from consensus.model.image_update import ImageCheck, NewImage
 from consensus.model.namespace import format_for_command
-from consensus.model.quantity import duration_s
-from consensus.queries.alerts import Problem, reconcile_alert
-from consensus.queries.apps.image_policy import list_policies
-from consensus.queries.apps.image_updates import list_due_images, list_new_images, list_polled_images
+from consensus.model.sizes_and_durations import duration_s
+from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert
+from consensus.queries.apps.image_policy import list_namespace_security_policies
+from consensus.queries.apps.image_updates import (
+    list_available_image_updates,
+    list_due_image_updates,
+    list_polled_images,
+)
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from consensus.store.tables import list_keys
-from hivemind.orchestrator.leading import run_while_leader
+from hivemind.orchestrator.leader_only import run_while_leader
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.orchestrator.timers import Timers
 from runtime.container_access import GatewayError
@@ -47,7 +51,7 @@ Retrying sooner would prolong a registry's rate limiting.
 _KINDS = (AlertKind.NEW_IMAGE, AlertKind.IMAGE_CHECK_FAILED)
 
 
-class ImageWatcher:
+class ImageUpdateWatcher:
     """The polling loop, which runs on every node but acts only on the leader.
 
     It looks up one tag at a time, to limit the load on registries.
@@ -78,22 +82,22 @@ class ImageWatcher:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        await run_while_leader(self._raft, lambda _term: self._lead())
+        await run_while_leader(self._raft, lambda _term: self._poll_as_leader())
 
-    async def _lead(self) -> None:
+    async def _poll_as_leader(self) -> None:
         agenda = ImageCheckSchedule()
         while True:
-            for name in agenda.take(self._fsm.state, self._wall_s()):
+            for name in agenda.list_due_apps(self._fsm.state, self._wall_s()):
                 with catch_and_report(f"new images of app {name}"):
                     await self._check_or_update_app(name)
                     for command in plan_alerts(self._fsm.state, name, self._wall_s()):
                         await self._try(command)
-                    agenda.note(self._fsm.state, name, self._wall_s())
+                    agenda.schedule_next_check(self._fsm.state, name, self._wall_s())
                 await trio.lowlevel.checkpoint()
-            if agenda.next_s < math.inf or self._fsm.state.image_checks:
+            if agenda.next_due_at_s < math.inf or self._fsm.state.image_checks:
                 await trio.sleep(_POLL_INTERVAL_S)
             else:
-                await self._fsm.wait_for_change(**agenda.select_inputs())
+                await self._fsm.wait_for_change(**agenda.select_tables_to_watch())
 
     async def _check_or_update_app(self, name: str) -> None:
         state = self._fsm.state
@@ -103,14 +107,14 @@ class ImageWatcher:
         if is_due(app, check, self._wall_s()):
             found = await self._query_registry_digests(state, app)
             # Check related apps before any rollout, so that a migration and its app get their new images together.
-            for other in _list_related_apps(state, app) if _has_new_digests(found, check) else ():
+            for other in _list_apps_sharing_tag_or_link(state, app) if _has_new_digests(found, check) else ():
                 await self._try(await self._query_registry_digests(self._fsm.state, other))
             await self._try(found)
-        elif due := list_due_images(state, app):
+        elif due := list_due_image_updates(state, app):
             await self._scan_new_images(due, app.spec.namespace)
             attempt = await self._try(DeployNewImages(name))
             state = self._fsm.state
-            if attempt.is_refused and name in state.apps and list_due_images(state, state.apps[name]):
+            if attempt.is_refused and name in state.apps and list_due_image_updates(state, state.apps[name]):
                 await self._try(RecordImageCheck(name, check.images, f"the update was refused: {attempt.problem}"))
 
     async def _query_registry_digests(self, state: State, app: App) -> RecordImageCheck:
@@ -120,7 +124,9 @@ class ImageWatcher:
             if not digest:
                 problems.append(f"{image} was deployed without a digest, so there is nothing to compare")
                 continue
-            known = [new for new in list_new_images(state, app) if (new.image, new.replaces) == (image, digest)]
+            known = [
+                new for new in list_available_image_updates(state, app) if (new.image, new.replaces) == (image, digest)
+            ]
             try:
                 if (found := await self._resolve(image, app.spec.namespace)) is None:
                     raise ImageUnresolved("the leader's container engine knows no registry for it")
@@ -129,7 +135,7 @@ class ImageWatcher:
                 # Keep the known images: a registry outage must not make the cluster forget that an image has failed.
                 images += known
                 continue
-            is_same_as = partial(is_identical, self._compare, state, app.spec, image, new=found.digest)
+            is_same_as = partial(is_same_image, self._compare, state, app.spec, image, new=found.digest)
             if not await is_same_as(digest):
                 # Nor must a rebuild that changes only another architecture's image.
                 failed = [new for new in known if new.tried and await is_same_as(new.found.digest)]
@@ -138,7 +144,7 @@ class ImageWatcher:
 
     async def _scan_new_images(self, images: list[NewImage], namespace: str) -> None:
         """Scan new images if a security policy is enforced. The policy uses the results when the rollout starts."""
-        if any(policy.enforce for policy in list_policies(self._fsm.state, namespace)):
+        if any(policy.enforce for policy in list_namespace_security_policies(self._fsm.state, namespace)):
             for new in images:
                 try:
                     await self._scan(pinned(new.image, new.found.digest), namespace)
@@ -155,15 +161,17 @@ class ImageCheckSchedule:
         self._seen_s = -math.inf
 
     @property
-    def next_s(self) -> float:
+    def next_due_at_s(self) -> float:
         """When the next app is due without any change, in Unix seconds."""
         return self._due.next_s
 
-    def select_inputs(self) -> dict[str, object]:
-        """Return the state tables to watch while no check is scheduled, as they were at the last call of `take`."""
+    def select_tables_to_watch(self) -> dict[str, object]:
+        """Return the state tables to watch while no check is scheduled, as they were at the last call of
+        `list_due_apps`.
+        """
         return {"image_checks": self._seen.image_checks, "alerts": self._seen.alerts}
 
-    def take(self, state: State, wall_s: float) -> list[str]:
+    def list_due_apps(self, state: State, wall_s: float) -> list[str]:
         """Return the sorted names of the apps that are due. An app stays due until `note` finds no more work for it."""
         before, checks = self._seen, state.image_checks
         names = {*checks.diff(before.image_checks)}
@@ -180,23 +188,23 @@ class ImageCheckSchedule:
         self._seen = state if checks else State(image_checks=checks, alerts=state.alerts)
         self._seen_s = wall_s
         for name in names:
-            self._due.note(name, -math.inf)
-        return sorted(self._due.due(wall_s))
+            self._due.set_timer(name, -math.inf)
+        return sorted(self._due.list_due(wall_s))
 
-    def note(self, state: State, name: str, wall_s: float) -> None:
+    def schedule_next_check(self, state: State, name: str, wall_s: float) -> None:
         """Schedule the next check of an app that has just been processed."""
         app, check, due_s = state.apps.get(name), state.image_checks.get(name), math.inf
         if app is not None and check is not None:
-            has_work = is_due(app, check, wall_s) or list_due_images(state, app)
-            due_s = -math.inf if has_work else (check.checked_at_s or 0.0) + _find_interval_s(app, check)
-        self._due.note(name, -math.inf if plan_alerts(state, name, wall_s) else due_s)
+            has_work = is_due(app, check, wall_s) or list_due_image_updates(state, app)
+            due_s = -math.inf if has_work else (check.checked_at_s or 0.0) + _find_check_interval_s(app, check)
+        self._due.set_timer(name, -math.inf if plan_alerts(state, name, wall_s) else due_s)
 
 
 def _has_new_digests(found: RecordImageCheck, before: ImageCheck) -> bool:
     return not {new.found.digest for new in found.images} <= {new.found.digest for new in before.images}
 
 
-def _list_related_apps(state: State, app: App) -> list[App]:
+def _list_apps_sharing_tag_or_link(state: State, app: App) -> list[App]:
     """Return the namespace's other watched apps that share a tag or a direct dependency with `app`."""
     tags, needed = (
         {image for image, _ in list_polled_images(state, app.spec)},
@@ -218,10 +226,10 @@ def is_due(app: App, check: ImageCheck, wall_s: float) -> bool:
     if check.checked_at_s is None or (check.problem and app.updated_at_s > check.checked_at_s):
         return True
     # A former leader's clock may have been far ahead.
-    return abs(wall_s - check.checked_at_s) >= _find_interval_s(app, check)
+    return abs(wall_s - check.checked_at_s) >= _find_check_interval_s(app, check)
 
 
-def _find_interval_s(app: App, check: ImageCheck) -> float:
+def _find_check_interval_s(app: App, check: ImageCheck) -> float:
     """Return the interval between checks of the app's tags, or infinity while checks are off."""
     updates = app.spec.image_updates
     if updates is None or app.rollout:
@@ -232,7 +240,9 @@ def _find_interval_s(app: App, check: ImageCheck) -> float:
 def plan_alerts(state: State, name: str, wall_s: float) -> list[RaiseAlert | ResolveAlert]:
     """Return the commands that bring an app's alerts in line with its last image check."""
     problems = {
-        kind: Problem(Severity.INFO if kind is AlertKind.NEW_IMAGE else Severity.WARNING, f"app/{name}", message)
+        kind: ObservedProblem(
+            Severity.INFO if kind is AlertKind.NEW_IMAGE else Severity.WARNING, f"app/{name}", message
+        )
         for kind, message in (_list_alert_messages(state, state.apps[name]) if name in state.image_checks else ())
     }
     return [command for kind in _KINDS for command in reconcile_alert(state, kind, name, problems.get(kind), wall_s)]
@@ -242,7 +252,9 @@ def _list_alert_messages(state: State, app: App) -> Iterator[tuple[AlertKind, st
     if problem := state.image_checks[app.name].problem:
         yield AlertKind.IMAGE_CHECK_FAILED, problem
     is_automatic = app.spec.image_updates is not None and app.spec.image_updates.mode == "auto"
-    waiting = [new for new in list_new_images(state, app) if not is_automatic or (new.tried and not app.rollout)]
+    waiting = [
+        new for new in list_available_image_updates(state, app) if not is_automatic or (new.tried and not app.rollout)
+    ]
     if waiting:
         news = ", ".join(f"{new.image} is now {new.found.digest}" for new in waiting)
         why = ", which the app has already tried or run" if is_automatic else ""

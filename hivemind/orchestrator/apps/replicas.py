@@ -7,15 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from consensus.apply.slots import rank_task_usefulness
+from consensus.apply.replica_slots import rank_task_usefulness
 from consensus.commands import CreateTasks, RemoveTasks
 from consensus.model.app import App
 from consensus.model.task import Task
 from consensus.queries.apps.lost_replicas import is_on_lost_node
 from consensus.store.state import State
-from hivemind.orchestrator.apps.limits import compute_rollout_limits
-from hivemind.orchestrator.apps.replica_sets import is_up_to_date, list_replica_sets
-from hivemind.orchestrator.apps.successors import explain_no_successors
+from hivemind.orchestrator.apps.desired_replica_sets import is_up_to_date, list_replica_sets
+from hivemind.orchestrator.apps.replacement_feasibility import explain_stop_all_blocker
+from hivemind.orchestrator.apps.rollout_limits import compute_rollout_limits
 from hivemind.orchestrator.batches import batched
 
 
@@ -30,7 +30,7 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
         if app is None:
             commands += (RemoveTasks(batch) for batch in batched(_list_orphaned_tasks(state, name)))
             continue
-        if explain_no_successors(state, app):
+        if explain_stop_all_blocker(state, app):
             continue
         waiting = _find_slots_still_stopping(state, app)
         for replica_set in list_replica_sets(state, app):
@@ -39,7 +39,7 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
                 if len(tasks) > 1:
                     surplus += _find_redundant_tasks(state, tasks, replica_set.revisions[slot])
             commands += (RemoveTasks(batch) for batch in batched([task.id for task in surplus]))
-            for revision, slots in replica_set.missing.items():
+            for revision, slots in replica_set.empty_slots_by_revision.items():
                 # 0 is the app's own revision.
                 own = 0 if revision == app.revision else revision
                 free = [slot for slot in slots if slot not in waiting]
@@ -52,7 +52,7 @@ def list_stop_all_rollout_apps(state: State) -> list[str]:
 
     A node change can unblock such a rollout, so they must be planned again.
     """
-    deployments = (state.find_deployment(state.apps[name]) for name in state.changing_apps)
+    deployments = (state.find_active_deployment(state.apps[name]) for name in state.changing_apps)
     return [each.app for each in deployments if each is not None and each.is_stopping_all]
 
 
@@ -65,7 +65,7 @@ def _list_orphaned_tasks(state: State, name: str) -> list[str]:
 
 def _find_slots_still_stopping(state: State, app: App) -> frozenset[int]:
     """Return the slots whose old replica is still stopping, and must be gone before the next one starts."""
-    if not app.spec.keep_lost and not compute_rollout_limits(state, app, state.find_deployment(app)).stop_first:
+    if not app.spec.keep_lost and not compute_rollout_limits(state, app, state.find_active_deployment(app)).stop_first:
         return frozenset()
     return frozenset(task.slot for task in state.list_app_tasks(app.name) if not task.wanted)
 

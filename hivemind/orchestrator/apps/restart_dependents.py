@@ -1,6 +1,6 @@
 """Restarts an app after a dependency restarts, if its `depends_on` entry has `restart` set.
 
-See `consensus/followed_apps`.
+See `consensus/dependency_restarts`.
 """
 
 from __future__ import annotations
@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from consensus.commands import RestartApp
-from consensus.queries.apps.followed_apps import list_restart_dependencies, must_restart
+from consensus.queries.apps.dependency_restarts import is_dependency_restart_due, list_restart_dependencies
 from consensus.store.state import State
-from runtime.supervision.error_boundary import catch_and_report, collect
+from runtime.supervision.error_boundary import catch_and_report, collect_skipping_failures
 
 
-class DependentRestarts:
+class DependentRestartPlanner:
     """Caches the restart dependencies of apps, so that changes to unrelated apps need no search."""
 
     def __init__(self) -> None:
@@ -31,5 +31,7 @@ class DependentRestarts:
         concerned = [
             name for name, followed in self._followed.items() if name in changed or not followed.isdisjoint(changed)
         ]
-        due = collect("app", sorted(concerned), lambda name: [name] if must_restart(state, state.apps[name]) else [])
+        due = collect_skipping_failures(
+            "app", sorted(concerned), lambda name: [name] if is_dependency_restart_due(state, state.apps[name]) else []
+        )
         return [RestartApp(name=name) for name in due]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 
-from consensus.queries.apps.dependencies import is_stopped
+from consensus.queries.apps.dependencies import is_app_stopped
 from consensus.queries.apps.stop_order import find_stopping_dependents
 from consensus.store.state import State
 from runtime.supervision.error_boundary import catch_and_report
@@ -25,7 +25,7 @@ class DeferredStops:
         """When the first deferral times out, in Unix seconds, or infinity if no app is waiting."""
         return min(self._until_s.values(), default=math.inf)
 
-    def release(self, state: State, changed: frozenset[str], wall_s: float) -> frozenset[str]:
+    def filter_ready_apps(self, state: State, changed: frozenset[str], wall_s: float) -> frozenset[str]:
         """Return the apps, from `changed` and from earlier deferrals, that need not wait for dependents now."""
         names, self._until_s = changed.union(self._until_s), {}
         for name in names:
@@ -38,7 +38,7 @@ class DeferredStops:
 
 def _compute_deferral_end_s(state: State, name: str) -> float:
     app = state.apps[name]
-    if not is_stopped(state, app) or not any(task.wanted for task in state.list_app_tasks(name)):
+    if not is_app_stopped(state, app) or not any(task.wanted for task in state.list_app_tasks(name)):
         return -math.inf
     dependents = find_stopping_dependents(state, app.spec)
     return app.updated_at_s + dependents.bound_s if dependents.task_ids else -math.inf

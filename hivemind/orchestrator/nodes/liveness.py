@@ -12,11 +12,13 @@ from consensus.commands import SetNodeStatus
 from consensus.model.node import Node, NodeStatus
 from consensus.store.state import State
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.members import MemberState
-from hivemind.orchestrator.nodes.observer import LivenessEvidence, is_same_daemon_alive
+from hivemind.orchestrator.membership_view import MemberState
+from hivemind.orchestrator.nodes.liveness_observer import LivenessEvidence, is_same_daemon_alive
 
 
-def plan(state: State, evidence: Mapping[str, LivenessEvidence], config: OrchestratorConfig) -> list[SetNodeStatus]:
+def plan_node_statuses(
+    state: State, evidence: Mapping[str, LivenessEvidence], config: OrchestratorConfig
+) -> list[SetNodeStatus]:
     """Return the commands for the node statuses that must change.
 
     A JOINING node becomes ready only through its own `StartNode` command.

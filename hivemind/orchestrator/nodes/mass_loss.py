@@ -12,27 +12,27 @@ from collections.abc import Mapping
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import Node, NodeStatus
-from consensus.queries.alerts import raise_alert
-from consensus.queries.volumes.volume_groups import find_mass_loss
+from consensus.queries.alert_reconciliation import raise_alert
+from consensus.queries.volumes.volume_groups import find_mass_node_loss_alert
 from consensus.store.state import State
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.members import MemberState
-from hivemind.orchestrator.nodes.observer import LivenessEvidence
+from hivemind.orchestrator.membership_view import MemberState
+from hivemind.orchestrator.nodes.liveness_observer import LivenessEvidence
 
 _MIN_LOST_NODES = 2
 """Losing one node is never a mass loss, even if it is half of the cluster: its tasks move immediately."""
 
 
-def pauses_rescheduling(state: State) -> bool:
+def is_rescheduling_paused(state: State) -> bool:
     """Whether tasks stay on their lost nodes because of a mass loss."""
-    return find_mass_loss(state) is not None
+    return find_mass_node_loss_alert(state) is not None
 
 
-def plan(
+def plan_mass_loss_alert(
     state: State, evidence: Mapping[str, LivenessEvidence], config: OrchestratorConfig, wall_s: float
 ) -> list[RaiseAlert | ResolveAlert]:
     """Return the command that raises or resolves the alert, if needed. `wall_s` is Unix time, as in the state."""
-    alert = find_mass_loss(state)
+    alert = find_mass_node_loss_alert(state)
     nodes = state.nodes.values()
     staying = [node for node in nodes if node.status in (NodeStatus.READY, NodeStatus.RESTARTING)]
     # Nodes that are about to be lost count, too, or the tasks of the first one would move before the others are lost.

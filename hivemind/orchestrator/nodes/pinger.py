@@ -12,7 +12,7 @@ import trio
 
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Ping
-from hivemind.orchestrator.nodes.observer import NodeObserver
+from hivemind.orchestrator.nodes.liveness_observer import NodeObserver
 from runtime.peers.errors import PeerError
 from runtime.supervision.workers import Work
 
@@ -32,8 +32,8 @@ class Pinger:
         self._config = config
         self._on_news = on_news
 
-    def plan(self, node_ids: frozenset[str]) -> dict[str, tuple[str, Work]]:
-        """Return one ping loop per node, for `Workers` to run."""
+    def make_ping_loops(self, node_ids: frozenset[str]) -> dict[str, tuple[str, Work]]:
+        """Return one ping loop per node, for `KeyedTaskSet` to run."""
         return {
             node_id: (f"pings of node {node_id}", partial(self._ping_forever, node_id)) for node_id in sorted(node_ids)
         }
@@ -43,9 +43,9 @@ class Pinger:
         while True:
             answered = await self._ping_once(node_id)
             if answered:
-                self._observer.answered(node_id, trio.current_time())
+                self._observer.record_ping_response(node_id, trio.current_time())
             else:
-                self._observer.unanswered(node_id)
+                self._observer.record_ping_failure(node_id)
             if answered and not answered_before:
                 self._on_news()
             answered_before = answered

@@ -13,14 +13,14 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from consensus.commands import CreateTasks, RemoveTasks, RescheduleTasks
-from consensus.log.features import AWAITED_REPLICAS
+from consensus.log.feature_levels import AWAITED_REPLICAS
 from consensus.model.app import App
 from consensus.model.node import Node, NodeStatus
 from consensus.model.task import Task, TaskState
 from consensus.queries.apps.lost_replicas import is_on_lost_node
 from consensus.queries.stacks import migrations
+from consensus.queries.volumes.single_writer_rule import must_wait_for_lost_node, waits_only_for_task_to_stop
 from consensus.queries.volumes.volume_groups import list_task_groups
-from consensus.queries.volumes.writers import awaits_end_of, must_wait_for_lost_node
 from consensus.store.anonymous_volumes import list_anonymous_mounts
 from consensus.store.state import State
 from hivemind.orchestrator.batches import batched
@@ -52,12 +52,12 @@ def plan(state: State, wall_s: float) -> list[RescheduleTasks | CreateTasks | Re
 
     After a mass loss of nodes all tasks wait: the other nodes would lack the capacity, and the lost ones may come back.
     """
-    if mass_loss.pauses_rescheduling(state):
+    if mass_loss.is_rescheduling_paused(state):
         return []
     stranded: list[Task] = []
     for node_id, task_ids in state.task_ids_by_node.items():
         node = state.nodes.get(node_id)
-        if node is None or not node.has_live_tasks:
+        if node is None or not node.tasks_count_as_alive:
             stranded += map(state.tasks.__getitem__, task_ids)
     successors: dict[tuple[str, int, int], list[Task]] = defaultdict(list)
     for app in {task.app for task in stranded}:
@@ -97,9 +97,9 @@ def _choose_reschedule_action(state: State, task: Task, successors: Sequence[Tas
         return _RescheduleAction.WAIT
     if wall_s - node.status_since_s < _find_reschedule_delay_s(state, app, node, task):
         return _RescheduleAction.WAIT
-    if not _may_stay_beside_successor(state, app, node, task):
+    if not _may_coexist_with_replacement(state, app, node, task):
         return _RescheduleAction.RELEASE
-    if any(state.serves(each) or each.has_completed or awaits_end_of(each, task) for each in successors):
+    if any(state.serves(each) or each.has_completed or waits_only_for_task_to_stop(each, task) for each in successors):
         return _RescheduleAction.REMOVE
     return _RescheduleAction.WAIT if successors else _RescheduleAction.ADD_SUCCESSOR
 
@@ -110,24 +110,24 @@ def _find_reschedule_delay_s(state: State, app: App, node: Node, task: Task) -> 
         return app.spec.reschedule_after_s
     if app.spec.is_global:
         return GRACE_S if task.status.state is TaskState.RUNNING and app.name not in state.changing_apps else 0.0
-    writes_path = any(name.startswith("/") for name in state.resolve_spec(task).written_volumes)
+    writes_path = any(name.startswith("/") for name in state.resolve_task_spec(task).sharing_by_writable_volume)
     has_own_data = writes_path or bool(list_anonymous_mounts(state, task))
-    return GRACE_S if has_own_data and not _is_tied_to_node(state, node, task) else 0.0
+    return GRACE_S if has_own_data and not _is_task_data_tied_to_node(state, node, task) else 0.0
 
 
-def _may_stay_beside_successor(state: State, app: App, node: Node, task: Task) -> bool:
+def _may_coexist_with_replacement(state: State, app: App, node: Node, task: Task) -> bool:
     if state.feature_level < AWAITED_REPLICAS or app.spec.is_global or task.run:
         return False
     if task.status.state is not TaskState.RUNNING or state.is_outdated(task):
         return False
     # While the task exists, its anonymous volumes keep its successor on the same node.
-    return not list_anonymous_mounts(state, task) or _is_tied_to_node(state, node, task)
+    return not list_anonymous_mounts(state, task) or _is_task_data_tied_to_node(state, node, task)
 
 
-def _is_tied_to_node(state: State, node: Node, task: Task) -> bool:
+def _is_task_data_tied_to_node(state: State, node: Node, task: Task) -> bool:
     """Return whether a replacement would wait for this node's data, in a named volume or a replicated one."""
     if any(group.mirrors for group in list_task_groups(state, task)):
         return True
     anonymous = {mount.volume for mount in list_anonymous_mounts(state, task)}
-    names = {mount.name for mount in state.resolve_spec(task).all_volumes} - anonymous
+    names = {mount.name for mount in state.resolve_task_spec(task).all_volume_mounts} - anonymous
     return any((volume := state.volumes.get(name)) and volume.is_bound and volume.node_id == node.id for name in names)

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from consensus.model.node import ConditionKind, Node, NodeStatus
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.nodes.observer import LivenessEvidence
+from hivemind.orchestrator.nodes.liveness_observer import LivenessEvidence
 
 
 class AddVoter(Struct, frozen=True):
@@ -26,13 +26,13 @@ class RemoveVoter(Struct, frozen=True):
     node_id: str
 
 
-class HandOver(Struct, frozen=True):
+class TransferLeadership(Struct, frozen=True):
     """Transfer the leadership to `node_id`."""
 
     node_id: str
 
 
-VoterChange = AddVoter | RemoveVoter | HandOver
+VoterChange = AddVoter | RemoveVoter | TransferLeadership
 ZONE = "topology.zone"
 
 
@@ -41,7 +41,7 @@ def desired_voter_count(members: int) -> int:
     return 5 if members >= 5 else 3 if members >= 3 else 1
 
 
-def plan(
+def plan_voter_change(
     nodes: Mapping[str, Node],
     self_id: str,
     voters: Sequence[str],
@@ -93,7 +93,7 @@ def _choose_voter_to_remove(others: Sequence[str], nodes: Mapping[str, Node], vo
 
     def rank(voter: str) -> tuple[bool, int, float, str]:
         node = nodes[voter]
-        return (not node.has_live_tasks, zones[_get_zone(node)], node.joined_at_s, voter)
+        return (not node.tasks_count_as_alive, zones[_get_zone(node)], node.joined_at_s, voter)
 
     return max(others, key=rank)
 
@@ -109,15 +109,15 @@ def _improves_zone_spread(
 
 def _plan_leadership_transfer(
     nodes: Mapping[str, Node], self_id: str, others: Sequence[str], caught_up: Callable[[str], bool]
-) -> HandOver | None:
+) -> TransferLeadership | None:
     leader = nodes.get(self_id)
     if leader is None or not (leader.maintenance or leader.condition(ConditionKind.DISK_FULL)):
         return None
     heirs = [voter for voter in others if nodes[voter].schedulable and caught_up(voter)]
-    return HandOver(heirs[0]) if heirs else None
+    return TransferLeadership(heirs[0]) if heirs else None
 
 
-def is_change_pending(
+def is_voter_change_pending(
     nodes: Mapping[str, Node],
     self_id: str,
     voters: Sequence[str],
@@ -128,7 +128,7 @@ def is_change_pending(
 
     Catching up causes no event, so the caller must poll while this is true.
     """
-    return plan(nodes, self_id, voters, lambda node_id: True, evidence, config) is not None
+    return plan_voter_change(nodes, self_id, voters, lambda node_id: True, evidence, config) is not None
 
 
 def _list_voter_candidates(

@@ -12,15 +12,15 @@ from consensus.log.entry import CommandId
 from consensus.model.app_spec import AppSpec
 from consensus.model.node import NodeStatus
 from consensus.outcomes import Deployed, Refusal, conflict
-from consensus.queries.namespaces import WORKLOADS, make_namespace_lookup
-from consensus.store.names import find_or_make_key
+from consensus.queries.namespace_authorization import WORKLOADS, make_namespace_lookup
+from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 from hivemind.orchestrator.apps import global_apps, replicas
 from hivemind.orchestrator.placing import placement
-from hivemind.orchestrator.scheduler.capacity import ReservedCache
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.capacity import ReservedResourcesCache
+from hivemind.orchestrator.scheduler.cluster_snapshot import build_scheduler_snapshot, list_pending_tasks
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from hivemind.orchestrator.scheduler.place import ExplainedPlacement, place_with_explanations
-from hivemind.orchestrator.scheduler.snapshot import build_scheduler_snapshot, list_pending_tasks
 
 
 class DryRun(Struct, frozen=True):
@@ -33,7 +33,7 @@ class DryRun(Struct, frozen=True):
 def dry_run(
     state: State,
     spec: AppSpec,
-    node_metrics: NodeMetrics,
+    node_metrics: NodeLoadAndCoordinates,
     now_s: float,
     *,
     reach: frozenset[str] | None = None,
@@ -53,16 +53,19 @@ def dry_run(
     if not isinstance(outcome, Deployed):
         return outcome if isinstance(outcome, Refusal) else conflict(f"unexpected outcome of a deploy: {outcome}")
     name = outcome.name
-    for command in global_apps.plan(draft.state, [name]):
+    for command in global_apps.plan_global_app_nodes(draft.state, [name]):
         apply_command(draft, command)
     while missing := replicas.plan(draft.state, [name]):
         for step in missing:
             apply_command(draft, step)
     after = draft.state
     tasks = [
-        replace(pending, demand=pending.demand.assume_unchecked_paths()) for _, pending in list_pending_tasks(after)
+        replace(pending, demand=pending.demand.assume_unchecked_paths_exist())
+        for _, pending in list_pending_tasks(after)
     ]
-    explained = place_with_explanations(build_scheduler_snapshot(after, tasks, node_metrics, ReservedCache()), tasks)
+    explained = place_with_explanations(
+        build_scheduler_snapshot(after, tasks, node_metrics, ReservedResourcesCache()), tasks
+    )
     by_task = {one.placement.task_id: one for one in explained}
     apply_command(draft, PlaceTasks([one.placement for one in explained]))
     preempted = [
@@ -82,11 +85,13 @@ def simulate_replica_placement(draft: Draft, spec: AppSpec) -> list[Placement]:
         return []
     state = draft.state
     tasks = [
-        replace(each, demand=each.demand.assume_unchecked_paths())
+        replace(each, demand=each.demand.assume_unchecked_paths_exist())
         for task, each in list_pending_tasks(state)
         if task.app == outcome.name
     ]
-    explained = place_with_explanations(build_scheduler_snapshot(state, tasks, NodeMetrics(), ReservedCache()), tasks)
+    explained = place_with_explanations(
+        build_scheduler_snapshot(state, tasks, NodeLoadAndCoordinates(), ReservedResourcesCache()), tasks
+    )
     apply_command(draft, PlaceTasks([one.placement for one in explained]))
     placed = map(draft.state.tasks.__getitem__, outcome.task_ids)
     return [Placement(task.id, task.node_id, task.placement_message) for task in placed]
@@ -94,14 +99,14 @@ def simulate_replica_placement(draft: Draft, spec: AppSpec) -> list[Placement]:
 
 def _remove_existing_app(draft: Draft, spec: AppSpec) -> None:
     """Remove the app named like `spec` and its tasks from the draft. Its volumes stay on their nodes."""
-    name = find_or_make_key(make_namespace_lookup(draft.state, *WORKLOADS), spec.namespace, spec.name)
+    name = find_or_make_row_key(make_namespace_lookup(draft.state, *WORKLOADS), spec.namespace, spec.name)
     if name in draft.state.apps:
         apply_command(draft, DeleteApp(name))
         for task in draft.state.list_app_tasks(name):
             draft.delete_task(task)
 
 
-def explain_unreschedulable(state: State, node_id: str) -> dict[str, str]:
+def explain_stuck_apps_if_node_lost(state: State, node_id: str) -> dict[str, str]:
     """Return, by app, why replicas could not be rescheduled if this node were lost. Volume data is ignored."""
     draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("dry-run", 1))
     draft.put_node(replace(state.nodes[node_id], status=NodeStatus.LOST))
@@ -109,14 +114,14 @@ def explain_unreschedulable(state: State, node_id: str) -> dict[str, str]:
     apply_command(draft, RescheduleTasks([task.id for task in moving if not task.has_completed]))
     after = draft.state
     tasks = [
-        replace(each, demand=each.demand.assume_unchecked_paths())
+        replace(each, demand=each.demand.assume_unchecked_paths_exist())
         for task, each in list_pending_tasks(after)
         if task.id not in state.tasks
     ]
     placements = (
         one.placement
         for one in place_with_explanations(
-            build_scheduler_snapshot(after, tasks, NodeMetrics(), ReservedCache()), tasks
+            build_scheduler_snapshot(after, tasks, NodeLoadAndCoordinates(), ReservedResourcesCache()), tasks
         )
     )
     return {after.tasks[each.task_id].app: each.message for each in placements if each.node_id is None}

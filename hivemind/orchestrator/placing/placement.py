@@ -3,8 +3,9 @@
 The reasons, in the order in which they are checked:
 
 1. Its app waits for other apps (`dependencies`), or its volumes are being moved.
-2. Another task must first stop writing to a volume (`consensus.queries.volumes.writers`), or release a port or device.
-3. Its data is on a node that is down or drained (`consensus.queries.nodes.stranded`).
+2. Another task must first stop writing to a volume (`consensus.queries.volumes.single_writer_rule`), or release a port
+   or device.
+3. Its data is on a node that is down or drained (`consensus.queries.nodes.stranded_tasks`).
 4. No node fits. Each filter in `scheduler.filters` rejects nodes, and explains why.
 5. No node fits yet: lower-priority tasks are being preempted to free capacity (`scheduler.preempt`).
 """
@@ -18,10 +19,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus.commands import Placement, PlaceTasks, RemoveTasks
-from consensus.log.features import FIELDS_SINCE
-from consensus.model.namespace import short
+from consensus.log.feature_levels import FIELDS_SINCE
+from consensus.model.namespace import strip_namespace
 from consensus.model.task import Task
-from consensus.model.wait import (
+from consensus.model.task_wait_reasons import (
     AwaitsDevice,
     AwaitsMove,
     AwaitsOperation,
@@ -32,24 +33,33 @@ from consensus.model.wait import (
     format_wait_reason,
 )
 from consensus.queries.backups.restores import is_task_blocked_by_restore
-from consensus.queries.nodes.stranded import describe_stranded
-from consensus.queries.stacks.operations import find_migration_conflict
-from consensus.queries.volumes.pool_moves import map_awaited_moves
-from consensus.queries.volumes.writers import find_contested_volume, map_blocking_writers, places_successor_early
+from consensus.queries.nodes.stranded_tasks import explain_stranded_task
+from consensus.queries.stacks.operation_conflicts import find_migration_conflict
+from consensus.queries.volumes.pool_moves import map_tasks_awaiting_volume_moves
+from consensus.queries.volumes.single_writer_rule import (
+    find_contested_volume,
+    map_blocking_writers,
+    places_successor_early,
+)
 from consensus.store.state import State
-from hivemind.orchestrator.apps import dependencies
+from hivemind.orchestrator.apps import startup_order
 from hivemind.orchestrator.batches import batched
-from hivemind.orchestrator.scheduler.capacity import ReservedCache
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from hivemind.orchestrator.scheduler.place import place
+from hivemind.orchestrator.scheduler.capacity import ReservedResourcesCache
+from hivemind.orchestrator.scheduler.cluster_snapshot import (
+    PendingTask,
+    SchedulerSnapshot,
+    build_scheduler_snapshot,
+    list_pending_tasks,
+)
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
+from hivemind.orchestrator.scheduler.place import place_tasks
 from hivemind.orchestrator.scheduler.preempt import Preemption, plan_preemptions
-from hivemind.orchestrator.scheduler.snapshot import PendingTask, Snapshot, build_scheduler_snapshot, list_pending_tasks
 
 PlacementRequest = tuple[Task, PendingTask]
 """An unplaced task, and the scheduler's description of its requirements."""
 
 
-def select_inputs(state: State) -> tuple[Any, ...]:
+def select_placement_inputs(state: State) -> tuple[Any, ...]:
     """Return the tables that placement depends on. While they are the same objects, its decisions are the same."""
     anonymous = state.app_volumes, state.task_volumes
     data = state.volumes, state.backup_schedules, state.volume_groups, state.volume_policies, state.storage_pools
@@ -58,37 +68,45 @@ def select_inputs(state: State) -> tuple[Any, ...]:
     return (state.nodes, state.task_ids_by_node, state.unplaced_task_ids, state.live_copies, *data, *rules, *anonymous)
 
 
-def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = None) -> list[PlaceTasks | RemoveTasks]:
+def plan(
+    state: State, node_metrics: NodeLoadAndCoordinates, cache: ReservedResourcesCache | None = None
+) -> list[PlaceTasks | RemoveTasks]:
     """Return commands that place the unplaced tasks, and preempt lower-priority tasks where needed.
 
     Tasks that still get no node are included only if their message changes.
     """
-    cache = ReservedCache() if cache is None else cache
+    cache = ReservedResourcesCache() if cache is None else cache
     pending, commands = list_pending_tasks(state), list[PlaceTasks | RemoveTasks]()
     pending = [(task, wish) for task, wish in pending if not is_task_blocked_by_restore(state, task)]
-    awaited_apps = dependencies.map_awaited_apps(state)
+    awaited_apps = startup_order.map_awaited_dependencies(state)
     if awaited_apps:
         held = [
             _make_waiting_placement(task, wait)
             for task, _ in pending
             if (wait := awaited_apps.get((task.app, task.revision)))
         ]
-        commands += _make_place_commands(state, [decision for decision in held if _changes_message(state, decision)])
+        commands += _make_place_commands(
+            state, [decision for decision in held if _changes_pending_message(state, decision)]
+        )
         pending = [(task, wish) for task, wish in pending if (task.app, task.revision) not in awaited_apps]
-    if moving := map_awaited_moves(state, [task for task, _ in pending]):
+    if moving := map_tasks_awaiting_volume_moves(state, [task for task, _ in pending]):
         held = [
-            _make_waiting_placement(task, AwaitsMove(short(moving[task.id])))
+            _make_waiting_placement(task, AwaitsMove(strip_namespace(moving[task.id])))
             for task, _ in pending
             if task.id in moving
         ]
-        commands += _make_place_commands(state, [decision for decision in held if _changes_message(state, decision)])
+        commands += _make_place_commands(
+            state, [decision for decision in held if _changes_pending_message(state, decision)]
+        )
         pending = [(task, wish) for task, wish in pending if task.id not in moving]
     if claims := {task.id: claim for task, _ in pending if (claim := find_migration_conflict(state, task))}:
         held = [
             _make_waiting_placement(state.tasks[key], AwaitsOperation(claim.describe()))
             for key, claim in claims.items()
         ]
-        commands += _make_place_commands(state, [decision for decision in held if _changes_message(state, decision)])
+        commands += _make_place_commands(
+            state, [decision for decision in held if _changes_pending_message(state, decision)]
+        )
         pending = [(task, wish) for task, wish in pending if task.id not in claims]
     if not pending:
         return commands
@@ -96,7 +114,7 @@ def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = 
     writers = map_blocking_writers(state, [task for task, _ in pending])
     if writers:
         followers = [(task, wish) for task, wish in pending if task.id in writers]
-        commands += _make_place_commands(state, _place_tasks_awaiting_writers(state, snapshot, followers, writers))
+        commands += _make_place_commands(state, _place_tasks_awaiting_volume(state, snapshot, followers, writers))
         pending = [(task, wish) for task, wish in pending if task.id not in writers]
     decisions, made = _place_or_preempt(state, snapshot, pending, cache)
     commands += _make_place_commands(state, decisions)
@@ -109,14 +127,14 @@ def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = 
 
 
 def _place_or_preempt(
-    state: State, snapshot: Snapshot, pending: list[PlacementRequest], cache: ReservedCache
+    state: State, snapshot: SchedulerSnapshot, pending: list[PlacementRequest], cache: ReservedResourcesCache
 ) -> tuple[list[Placement], list[Preemption]]:
     """Return the changed placement decisions for `pending`, and the preemptions for tasks that fit nowhere."""
-    waiting = [(task, wish) for task, wish in pending if awaits_capacity(task)]
+    waiting = [(task, wish) for task, wish in pending if awaits_preemption(task)]
     if waiting:
         room_on = {room.task.id: room.node_id for room in plan_preemptions(state, waiting, snapshot.settings, cache)}
         pending = [(task, replace(wish, room_on=room_on.get(task.id))) for task, wish in pending]
-    decided = _enforce_single_writers(state, pending, place(snapshot, [wish for _, wish in pending]))
+    decided = _enforce_single_volume_writers(state, pending, place_tasks(snapshot, [wish for _, wish in pending]))
     failed = [request for request, decision in decided if decision.node_id is None and decision.waits_for is None]
     # Preempt only if this plan places nothing, because `plan_preemptions` does not see the capacity that new placements
     # use.
@@ -126,32 +144,32 @@ def _place_or_preempt(
     news = []
     for (task, wish), decision in decided:
         if decision.node_id is None:
-            decision = awaited_rooms.get(task.id) or _explain_stranded_data(state, task, wish, decision)
+            decision = awaited_rooms.get(task.id) or _with_unavailable_data_reason(state, task, wish, decision)
             if (wish.demand.bound_ports or wish.demand.host_ports) and decision.waits_for is None:
                 decision = _decide_port_wait(state, snapshot, task, wish) or decision
             if wish.demand.devices and decision.waits_for is None:
                 decision = _decide_device_wait(state, snapshot, task, wish) or decision
-            if not _changes_message(state, decision) or (not settled and awaits_capacity(task)):
+            if not _changes_pending_message(state, decision) or (not settled and awaits_preemption(task)):
                 continue
         news.append(decision)
     return news, made
 
 
-def _explain_stranded_data(state: State, task: Task, wish: PendingTask, decision: Placement) -> Placement:
+def _with_unavailable_data_reason(state: State, task: Task, wish: PendingTask, decision: Placement) -> Placement:
     """Return `decision`, with an explanation if the task is unplaced because its data is on an unavailable node.
 
     The message describes that node.
     """
     if decision.node_id is not None or decision.waits_for is not None or not wish.demand.volumes:
         return decision
-    return replace(decision, message=describe_stranded(state, task) or decision.message)
+    return replace(decision, message=explain_stranded_task(state, task) or decision.message)
 
 
 def _make_waiting_placement(task: Task, wait: Wait) -> Placement:
     return Placement(task.id, message=format_wait_reason(wait, task.app), waits_for=wait)
 
 
-def _changes_message(state: State, decision: Placement) -> bool:
+def _changes_pending_message(state: State, decision: Placement) -> bool:
     """Return whether a decision changes the message of a task that stays unplaced."""
     return decision.message != state.tasks[decision.task_id].placement_message
 
@@ -162,7 +180,7 @@ def _make_place_commands(state: State, decisions: list[Placement]) -> list[Place
     return [PlaceTasks(batch) for batch in batched(decisions)]
 
 
-def _enforce_single_writers(
+def _enforce_single_volume_writers(
     state: State, pending: Iterable[PlacementRequest], decisions: Iterable[Placement]
 ) -> list[tuple[PlacementRequest, Placement]]:
     """If several new tasks need to be the only writer of the same volume, place only the first, and make the others
@@ -171,7 +189,7 @@ def _enforce_single_writers(
     allowed: list[tuple[PlacementRequest, Placement]] = []
     writers: dict[tuple[str, str], list[Task]] = {}
     for (task, wish), decision in zip(pending, decisions, strict=True):
-        if decision.node_id is not None and (written := state.resolve_spec(task).written_volumes):
+        if decision.node_id is not None and (written := state.resolve_task_spec(task).sharing_by_writable_volume):
             placed = (other for name in written for other in writers.get((task.app, name), ()))
             other = next((other for other in placed if find_contested_volume(state, task, other)), None)
             if other is None:
@@ -185,8 +203,8 @@ def _enforce_single_writers(
     return allowed
 
 
-def _place_tasks_awaiting_writers(
-    state: State, snapshot: Snapshot, pending: Sequence[PlacementRequest], writers: Mapping[str, Task]
+def _place_tasks_awaiting_volume(
+    state: State, snapshot: SchedulerSnapshot, pending: Sequence[PlacementRequest], writers: Mapping[str, Task]
 ) -> list[Placement]:
     """Decide on tasks that must not start until another task has stopped writing to a volume.
 
@@ -198,27 +216,29 @@ def _place_tasks_awaiting_writers(
     reserved = dict(snapshot.reserved)
     for writer in {writer.id: writer for writer in writers.values()}.values():
         if writer.node_id in reserved:
-            reserved[writer.node_id] = reserved[writer.node_id].without(state.resolve_spec(writer).all_resources)
+            reserved[writer.node_id] = reserved[writer.node_id].without_task(
+                state.resolve_task_spec(writer).total_replica_resources
+            )
     held = _predict_held_devices(state, snapshot, writers.values())
-    decisions = place(replace(snapshot, reserved=reserved, held_devices=held), [wish for _, wish in pending])
+    decisions = place_tasks(replace(snapshot, reserved=reserved, held_devices=held), [wish for _, wish in pending])
     news = []
     for (task, wish), decision in zip(pending, decisions, strict=True):
-        writer, decision = writers[task.id], _explain_stranded_data(state, task, wish, decision)
+        writer, decision = writers[task.id], _with_unavailable_data_reason(state, task, wish, decision)
         # A task that needs devices cannot prepare its container until it is known which devices are free.
         follows = decision.node_id == writer.node_id and places_successor_early(state) and not wish.demand.devices
         if decision.node_id is not None and not follows:
             decision = _make_waiting_placement(
                 task, AwaitsWriter(writer.id, find_contested_volume(state, task, writer))
             )
-        if decision.node_id is not None or _changes_message(state, decision):
+        if decision.node_id is not None or _changes_pending_message(state, decision):
             news.append(decision)
     return news
 
 
-def _decide_port_wait(state: State, snapshot: Snapshot, task: Task, wish: PendingTask) -> Placement | None:
+def _decide_port_wait(state: State, snapshot: SchedulerSnapshot, task: Task, wish: PendingTask) -> Placement | None:
     """Return a wait decision if the task would fit once its predecessor releases a port, or else None."""
     for other in state.list_app_tasks(task.app):
-        node_id, spec = other.node_id, state.resolve_spec(other)
+        node_id, spec = other.node_id, state.resolve_task_spec(other)
         taken = spec.bound_ports & (wish.demand.bound_ports | wish.demand.host_ports)
         if other.slot != task.slot or other.id == task.id or not taken:
             continue
@@ -226,33 +246,41 @@ def _decide_port_wait(state: State, snapshot: Snapshot, task: Task, wish: Pendin
             continue
         without = replace(
             snapshot,
-            reserved={**snapshot.reserved, node_id: snapshot.reserved[node_id].without(spec.all_resources)},
+            reserved={
+                **snapshot.reserved,
+                node_id: snapshot.reserved[node_id].without_task(spec.total_replica_resources),
+            },
             bound_ports={**snapshot.bound_ports, node_id: snapshot.bound_ports.get(node_id, taken) - spec.bound_ports},
         )
-        if place(without, [replace(wish, node_id=node_id)])[0].node_id is not None:
+        if place_tasks(without, [replace(wish, node_id=node_id)])[0].node_id is not None:
             return _make_waiting_placement(task, AwaitsPort(other.id, str(min(taken))))
     return None
 
 
-def _decide_device_wait(state: State, snapshot: Snapshot, task: Task, wish: PendingTask) -> Placement | None:
+def _decide_device_wait(state: State, snapshot: SchedulerSnapshot, task: Task, wish: PendingTask) -> Placement | None:
     """Return a wait decision if the task would fit once its predecessor releases its devices, or else None."""
     for other in state.list_app_tasks(task.app):
-        node_id, spec = other.node_id or "", state.resolve_spec(other)
-        if other.slot != task.slot or task.run or node_id not in snapshot.reserved or not spec.device_needs:
+        node_id, spec = other.node_id or "", state.resolve_task_spec(other)
+        if other.slot != task.slot or task.run or node_id not in snapshot.reserved or not spec.device_requests:
             continue
         without = replace(
             snapshot,
-            reserved={**snapshot.reserved, node_id: snapshot.reserved[node_id].without(spec.all_resources)},
+            reserved={
+                **snapshot.reserved,
+                node_id: snapshot.reserved[node_id].without_task(spec.total_replica_resources),
+            },
             bound_ports={node_id: snapshot.bound_ports.get(node_id, frozenset()) - spec.bound_ports},
             held_devices=_predict_held_devices(state, snapshot, [other]),
         )
-        if place(replace(without, nodes=(state.nodes[node_id],)), [wish])[0].node_id is not None:
+        if place_tasks(replace(without, nodes=(state.nodes[node_id],)), [wish])[0].node_id is not None:
             return _make_waiting_placement(task, AwaitsDevice(other.id))
     return None
 
 
-def _predict_held_devices(state: State, snapshot: Snapshot, tasks: Iterable[Task]) -> dict[str, frozenset[str]]:
-    """Return `Snapshot.held_devices` as it will be after `tasks` have ended."""
+def _predict_held_devices(
+    state: State, snapshot: SchedulerSnapshot, tasks: Iterable[Task]
+) -> dict[str, frozenset[str]]:
+    """Return `SchedulerSnapshot.held_devices` as it will be after `tasks` have ended."""
     held = dict(snapshot.held_devices)
     for task in tasks:
         if task.node_id in held and (holding := state.nodes[task.node_id].holdings.get(task.id)):
@@ -260,6 +288,6 @@ def _predict_held_devices(state: State, snapshot: Snapshot, tasks: Iterable[Task
     return held
 
 
-def awaits_capacity(task: Task) -> bool:
+def awaits_preemption(task: Task) -> bool:
     """Return whether lower-priority tasks are being preempted to free capacity for this task."""
     return isinstance(task.wait, AwaitsRoom)

@@ -7,15 +7,15 @@ progress.
 
 from __future__ import annotations
 
-from consensus.apply.backup import explain_backup_blocker
+from consensus.apply.volume_backup import explain_backup_blocker
 from consensus.commands import BeginBackup, EndBackup
-from consensus.model.backup import BackupRun, BackupSchedule
+from consensus.model.backup import BackupSchedule, RunningBackup
+from consensus.model.cron_schedule import last_due_s, next_due_s
 from consensus.model.node import NodeStatus
-from consensus.model.operation import Step
-from consensus.model.schedule import last_due_s, next_due_s
-from consensus.queries.security.owners import explain_stopped_delegate
-from consensus.queries.stacks.operations import find_volume_conflict
-from consensus.queries.stacks.stack_deploys import find_open_deploy
+from consensus.model.operation import OperationStep
+from consensus.queries.security.owner_authorization import explain_stopped_delegate
+from consensus.queries.stacks.operation_conflicts import find_volume_conflict
+from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.volume_groups import awaits_pool_move
 from consensus.store.state import State
@@ -38,7 +38,7 @@ def retry_at_s(schedule: BackupSchedule) -> float:
 def compute_next_action_s(schedule: BackupSchedule) -> float:
     """Return when the schedule next needs a command, in Unix seconds, or infinity for never."""
     if schedule.running is not None:
-        return compute_deadline_s(schedule, schedule.running)
+        return compute_backup_deadline_s(schedule, schedule.running)
     if schedule.is_requested:
         return 0.0
     if schedule.spec.suspended:
@@ -49,7 +49,7 @@ def compute_next_action_s(schedule: BackupSchedule) -> float:
     return min(retry_at_s(schedule), next_due_s(spec.schedule, spec.time_zone, schedule.scheduled_until_s))
 
 
-def compute_deadline_s(schedule: BackupSchedule, run: BackupRun) -> float:
+def compute_backup_deadline_s(schedule: BackupSchedule, run: RunningBackup) -> float:
     return run.started_at_s + schedule.spec.timeout_s + REPORT_GRACE_S
 
 
@@ -90,18 +90,18 @@ class BackupPlanner:
         return commands
 
 
-def explain_lost_backup_run(state: State, schedule: BackupSchedule, run: BackupRun, wall_s: float) -> str:
+def explain_lost_backup_run(state: State, schedule: BackupSchedule, run: RunningBackup, wall_s: float) -> str:
     """Return why a backup or verification will never report a result, or "" if it still may."""
     node = state.nodes.get(run.node_id)
     if node is None or node.status in (NodeStatus.LOST, NodeStatus.LEFT):
         return f"node {run.node_id} was lost during the backup"
-    if wall_s >= compute_deadline_s(schedule, run):
+    if wall_s >= compute_backup_deadline_s(schedule, run):
         return f"it timed out after {schedule.spec.timeout}, and node {run.node_id} reported no error"
     return ""
 
 
 def _plan_failing_lost_backup(
-    state: State, schedule: BackupSchedule, run: BackupRun, wall_s: float
+    state: State, schedule: BackupSchedule, run: RunningBackup, wall_s: float
 ) -> EndBackup | None:
     error = explain_lost_backup_run(state, schedule, run, wall_s)
     return EndBackup(name=schedule.name, number=run.number, error=error) if error else None
@@ -112,7 +112,7 @@ def _plan_backup_start(state: State, schedule: BackupSchedule, wall_s: float) ->
     instant_s = last_due_s(spec.schedule, spec.time_zone, schedule.scheduled_until_s, wall_s)
     if stop := explain_stopped_delegate(state, "backup-schedule", schedule.name, wall_s):
         return None if instant_s is None else BeginBackup(schedule.name, schedule.next_number, instant_s, stop)
-    if find_volume_conflict(state, Step.VOLUME_BACKUP, spec.volume) is not None:
+    if find_volume_conflict(state, OperationStep.VOLUME_BACKUP, spec.volume) is not None:
         return None
     if (
         schedule.run_now
@@ -134,7 +134,7 @@ def _is_ready_for_first_backup(state: State, name: str) -> bool:
     """Return whether the volume's apps have created their data, and a database could be dumped."""
     volume = state.volumes[name]
     copy = find_live_copy(state, name, volume.node_id)
-    if copy is None or copy.status != "present" or find_open_deploy(state, volume.namespace) is not None:
+    if copy is None or copy.status != "present" or find_deploy_in_progress(state, volume.namespace) is not None:
         return False
-    users = (task for task in state.list_volume_users(name) if task.wanted and not task.run)
+    users = (task for task in state.list_tasks_mounting_volume(name) if task.wanted and not task.run)
     return not awaits_pool_move(state, name) and all(state.serves(task) or task.has_completed for task in users)

@@ -6,12 +6,12 @@ If several scheduled times passed while there was no leader, only one run starts
 from __future__ import annotations
 
 from consensus.commands import SchedulePipeline
+from consensus.model.cron_schedule import last_due_s, next_due_s
 from consensus.model.pipeline import Pipeline
-from consensus.model.schedule import last_due_s, next_due_s
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
-from runtime.supervision.error_boundary import UnitErrorBoundary, catch_and_report
+from runtime.supervision.error_boundary import PersistentErrorBoundary, catch_and_report
 
 _NEVER = float("inf")
 _RECENT_S = 60.0
@@ -21,13 +21,13 @@ A younger run may be a late run for the previous scheduled time.
 """
 
 
-class PipelineSchedules:
+class PipelineSchedulePlanner:
     """Plans scheduled runs for one leadership term, caching due times so that idle rounds cost nothing."""
 
     def __init__(self) -> None:
         self._pipelines: Map[str, Pipeline] = Map()
         self._due: dict[str, tuple[Pipeline, float]] = {}
-        self._units = UnitErrorBoundary("pipeline")
+        self._units = PersistentErrorBoundary("pipeline")
 
     @property
     def due_at_s(self) -> float:
@@ -65,5 +65,5 @@ class PipelineSchedules:
 
 def _has_run_for_due_time(state: State, name: str, due_s: float, wall_s: float) -> bool:
     """Return whether the run for `due_s` has already started, as happens if a wrong clock rewound the schedule."""
-    runs = (state.pipeline_runs[key] for key in state.find(lookups.RUNS_BY_PIPELINE, name))
+    runs = (state.pipeline_runs[key] for key in state.find(secondary_indexes.RUNS_BY_PIPELINE, name))
     return any(run.reason == "schedule" and due_s <= run.created_at_s < wall_s - _RECENT_S for run in runs)

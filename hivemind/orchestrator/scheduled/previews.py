@@ -9,7 +9,7 @@ from consensus.store.state import State
 from runtime.supervision.error_boundary import catch_and_report
 
 
-def plan(state: State, wall_s: float, steps: ClockJumps = NO_STEPS) -> tuple[list[AdvancePreview], float]:
+def plan_preview_steps(state: State, wall_s: float, steps: ClockJumps = NO_STEPS) -> tuple[list[AdvancePreview], float]:
     """Return the commands for previews, and when to plan again if nothing changes. Times are Unix seconds."""
     commands, due_s = [], NEVER
     # Oldest first, so that the preview that has waited longest gets a free slot.

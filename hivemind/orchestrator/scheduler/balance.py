@@ -20,21 +20,26 @@ from msgspec import Struct
 from consensus.model.affinity import make_affinity_labels, parse_affinity
 from consensus.model.app import App
 from consensus.model.node import Node, NodeStatus
-from consensus.model.scheduling import SchedulerSettings
+from consensus.model.scheduler_settings import SchedulerSettings
 from consensus.model.task import Health, Task
 from consensus.model.workload import has_untolerated_taint
 from consensus.queries.network.endpoints import is_reached_at_own_nodes
 from consensus.queries.network.isolation_needs import needs_isolation
-from consensus.queries.volumes.writers import list_single_writer_volumes
+from consensus.queries.volumes.single_writer_rule import list_single_writer_volumes
 from consensus.store.anonymous_volumes import list_anonymous_mounts
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
-from hivemind.orchestrator.scheduler.affinity import AffinityMatch, match_affinity
-from hivemind.orchestrator.scheduler.capacity import NOMINAL_MILLIS, CandidateNode, ReservedCache, to_millicores
-from hivemind.orchestrator.scheduler.demand import Demand, find_network_restriction, taken_ports
+from hivemind.orchestrator.scheduler.capacity import (
+    NOMINAL_MILLIS,
+    CandidateNode,
+    ReservedResourcesCache,
+    to_millicores,
+)
 from hivemind.orchestrator.scheduler.filters import make_static_filters
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from hivemind.orchestrator.scheduler.score import NodeScorer
+from hivemind.orchestrator.scheduler.service_affinity import AffinityMatch, match_affinity
+from hivemind.orchestrator.scheduler.task_requirements import TaskRequirements, find_network_restriction, taken_ports
 
 RETRY_AFTER_S = 600.0
 """How long an app is excluded from rebalancing after one of its moves has failed."""
@@ -52,7 +57,7 @@ class Relocation(Struct, frozen=True):
     reason: str
 
 
-class _ReplicaSpread(Struct, frozen=True):
+class _ReplicaCountsByLocation(Struct, frozen=True):
     """The replica counts of one app per node id and per zone. A zone is a value of the node label `label`."""
 
     label: str
@@ -70,8 +75,8 @@ class Balancer:
         self,
         state: State,
         settings: SchedulerSettings,
-        node_metrics: NodeMetrics,
-        cache: ReservedCache,
+        node_metrics: NodeLoadAndCoordinates,
+        cache: ReservedResourcesCache,
         wall_s: float,
     ) -> None:
         self._state = state
@@ -83,14 +88,16 @@ class Balancer:
         cost = self._scoring.make_base_cost_function()
         busy = node_metrics.busy
         self._candidates = {
-            node.id: CandidateNode(node, cache.of(state, node.id), settings, busy=busy.get(node.id, 0.0), cost=cost)
+            node.id: CandidateNode(
+                node, cache.get_node_reservations(state, node.id), settings, busy=busy.get(node.id, 0.0), cost=cost
+            )
             for node in nodes
         }
         settled = (candidate for candidate in self._candidates.values() if self._is_node_stable(candidate.node))
         self._settled = sorted(settled, key=lambda candidate: candidate.rank)
         self._taken_ports = taken_ports(state)
         self._coordinates = node_metrics.coordinates
-        self._fitting: dict[Demand, list[CandidateNode]] = {}
+        self._fitting: dict[TaskRequirements, list[CandidateNode]] = {}
         self._movable: dict[str, bool] = {}
         self._affinities: dict[str, tuple[AffinityMatch, Mapping[str, float]]] = {}
 
@@ -109,23 +116,23 @@ class Balancer:
         if any(node.status is NodeStatus.RESTARTING or not self._is_node_stable(node) for node in away):
             return None
         for name in sorted(apps):
-            relocation = self._find_spreading_move(name)
+            relocation = self._find_move_improving_spread(name)
             if relocation is not None:
                 return relocation
         return self._find_load_balancing_move() if self._settings.strategy == "WorstFit" else None
 
     # -- spread
 
-    def _find_spreading_move(self, name: str) -> Relocation | None:
+    def _find_move_improving_spread(self, name: str) -> Relocation | None:
         app = self._state.apps.get(name)
-        if app is None or not self._may_move(app):
+        if app is None or not self._is_app_movable_cached(app):
             return None
         spread = self._count_replica_spread(app)
         _, costs = self._get_affinity_costs(app)
         best: tuple[tuple[int, int, int, float], CandidateNode, CandidateNode] | None = None
-        for source in self._find_fullest_node_per_zone(spread):
+        for source in self._find_most_replicas_node_per_zone(spread):
             for target in self._find_best_target_per_zone(app, spread):
-                gain = self._spread_gain(spread, source, target)
+                gain = self._compute_replica_count_gap(spread, source, target)
                 if gain > (0, 0):
                     rank = (*gain, -spread.by_node[target.node.id], -_compute_node_cost(target, costs))
                     if best is None or rank > best[0]:
@@ -137,13 +144,15 @@ class Balancer:
         reason = f"moved to spread the app: {before} replicas were on {source.node.id}, {after} on {target.node.id}"
         return Relocation(self._newest_task(app, source.node.id), target.node.id, reason)
 
-    def _spread_gain(self, spread: _ReplicaSpread, source: CandidateNode, target: CandidateNode) -> tuple[int, int]:
+    def _compute_replica_count_gap(
+        self, spread: _ReplicaCountsByLocation, source: CandidateNode, target: CandidateNode
+    ) -> tuple[int, int]:
         """Return how many more replicas the source has than the target, as (zone difference, node difference).
 
         Return (0, 0) if a move would not improve the spread.
         """
         zones = 0
-        here, there = self._zone(source, spread.label), self._zone(target, spread.label)
+        here, there = self._candidate_zone(source, spread.label), self._candidate_zone(target, spread.label)
         if here != there:
             zones = spread.by_zone[here] - spread.by_zone[there]
             if zones >= 2:
@@ -153,22 +162,22 @@ class Balancer:
         nodes = spread.by_node[source.node.id] - spread.by_node[target.node.id]
         return (0, nodes) if nodes >= 2 else (0, 0)
 
-    def _find_fullest_node_per_zone(self, spread: _ReplicaSpread) -> list[CandidateNode]:
+    def _find_most_replicas_node_per_zone(self, spread: _ReplicaCountsByLocation) -> list[CandidateNode]:
         fullest: dict[str, CandidateNode] = {}
         for node_id in sorted(spread.by_node):
             candidate = self._candidates.get(node_id)
             if candidate is None:
                 continue
-            known = fullest.get(zone := self._zone(candidate, spread.label))
+            known = fullest.get(zone := self._candidate_zone(candidate, spread.label))
             count, most = spread.by_node[node_id], 0 if known is None else spread.by_node[known.node.id]
             if known is None or (count, candidate.booked) > (most, known.booked):
                 fullest[zone] = candidate
         return list(fullest.values())
 
-    def _find_best_target_per_zone(self, app: App, spread: _ReplicaSpread) -> list[CandidateNode]:
+    def _find_best_target_per_zone(self, app: App, spread: _ReplicaCountsByLocation) -> list[CandidateNode]:
         best: dict[str, CandidateNode] = {}
         for candidate in self._list_target_nodes(app):
-            known = best.get(zone := self._zone(candidate, spread.label))
+            known = best.get(zone := self._candidate_zone(candidate, spread.label))
             if known is None or spread.by_node[candidate.node.id] < spread.by_node[known.node.id]:
                 # Remove the entry first, so that zones stay in the order of their target nodes: placement breaks ties
                 # by taking the first node.
@@ -198,7 +207,7 @@ class Balancer:
         margin = self._settings.rebalance_threshold / 4
         for name in sorted({task.app for task in self._state.list_node_tasks(source.node.id)}):
             app = self._state.apps.get(name)
-            if app is None or not self._may_move(app):
+            if app is None or not self._is_app_movable_cached(app):
                 continue
             spread = self._count_replica_spread(app)
             if not spread.by_node[source.node.id]:
@@ -218,20 +227,26 @@ class Balancer:
                     Relocation(task, target.node.id, reason),
                 )
 
-    def _find_emptier_target(self, app: App, spread: _ReplicaSpread, source: CandidateNode) -> CandidateNode | None:
+    def _find_emptier_target(
+        self, app: App, spread: _ReplicaCountsByLocation, source: CandidateNode
+    ) -> CandidateNode | None:
         """Return the node on which a replica from `source` would be placed now.
 
         Return None unless that node is emptier than `source` by more than the rebalance threshold.
         """
         affinity, costs = self._get_affinity_costs(app)
         target = next(
-            (candidate for candidate in self._list_target_nodes(app) if self._keeps_spread(spread, source, candidate)),
+            (
+                candidate
+                for candidate in self._list_target_nodes(app)
+                if self._move_preserves_spread(spread, source, candidate)
+            ),
             None,
         )
         if target is None or source.booked - target.booked <= self._settings.rebalance_threshold:
             return None
-        resources = app.spec.all_resources
-        without = source.without(to_millicores(resources.cpu), resources.memory_bytes)
+        resources = app.spec.total_replica_resources
+        without = source.without_task(to_millicores(resources.cpu), resources.memory_bytes)
         if _compute_node_cost(target, costs) >= _compute_node_cost(without, costs):
             return None
         worse = affinity.value(target.node.id) < affinity.value(source.node.id)
@@ -245,33 +260,35 @@ class Balancer:
             known = self._affinities[text] = affinity, self._scoring.affinity_costs(affinity)
         return known
 
-    def _keeps_spread(self, spread: _ReplicaSpread, source: CandidateNode, target: CandidateNode) -> bool:
-        here, there = self._zone(source, spread.label), self._zone(target, spread.label)
+    def _move_preserves_spread(
+        self, spread: _ReplicaCountsByLocation, source: CandidateNode, target: CandidateNode
+    ) -> bool:
+        here, there = self._candidate_zone(source, spread.label), self._candidate_zone(target, spread.label)
         if here != there and spread.by_zone[here] <= spread.by_zone[there]:
             return False
         return spread.by_node[source.node.id] > spread.by_node[target.node.id]
 
     # -- what may move, and where to
 
-    def _may_move(self, app: App) -> bool:
+    def _is_app_movable_cached(self, app: App) -> bool:
         known = self._movable.get(app.name)
         if known is None:
-            known = self._movable[app.name] = self._is_movable(app)
+            known = self._movable[app.name] = self._is_app_movable(app)
         return known
 
-    def _is_movable(self, app: App) -> bool:
+    def _is_app_movable(self, app: App) -> bool:
         """Return whether the app's replicas may be moved.
 
         All replicas must be serving, no change to the app may be in progress, and a replica must be able to run at the
         same time as its replacement.
         """
         state, spec = self._state, app.spec
-        fixed = spec.is_global or spec.keep_lost or bool(spec.bound_ports or spec.device_needs)
+        fixed = spec.is_global or spec.keep_lost or bool(spec.bound_ports or spec.device_requests)
         if not spec.rebalance or fixed or app.name in state.changing_apps or is_reached_at_own_nodes(state, app):
             return False
         if self._list_local_volumes(app) or list_single_writer_volumes(state, app, spec):
             return False
-        tasks = self._wanted(app)
+        tasks = self._list_desired_tasks(app)
         if app.name in state.app_volumes and any(list_anonymous_mounts(state, task) for task in tasks):
             return False
         # With a single replica and no health check, there is no way to know when the replacement is ready for requests.
@@ -282,21 +299,21 @@ class Balancer:
         )
 
     def _list_local_volumes(self, app: App) -> frozenset[str]:
-        volumes = (self._state.volumes.get(mount.name) for mount in app.spec.all_volumes)
+        volumes = (self._state.volumes.get(mount.name) for mount in app.spec.all_volume_mounts)
         return frozenset(volume.name for volume in volumes if volume is not None and volume.type == "local")
 
     def _move_failed_recently(self, task: Task) -> bool:
         move = self._state.moves.get(task.id)
         return move is not None and move.failed_at_s is not None and self._wall_s - move.failed_at_s < RETRY_AFTER_S
 
-    def _wanted(self, app: App) -> list[Task]:
+    def _list_desired_tasks(self, app: App) -> list[Task]:
         ids = self._state.task_ids_by_app.get(app.name, _NONE)
         return [task for task in map(self._state.tasks.__getitem__, ids) if task.wanted]
 
     def _list_target_nodes(self, app: App) -> list[CandidateNode]:
         """Return the nodes that can run one more replica of `app`, best first, ignoring the app's spread."""
-        demand = Demand.of(
-            self._state.apply_defaults(app.spec),
+        demand = TaskRequirements.from_spec(
+            self._state.apply_tenant_defaults(app.spec),
             self._list_local_volumes(app),
             architecture=app.architectures.get(app.revision, ""),
             taken_ports=self._taken_ports,
@@ -313,7 +330,7 @@ class Balancer:
                 targets.sort(key=lambda candidate: (_compute_node_cost(candidate, costs), candidate.rank))
         return targets
 
-    def _list_fitting_nodes(self, demand: Demand) -> Iterator[CandidateNode]:
+    def _list_fitting_nodes(self, demand: TaskRequirements) -> Iterator[CandidateNode]:
         try:
             filters = make_static_filters(demand, parse_affinity(demand.node_affinity))
         except ValueError:
@@ -325,24 +342,24 @@ class Balancer:
             roomy = (not cpu_millis or candidate.cpu_millis + cpu_millis <= candidate.cpu_millis_max) and (
                 not demand.memory_bytes or candidate.memory_bytes + demand.memory_bytes <= candidate.memory_bytes_max
             )
-            if roomy and all(rule.check(candidate) for rule in filters):
+            if roomy and all(rule.accepts_node(candidate) for rule in filters):
                 yield candidate
 
-    def _count_replica_spread(self, app: App) -> _ReplicaSpread:
+    def _count_replica_spread(self, app: App) -> _ReplicaCountsByLocation:
         label = app.spec.spread or ""
-        by_node = Counter(task.node_id for task in self._wanted(app) if task.node_id is not None)
+        by_node = Counter(task.node_id for task in self._list_desired_tasks(app) if task.node_id is not None)
         by_zone: Counter[str] = Counter()
         for node_id, count in by_node.items():
             node = self._state.nodes.get(node_id)
             if node is not None:
                 by_zone[_zone_of(node, label)] += count
-        return _ReplicaSpread(label, by_node, by_zone)
+        return _ReplicaCountsByLocation(label, by_node, by_zone)
 
-    def _zone(self, candidate: CandidateNode, label: str) -> str:
+    def _candidate_zone(self, candidate: CandidateNode, label: str) -> str:
         return _zone_of(candidate.node, label)
 
     def _newest_task(self, app: App, node_id: str) -> Task:
-        tasks = [task for task in self._wanted(app) if task.node_id == node_id]
+        tasks = [task for task in self._list_desired_tasks(app) if task.node_id == node_id]
         return max(tasks, key=lambda task: (task.created_at_s, task.id))
 
 
@@ -357,7 +374,7 @@ def _zone_of(node: Node, label: str) -> str:
 
 def _reserved_fraction_with(candidate: CandidateNode, app: App, replicas: int) -> float:
     """Return the node's reserved fraction after adding `replicas` replicas of `app` (removing, if negative)."""
-    resources = app.spec.all_resources
+    resources = app.spec.total_replica_resources
     nominal = candidate.nominal_millis + replicas * (to_millicores(resources.cpu) or NOMINAL_MILLIS)
     cpu = nominal / candidate.cpu_millis_max if candidate.cpu_millis_max else 0.0
     memory = candidate.memory_bytes + replicas * resources.memory_bytes

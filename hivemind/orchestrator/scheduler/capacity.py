@@ -12,9 +12,9 @@ from copy import copy
 from msgspec import Struct
 from msgspec.structs import astuple
 
+from consensus.model.container_resources import Resources
 from consensus.model.node import HostPort, Node
-from consensus.model.resources import Resources
-from consensus.model.scheduling import SchedulerSettings
+from consensus.model.scheduler_settings import SchedulerSettings
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from runtime.supervision.error_boundary import report_error
@@ -40,7 +40,7 @@ class ReservedResources(Struct, frozen=True):
     tasks: int = 0
     nominal_millis: int = 0
 
-    def without(self, resources: Resources) -> ReservedResources:
+    def without_task(self, resources: Resources) -> ReservedResources:
         """Return these totals minus one task that requests `resources`."""
         own_millis = to_millicores(resources.cpu)
         return ReservedResources(
@@ -67,7 +67,7 @@ class _NodeRequestTotals:
         changed, self._unread = self._unread.union(task_ids.diff(self.task_ids)), set()
         for task_id in changed:
             old = self._requests.pop(task_id, None)
-            new = self._read(state, task_id) if task_id in task_ids else None
+            new = self._read_task_requests(state, task_id) if task_id in task_ids else None
             for sign, request in ((-1, old), (1, new)):
                 if request is not None:
                     cpu_millis += sign * request[0]
@@ -80,9 +80,9 @@ class _NodeRequestTotals:
             ReservedResources(cpu_millis, memory_bytes, len(task_ids), nominal_millis),
         )
 
-    def _read(self, state: State, task_id: str) -> tuple[int, int]:
+    def _read_task_requests(self, state: State, task_id: str) -> tuple[int, int]:
         try:
-            resources = state.resolve_spec(state.tasks[task_id]).all_resources
+            resources = state.resolve_task_spec(state.tasks[task_id]).total_replica_resources
             return to_millicores(resources.cpu), resources.memory_bytes
         except Exception as error:
             # Count a task whose requests cannot be read as requesting nothing. Otherwise it would block the placement
@@ -92,7 +92,7 @@ class _NodeRequestTotals:
             return 0, 0
 
 
-class ReservedCache:
+class ReservedResourcesCache:
     """Caches each node's reserved resources between scheduling passes.
 
     Only tasks that were added or removed since the last pass are counted, because a task's requests change only when
@@ -103,7 +103,7 @@ class ReservedCache:
         self._known: dict[str, _NodeRequestTotals] = {}
         self._tenants: object = None
 
-    def of(self, state: State, node_id: str) -> ReservedResources:
+    def get_node_reservations(self, state: State, node_id: str) -> ReservedResources:
         if state.tenants is not self._tenants:
             self._known, self._tenants = {}, state.tenants
         task_ids = state.task_ids_by_node.get(node_id, _NONE)
@@ -189,7 +189,7 @@ class CandidateNode:
         self._cost = cost
         self._update_rank()
 
-    def take(self, cpu_millis: int, memory_bytes: int) -> None:
+    def reserve_task(self, cpu_millis: int, memory_bytes: int) -> None:
         """Reserve the requests of one more task."""
         self.cpu_millis += cpu_millis
         self.nominal_millis += cpu_millis or NOMINAL_MILLIS
@@ -197,7 +197,7 @@ class CandidateNode:
         self.tasks += 1
         self._update_rank()
 
-    def without(self, cpu_millis: int, memory_bytes: int) -> CandidateNode:
+    def without_task(self, cpu_millis: int, memory_bytes: int) -> CandidateNode:
         """Return a copy of this candidate minus one task with the given requests."""
         fewer = copy(self)
         fewer.cpu_millis -= cpu_millis

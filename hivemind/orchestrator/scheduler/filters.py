@@ -9,25 +9,29 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from consensus.model.affinity import AffinityTerm, make_affinity_labels
-from consensus.model.devices import DeviceNeed, choose_devices, describe_device_needs
-from consensus.model.engine_support import PROCESS
+from consensus.model.devices import DeviceRequest, choose_devices, describe_device_needs
 from consensus.model.host_access import TRUST_LABEL, accepts_namespace_users
 from consensus.model.node import TENANT_LABEL, ConditionKind, HostPort, NodeStatus, format_node_ids
-from consensus.model.quantity import format_size
+from consensus.model.process_engine_support import PROCESS
+from consensus.model.sizes_and_durations import format_size
 from consensus.model.workload import Toleration, has_untolerated_taint
 from consensus.queries.network.isolation_needs import UNGUARDED_LABEL, allows_unisolated_workloads
 from hivemind.orchestrator.scheduler.capacity import CandidateNode, to_millicores
-from hivemind.orchestrator.scheduler.demand import Demand, NetworkRestriction, StoragePoolRequirement
+from hivemind.orchestrator.scheduler.task_requirements import (
+    NetworkRestriction,
+    StoragePoolRequirement,
+    TaskRequirements,
+)
 
 _BLOCKING_TAINT_EFFECTS = ("NoSchedule", "NoExecute")
 
 
 class Filter(Protocol):
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         """Return whether the node passes this filter."""
         ...
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         """Describe why this filter rejected `count` nodes, for example ``2 draining``.
 
         A node is counted only for the first filter that rejects it.
@@ -38,26 +42,26 @@ class Filter(Protocol):
 class IsReady:
     """Rejects nodes that are restarting, lost or still joining."""
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return candidate.node.status is NodeStatus.READY
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         return f"{count} not ready"
 
 
 class NotDraining:
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return not candidate.node.draining
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         return f"{count} draining"
 
 
 class NotInMaintenance:
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return not candidate.node.maintenance
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         return f"{count} in maintenance"
 
 
@@ -67,25 +71,25 @@ class HasNoBlockingCondition:
     def __init__(self, kind: ConditionKind) -> None:
         self._kind = kind
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return not candidate.node.conditions or candidate.node.condition(self._kind) is None
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         return f"{count} with condition {self._kind}"
 
 
-class Untainted:
+class HasNoUntoleratedTaint:
     """Rejects nodes with a NoSchedule or NoExecute taint that the task does not tolerate."""
 
     def __init__(self, tolerations: Sequence[Toleration] = ()) -> None:
         self._tolerations = tolerations
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return not candidate.node.taints or not has_untolerated_taint(
             candidate.node.taints, self._tolerations, _BLOCKING_TAINT_EFFECTS
         )
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         return f"{count} tainted"
 
 
@@ -95,30 +99,30 @@ class MatchesTenant:
     def __init__(self, tenant: str) -> None:
         self._tenant = tenant
 
-    def check(self, candidate: CandidateNode) -> bool:
-        return candidate.node.belongs_to(self._tenant)
+    def accepts_node(self, candidate: CandidateNode) -> bool:
+        return candidate.node.is_dedicated_to_tenant(self._tenant)
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         return f"{count} without the label {TENANT_LABEL}={self._tenant}" if self._tenant else f"{count} of a tenant"
 
 
-class EnforcesNetworkGuard:
+class EnforcesNetworkRestriction:
     """Rejects nodes without the overlay network, which could not enforce the task's network restrictions."""
 
     def __init__(self, guard: NetworkRestriction) -> None:
         self._guard = guard
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         node, namespace = candidate.node, self._guard.namespace
         is_enforced = node.filters_packets and not self._guard.bypass
         return is_enforced or (bool(namespace) and allows_unisolated_workloads(node, namespace))
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         if self._guard.bypass:
             return f"{count} where {self._guard.bypass} would bypass {self._guard.name}"
         return f"{count} without the overlay that {self._guard.name} needs"
 
-    def advise(self, node_ids: Sequence[str]) -> str:
+    def format_placement_hint(self, node_ids: Sequence[str]) -> str:
         """Return a hint that names the rejected nodes and says how to get the task placed."""
         namespace = self._guard.namespace
         label = f", or run it unguarded by adding {namespace} to the label {UNGUARDED_LABEL}" if namespace else ""
@@ -126,20 +130,20 @@ class EnforcesNetworkGuard:
         return f"{format_node_ids(node_ids)}: {remedy}{label}"
 
 
-class MatchesAffinity:
+class MatchesNodeAffinity:
     def __init__(self, terms: Sequence[AffinityTerm], text: str) -> None:
         self._terms = terms
         self._text = text
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         labels = make_affinity_labels(candidate.node)
         return all(term.holds(labels) for term in self._terms)
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         return f"{count} not matching {self._text!r}"
 
 
-class UnreadableAffinity:
+class RejectAllForInvalidAffinity:
     """Rejects all nodes because the task's node affinity cannot be parsed.
 
     Guessing what it means could place the task where it must not run.
@@ -148,10 +152,10 @@ class UnreadableAffinity:
     def __init__(self, problem: str) -> None:
         self._problem = problem
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return False
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         return f"{count} not matching: {self._problem}"
 
 
@@ -162,11 +166,11 @@ class FitsResourceLimits:
         self._cpu_limit = cpu_limit
         self._memory_limit_bytes = memory_limit_bytes
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         facts = candidate.node.facts
         return self._cpu_limit <= facts.cpu_cores and self._memory_limit_bytes <= facts.memory_bytes
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         limits = [f"{self._cpu_limit:g} cores"] if self._cpu_limit else []
         limits += [format_size(self._memory_limit_bytes)] if self._memory_limit_bytes else []
         return f"{count} smaller than the limit of {' and '.join(limits)}"
@@ -178,10 +182,10 @@ class SupportsImageArchitecture:
     def __init__(self, architectures: Sequence[str]) -> None:
         self._architectures = architectures
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return any(candidate.node.facts.runs(architecture) for architecture in self._architectures)
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         return f"{count} of another architecture than the image's ({', '.join(self._architectures)})"
 
 
@@ -191,10 +195,10 @@ class PublishedPortsAreFree:
     def __init__(self, ports: frozenset[HostPort]) -> None:
         self._ports = ports
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return not candidate.node.taken_ports or not self._ports.intersection(candidate.node.taken_ports)
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         ports = ", ".join(str(port) for port in sorted(self._ports))
         return f"{count} where another program has host port {ports}"
 
@@ -205,33 +209,33 @@ class HostNetworkPortsAreFree:
     def __init__(self, ports: frozenset[HostPort]) -> None:
         self._ports = ports
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return self._ports.isdisjoint(candidate.bound_ports)
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         return f"{count} where another replica has port {', '.join(str(port) for port in sorted(self._ports))}"
 
 
 class HasDevices:
     """Rejects nodes that lack the requested GPUs or CDI devices, counting devices in use as available."""
 
-    def __init__(self, needs: Sequence[DeviceNeed]) -> None:
+    def __init__(self, needs: Sequence[DeviceRequest]) -> None:
         self._needs = needs
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return choose_devices(self._needs, candidate.node.devices, frozenset()) is not None
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         return f"{count} without {describe_device_needs(self._needs)} (`hivemind help gpus`)"
 
 
 class HasFreeDevices(HasDevices):
     """Rejects nodes where the requested devices are allocated to other replicas."""
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return choose_devices(self._needs, candidate.node.devices, candidate.held_devices) is not None
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         return f"{count} where other replicas have the devices (need {describe_device_needs(self._needs)})"
 
 
@@ -244,23 +248,23 @@ class EngineSupportsSettings:
     def __init__(self, lacking: Sequence[str]) -> None:
         self._lacking = lacking
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return candidate.node.facts.engine != PROCESS
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         return f"{count} with the process engine, which has no {' and no '.join(self._lacking)}"
 
 
-class TrustsNamespace:
+class ProcessEngineTrustsNamespace:
     """Rejects nodes with the process engine on which the users of `namespace` may not run commands."""
 
     def __init__(self, namespace: str) -> None:
         self._namespace = namespace
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return accepts_namespace_users(candidate.node, self._namespace)
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         return f"{count} with the process engine and without {self._namespace} in the label {TRUST_LABEL}"
 
 
@@ -273,10 +277,10 @@ class HasVolumeData:
     def __init__(self, pinned: dict[str, frozenset[str]]) -> None:
         self._pinned = pinned
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return all(candidate.node.id in nodes for nodes in self._pinned.values())
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         places = ", ".join(f"{name} on {'/'.join(sorted(nodes)[:3])}" for name, nodes in sorted(self._pinned.items()))
         return f"{count} without the data of volume {places}"
 
@@ -288,13 +292,13 @@ class HasStoragePool:
         self._volume = need.volume
         self._problems = dict(need.problems)
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return candidate.node.id not in self._problems
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         return f"{count} without the storage pool that volume {self._volume} needs"
 
-    def advise(self, node_ids: Sequence[str]) -> str:
+    def format_placement_hint(self, node_ids: Sequence[str]) -> str:
         """Return a hint with the first rejected node's reason, naming all nodes that have the same reason."""
         problem = self._problems[node_ids[0]]
         return f"{format_node_ids([each for each in node_ids if self._problems[each] == problem])}: {problem}"
@@ -313,68 +317,68 @@ class HasHostPaths:
         self._paths = paths
         self._of_volumes = of_volumes
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         node = candidate.node
         return all(node.has_host_path(path, unless_known=False) for path in self._paths) and all(
             node.has_host_path(path, unless_known=True) for path in self._of_volumes
         )
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         return f"{count} without {' or '.join(sorted(self._paths | self._of_volumes))}"
 
 
-class VolumeNameConflict:
+class RejectAllForVolumeNameConflict:
     """Rejects all nodes because the replica's volume name is taken by a volume not created for its app."""
 
     def __init__(self, volume: str) -> None:
         self._volume = volume
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return False
 
-    def explain(self, count: int) -> str:
+    def describe_rejection(self, count: int) -> str:
         return f"{count} because volume {self._volume!r} exists and was not created for this app"
 
 
-class HasCpu:
+class HasFreeCpu:
     def __init__(self, cpu: float) -> None:
         self._cpu = cpu
         self._millis = to_millicores(cpu)
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return candidate.cpu_millis + self._millis <= candidate.cpu_millis_max or not self._millis
 
-    def explain(self, count: int) -> str:
-        return f"{count} {_conjugate_lack(count)} cpu (need {self._cpu:g} cores)"
+    def describe_rejection(self, count: int) -> str:
+        return f"{count} {_choose_lack_or_lacks(count)} cpu (need {self._cpu:g} cores)"
 
 
-class HasMemory:
+class HasFreeMemory:
     def __init__(self, memory_bytes: int) -> None:
         self._bytes = memory_bytes
 
-    def check(self, candidate: CandidateNode) -> bool:
+    def accepts_node(self, candidate: CandidateNode) -> bool:
         return candidate.memory_bytes + self._bytes <= candidate.memory_bytes_max or not self._bytes
 
-    def explain(self, count: int) -> str:
-        return f"{count} {_conjugate_lack(count)} memory (need {format_size(self._bytes)})"
+    def describe_rejection(self, count: int) -> str:
+        return f"{count} {_choose_lack_or_lacks(count)} memory (need {format_size(self._bytes)})"
 
 
-def _conjugate_lack(count: int) -> str:
+def _choose_lack_or_lacks(count: int) -> str:
     return "lacks" if count == 1 else "lack"
 
 
-def make_static_filters(demand: Demand, terms: Sequence[AffinityTerm] | str) -> list[Filter]:
+def make_static_filters(demand: TaskRequirements, terms: Sequence[AffinityTerm] | str) -> list[Filter]:
     """Return the filters whose results do not change while a batch of tasks is placed.
 
     `terms` is the parsed node affinity, or the error message if it cannot be parsed.
     """
     filters: list[Filter] = [IsReady(), NotDraining(), NotInMaintenance()]
     filters += [HasNoBlockingCondition(kind) for kind in ConditionKind if kind.blocks_container_starts]
-    filters.append(Untainted(demand.tolerations))
+    filters.append(HasNoUntoleratedTaint(demand.tolerations))
     if demand.tenant is not None:
         filters.append(MatchesTenant(demand.tenant))
     if demand.guard is not None:
-        filters.append(EnforcesNetworkGuard(demand.guard))
+        filters.append(EnforcesNetworkRestriction(demand.guard))
     if demand.restricted:
         filters.append(HasNoBlockingCondition(ConditionKind.NO_ISOLATION))
     if demand.cpu_limit or demand.memory_limit_bytes:
@@ -382,7 +386,7 @@ def make_static_filters(demand: Demand, terms: Sequence[AffinityTerm] | str) -> 
     if demand.host_paths or demand.volume_paths:
         filters.append(HasHostPaths(demand.host_paths, demand.volume_paths))
     if demand.foreign_volume:
-        filters.append(VolumeNameConflict(demand.foreign_volume))
+        filters.append(RejectAllForVolumeNameConflict(demand.foreign_volume))
     if demand.pool is not None:
         filters.append(HasStoragePool(demand.pool))
     if demand.host_ports:
@@ -392,17 +396,17 @@ def make_static_filters(demand: Demand, terms: Sequence[AffinityTerm] | str) -> 
     if demand.devices:
         filters.append(HasDevices(demand.devices))
     if demand.confined_to:
-        filters.append(TrustsNamespace(demand.confined_to))
+        filters.append(ProcessEngineTrustsNamespace(demand.confined_to))
     if demand.architectures:
         filters.append(SupportsImageArchitecture(demand.architectures))
     if isinstance(terms, str):
-        filters.append(UnreadableAffinity(terms))
+        filters.append(RejectAllForInvalidAffinity(terms))
     elif terms:
-        filters.append(MatchesAffinity(terms, demand.node_affinity))
+        filters.append(MatchesNodeAffinity(terms, demand.node_affinity))
     return filters
 
 
-def explain(candidates: Sequence[CandidateNode], filters: Sequence[Filter]) -> str:
+def explain_no_node_fits(candidates: Sequence[CandidateNode], filters: Sequence[Filter]) -> str:
     """Return the message that explains why no node can run a task.
 
     For example: ``no node fits: 2 nodes lack memory (need 4 GiB), 1 in maintenance``.
@@ -429,10 +433,14 @@ def list_rejection_reasons(candidates: Sequence[CandidateNode], filters: Sequenc
 
 
 def _format_reason(rule: Filter, node_ids: Sequence[str]) -> str:
-    reason = rule.explain(len(node_ids))
-    return f"{reason} ({rule.advise(node_ids)})" if isinstance(rule, EnforcesNetworkGuard | HasStoragePool) else reason
+    reason = rule.describe_rejection(len(node_ids))
+    return (
+        f"{reason} ({rule.format_placement_hint(node_ids)})"
+        if isinstance(rule, EnforcesNetworkRestriction | HasStoragePool)
+        else reason
+    )
 
 
 def _find_rejecting_filter(candidate: CandidateNode, filters: Sequence[Filter]) -> int | None:
     """Return the index of the first filter that rejects the node, or None."""
-    return next((i for i, rule in enumerate(filters) if not rule.check(candidate)), None)
+    return next((i for i, rule in enumerate(filters) if not rule.accepts_node(candidate)), None)

@@ -18,31 +18,36 @@ from consensus.commands import Placement
 from consensus.model.affinity import AffinityTerm, make_affinity_labels, parse_affinity
 from consensus.model.devices import choose_devices
 from consensus.model.workload import has_untolerated_taint
-from hivemind.orchestrator.scheduler.affinity import NO_AFFINITY, AffinityMatch
 from hivemind.orchestrator.scheduler.capacity import CandidateNode, ReservedResources, to_millicores
-from hivemind.orchestrator.scheduler.demand import Demand
+from hivemind.orchestrator.scheduler.cluster_snapshot import PendingTask, SchedulerSnapshot
 from hivemind.orchestrator.scheduler.filters import (
     Filter,
-    HasCpu,
+    HasFreeCpu,
     HasFreeDevices,
-    HasMemory,
+    HasFreeMemory,
     HasVolumeData,
     HostNetworkPortsAreFree,
     NotDraining,
     NotInMaintenance,
     PublishedPortsAreFree,
-    explain,
+    explain_no_node_fits,
     list_rejection_reasons,
     make_static_filters,
 )
-from hivemind.orchestrator.scheduler.queue import LoadQueue, NodeChangeLog, SpreadQueue, ZonedQueue
+from hivemind.orchestrator.scheduler.node_queues import (
+    FewestReplicasNodeQueue,
+    LowestCostNodeQueue,
+    NodeAssignmentLog,
+    ZoneSpreadNodeQueue,
+)
 from hivemind.orchestrator.scheduler.score import NodeScorer, Score
-from hivemind.orchestrator.scheduler.snapshot import PendingTask, Snapshot
+from hivemind.orchestrator.scheduler.service_affinity import NO_AFFINITY, AffinityMatch
+from hivemind.orchestrator.scheduler.task_requirements import TaskRequirements
 
 _SOFT_TAINT_EFFECTS = ("PreferNoSchedule",)
 
 
-def place(snapshot: Snapshot, tasks: Sequence[PendingTask]) -> list[Placement]:
+def place_tasks(snapshot: SchedulerSnapshot, tasks: Sequence[PendingTask]) -> list[Placement]:
     """Place `tasks` in order, and return for each one either a node or the reason why no node fits.
 
     The result is deterministic. Takes about nodes·(distinct demands + large apps) + tasks·log(nodes) steps.
@@ -66,13 +71,13 @@ class ExplainedPlacement(Struct, frozen=True, kw_only=True):
     turned_down: tuple[str, ...] = ()
 
 
-def place_with_explanations(snapshot: Snapshot, tasks: Sequence[PendingTask]) -> list[ExplainedPlacement]:
+def place_with_explanations(snapshot: SchedulerSnapshot, tasks: Sequence[PendingTask]) -> list[ExplainedPlacement]:
     """Choose a node for each of `tasks` in order, and return each decision together with its reasons."""
     batch = _PlacementBatch(snapshot, tasks)
     return [batch.place_and_explain(task) for task in tasks]
 
 
-class _DemandGroup:
+class _SameRequirementsGroup:
     """The placement data shared by all tasks that have the same demand (scheduling requirements).
 
     Attributes:
@@ -85,11 +90,11 @@ class _DemandGroup:
 
     def __init__(
         self,
-        demand: Demand,
+        demand: TaskRequirements,
         candidates: Iterable[CandidateNode],
         affinity: AffinityMatch,
         scoring: NodeScorer,
-        changes: NodeChangeLog,
+        changes: NodeAssignmentLog,
     ) -> None:
         terms: Sequence[AffinityTerm] | str
         try:
@@ -98,7 +103,7 @@ class _DemandGroup:
             terms = str(error)
         self.filters: list[Filter] = make_static_filters(demand, terms)
         self.bound_ports = demand.bound_ports
-        self.resource_filters: list[Filter] = [HasCpu(demand.cpu), HasMemory(demand.memory_bytes)]
+        self.resource_filters: list[Filter] = [HasFreeCpu(demand.cpu), HasFreeMemory(demand.memory_bytes)]
         if demand.bound_ports:
             self.resource_filters.append(HostNetworkPortsAreFree(demand.bound_ports))
         self.devices = demand.devices
@@ -106,7 +111,9 @@ class _DemandGroup:
             self.resource_filters.append(HasFreeDevices(demand.devices))
         self.cpu_millis = to_millicores(demand.cpu)
         self.memory_bytes = demand.memory_bytes
-        candidates = [candidate for candidate in candidates if all(rule.check(candidate) for rule in self.filters)]
+        candidates = [
+            candidate for candidate in candidates if all(rule.accepts_node(candidate) for rule in self.filters)
+        ]
         preferred: list[CandidateNode] = []
         avoided: list[CandidateNode] = []
         for candidate in candidates:
@@ -120,7 +127,7 @@ class _DemandGroup:
         self.affinity_costs = scoring.affinity_costs(affinity)
         self.spread = demand.spread
         self.zones = {each.node.id: zone_of(each, demand.spread) for each in candidates} if demand.spread else {}
-        self.queues = [LoadQueue(tier, self.fits, self.affinity_costs, changes) for tier in self.tiers]
+        self.queues = [LowestCostNodeQueue(tier, self.fits, self.affinity_costs, changes) for tier in self.tiers]
         self.failure: str | None = None
 
     def _make_capacity_check(self) -> Callable[[CandidateNode], bool]:
@@ -134,7 +141,7 @@ class _DemandGroup:
 
         if self.devices:
             filters = self.resource_filters
-            return lambda candidate: all(rule.check(candidate) for rule in filters)
+            return lambda candidate: all(rule.accepts_node(candidate) for rule in filters)
         if ports := self.bound_ports:
             return lambda candidate: fits(candidate) and ports.isdisjoint(candidate.bound_ports)
         return fits
@@ -143,10 +150,10 @@ class _DemandGroup:
 class _PlacementBatch:
     """The working state of the nodes while the tasks of a batch are placed one after another."""
 
-    def __init__(self, snapshot: Snapshot, tasks: Sequence[PendingTask]) -> None:
+    def __init__(self, snapshot: SchedulerSnapshot, tasks: Sequence[PendingTask]) -> None:
         nothing = ReservedResources()
         self._scoring = NodeScorer(snapshot.settings, [node.id for node in snapshot.nodes])
-        self._changes = NodeChangeLog(kept=self._scoring.improves)
+        self._changes = NodeAssignmentLog(kept=self._scoring.improves)
         cost = self._scoring.make_base_cost_function()
         self._candidates = {
             node.id: CandidateNode(
@@ -168,36 +175,36 @@ class _PlacementBatch:
         # steps. From this number of tasks on, a separate queue for the app is cheaper: building it takes one step per
         # node.
         self._own_queue_from = isqrt(2 * len(self._candidates)) + 1
-        self._groups: dict[Demand, _DemandGroup] = {}
+        self._groups: dict[TaskRequirements, _SameRequirementsGroup] = {}
         self._affinities = snapshot.affinities
-        self._queues: dict[tuple[str, Demand], list[SpreadQueue | ZonedQueue]] = {}
+        self._queues: dict[tuple[str, TaskRequirements], list[FewestReplicasNodeQueue | ZoneSpreadNodeQueue]] = {}
         self._in_zone: dict[str, dict[str, Counter[str]]] = {}
 
     def place(self, task: PendingTask) -> Placement:
-        group = self._group(task.demand)
+        group = self._get_requirements_group(task.demand)
         placement = self._try_place(task, group)
         if placement.node_id is None and task.room_on in self._candidates:
             kept = self._candidates[task.room_on]
-            kept.take(group.cpu_millis, group.memory_bytes)
+            kept.reserve_task(group.cpu_millis, group.memory_bytes)
             self._changes.record_assignment(kept)
         return placement
 
-    def _try_place(self, task: PendingTask, group: _DemandGroup) -> Placement:
+    def _try_place(self, task: PendingTask, group: _SameRequirementsGroup) -> Placement:
         if group.failure is not None and task.node_id is None:
             return Placement(task.task_id, None, group.failure)
         candidate = self._choose_node(task, group)
         if candidate is None and task.node_id is not None:
-            reason = explain(self._list_allowed_nodes(task), self._list_task_filters(task, group))
+            reason = explain_no_node_fits(self._list_allowed_nodes(task), self._list_task_filters(task, group))
             return Placement(task.task_id, None, f"bound to {task.node_id}: {reason}")
         if candidate is None:
             # Nodes only fill up while a batch is placed, so the later tasks with this demand fail for the same reason.
-            group.failure = explain(list(self._candidates.values()), self._list_task_filters(task, group))
+            group.failure = explain_no_node_fits(list(self._candidates.values()), self._list_task_filters(task, group))
             return Placement(task.task_id, None, group.failure)
-        self._assign(task, group, candidate)
+        self._reserve_node_for_task(task, group, candidate)
         return Placement(task.task_id, candidate.node.id)
 
     def place_and_explain(self, task: PendingTask) -> ExplainedPlacement:
-        group = self._group(task.demand)
+        group = self._get_requirements_group(task.demand)
         reasons = tuple(list_rejection_reasons(self._list_allowed_nodes(task), self._list_task_filters(task, group)))
         spread = dict(self._spread.get(task.spread_key, {}))
         hopeless = group.failure is not None and task.node_id is None
@@ -206,11 +213,11 @@ class _PlacementBatch:
         replicas = 0 if candidate is None else spread.get(candidate.node.id, 0)
         return ExplainedPlacement(placement=self.place(task), score=score, replicas_there=replicas, turned_down=reasons)
 
-    def _group(self, demand: Demand) -> _DemandGroup:
+    def _get_requirements_group(self, demand: TaskRequirements) -> _SameRequirementsGroup:
         group = self._groups.get(demand)
         if group is None:
             affinity = self._affinities.get(demand.service_affinity, NO_AFFINITY)
-            group = _DemandGroup(demand, self._candidates.values(), affinity, self._scoring, self._changes)
+            group = _SameRequirementsGroup(demand, self._candidates.values(), affinity, self._scoring, self._changes)
             self._groups[demand] = group
         return group
 
@@ -221,7 +228,7 @@ class _PlacementBatch:
         """Return the nodes that the task may use: the node that it is bound to, or else all nodes."""
         return [candidate for candidate in self._candidates.values() if task.node_id in (None, candidate.node.id)]
 
-    def _list_task_filters(self, task: PendingTask, group: _DemandGroup) -> list[Filter]:
+    def _list_task_filters(self, task: PendingTask, group: _SameRequirementsGroup) -> list[Filter]:
         if task.node_id is not None:
             # A bound task replaces one on the same node, which has its volumes and ports, also during maintenance.
             waived = (NotInMaintenance, NotDraining if task.resumes else PublishedPortsAreFree)
@@ -230,14 +237,14 @@ class _PlacementBatch:
         pinned = self._find_volume_nodes(task.demand.volumes)
         return [*group.filters, *([HasVolumeData(pinned)] if pinned else []), *group.resource_filters]
 
-    def _choose_node(self, task: PendingTask, group: _DemandGroup) -> CandidateNode | None:
+    def _choose_node(self, task: PendingTask, group: _SameRequirementsGroup) -> CandidateNode | None:
         spread = self._spread.setdefault(task.spread_key, {})
         if task.node_id is not None:
             bound = self._candidates.get(task.node_id)
-            fits = bound is not None and all(rule.check(bound) for rule in self._list_task_filters(task, group))
+            fits = bound is not None and all(rule.accepts_node(bound) for rule in self._list_task_filters(task, group))
             return bound if fits else None
         preferred = self._candidates.get(task.preferred_node or "")
-        if preferred is not None and all(rule.check(preferred) for rule in self._list_task_filters(task, group)):
+        if preferred is not None and all(rule.accepts_node(preferred) for rule in self._list_task_filters(task, group)):
             return preferred
         if not task.demand.volumes:
             return self._find_best_node(task, group, spread)
@@ -260,9 +267,11 @@ class _PlacementBatch:
     def _get_co_mounted_volumes(self, volume: str) -> frozenset[str]:
         return self._companions.get(volume, frozenset())
 
-    def _assign(self, task: PendingTask, group: _DemandGroup, candidate: CandidateNode) -> None:
+    def _reserve_node_for_task(
+        self, task: PendingTask, group: _SameRequirementsGroup, candidate: CandidateNode
+    ) -> None:
         node_id, spread = candidate.node.id, self._spread[task.spread_key]
-        candidate.take(group.cpu_millis, group.memory_bytes)
+        candidate.reserve_task(group.cpu_millis, group.memory_bytes)
         if group.bound_ports:
             candidate.bound_ports |= group.bound_ports
         if group.devices and (holding := choose_devices(group.devices, candidate.node.devices, candidate.held_devices)):
@@ -275,13 +284,15 @@ class _PlacementBatch:
         for name in task.demand.volumes:
             self._pinned[name] = frozenset((node_id,))
 
-    def _find_best_node(self, task: PendingTask, group: _DemandGroup, spread: dict[str, int]) -> CandidateNode | None:
+    def _find_best_node(
+        self, task: PendingTask, group: _SameRequirementsGroup, spread: dict[str, int]
+    ) -> CandidateNode | None:
         if self._sizes[task.spread_key] < self._own_queue_from and not group.zones:
             for shared in group.queues:
-                candidate = shared.best(spread)
+                candidate = shared.find_best_node(spread)
                 if candidate is not None:
                     return candidate
-                if shared.best(()) is not None:
+                if shared.find_best_node(()) is not None:
                     # All nodes of this tier that fit have a replica already. They still come before the next tier, so
                     # the app's own queue decides among them.
                     break
@@ -289,23 +300,27 @@ class _PlacementBatch:
         queues = self._queues.get(key)
         if queues is None:
             queues = self._queues[key] = [self._make_node_queue(task, group, tier, spread) for tier in group.tiers]
-        return next((candidate for queue in queues if (candidate := queue.best()) is not None), None)
+        return next((candidate for queue in queues if (candidate := queue.find_best_node()) is not None), None)
 
     def _make_node_queue(
-        self, task: PendingTask, group: _DemandGroup, candidates: Sequence[CandidateNode], spread: dict[str, int]
-    ) -> SpreadQueue | ZonedQueue:
+        self,
+        task: PendingTask,
+        group: _SameRequirementsGroup,
+        candidates: Sequence[CandidateNode],
+        spread: dict[str, int],
+    ) -> FewestReplicasNodeQueue | ZoneSpreadNodeQueue:
         if not group.zones:
-            return SpreadQueue(candidates, group.fits, group.affinity_costs, spread, self._changes)
+            return FewestReplicasNodeQueue(candidates, group.fits, group.affinity_costs, spread, self._changes)
         by_zone: dict[str, list[CandidateNode]] = {}
         for candidate in candidates:
             by_zone.setdefault(group.zones[candidate.node.id], []).append(candidate)
         queues = {
-            zone: SpreadQueue(members, group.fits, group.affinity_costs, spread, self._changes)
+            zone: FewestReplicasNodeQueue(members, group.fits, group.affinity_costs, spread, self._changes)
             for zone, members in by_zone.items()
         }
-        return ZonedQueue(queues, self._zone_counts(task, group.spread))
+        return ZoneSpreadNodeQueue(queues, self._count_replicas_by_zone(task, group.spread))
 
-    def _zone_counts(self, task: PendingTask, label: str) -> Counter[str]:
+    def _count_replicas_by_zone(self, task: PendingTask, label: str) -> Counter[str]:
         """Return the number of replicas of the task's app in each zone. Nodes without the label form one zone."""
         of_app = self._in_zone.setdefault(task.spread_key, {})
         counts = of_app.get(label)
@@ -317,14 +332,18 @@ class _PlacementBatch:
         return counts
 
     def _find_best_node_with_data(
-        self, task: PendingTask, pinned: dict[str, frozenset[str]], group: _DemandGroup, spread: dict[str, int]
+        self,
+        task: PendingTask,
+        pinned: dict[str, frozenset[str]],
+        group: _SameRequirementsGroup,
+        spread: dict[str, int],
     ) -> CandidateNode | None:
         """Return the best node among those that have the data of all of the task's local volumes."""
         node_ids = frozenset.intersection(*pinned.values())
         for tier in group.tiers:
             candidates = [candidate for candidate in tier if candidate.node.id in node_ids and group.fits(candidate)]
             if candidates:
-                return self._make_node_queue(task, group, candidates, spread).best()
+                return self._make_node_queue(task, group, candidates, spread).find_best_node()
         return None
 
 

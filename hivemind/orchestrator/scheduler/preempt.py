@@ -15,15 +15,20 @@ from msgspec import Struct
 from consensus.model.affinity import parse_affinity
 from consensus.model.node import Node
 from consensus.model.priority import DEFAULT
-from consensus.model.scheduling import SchedulerSettings
+from consensus.model.scheduler_settings import SchedulerSettings
 from consensus.model.task import Task
 from consensus.queries.volumes.data_holds import is_held
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
-from hivemind.orchestrator.scheduler.capacity import CandidateNode, ReservedCache, ReservedResources, to_millicores
-from hivemind.orchestrator.scheduler.demand import Demand
+from hivemind.orchestrator.scheduler.capacity import (
+    CandidateNode,
+    ReservedResources,
+    ReservedResourcesCache,
+    to_millicores,
+)
+from hivemind.orchestrator.scheduler.cluster_snapshot import PendingTask
 from hivemind.orchestrator.scheduler.filters import make_static_filters
-from hivemind.orchestrator.scheduler.snapshot import PendingTask
+from hivemind.orchestrator.scheduler.task_requirements import TaskRequirements
 
 MAX_PREEMPTORS_PER_PLAN = 32
 """The maximum number of pending tasks for which one scheduling pass attempts preemption.
@@ -69,7 +74,7 @@ class _NodeCapacity(Struct):
 
 def _find_lowest_priority(state: State) -> int:
     """Return the lowest priority of any app; 0 without apps."""
-    by_class = lookups.BY_PRIORITY_CLASS["apps"]
+    by_class = secondary_indexes.BY_PRIORITY_CLASS["apps"]
     classes = [state.get_indexed_keys(by_class, name) for name in state.list_terms(by_class)]
     priorities = [state.priority(state.apps[next(iter(apps))].spec) for apps in classes]
     if sum(map(len, classes)) < len(state.apps):
@@ -77,7 +82,7 @@ def _find_lowest_priority(state: State) -> int:
     return min(priorities, default=0)
 
 
-def list_preemption_exempt_tasks(state: State) -> list[str]:
+def list_initializing_exempt_tasks(state: State) -> list[str]:
     """Return the ids of tasks that are exempt from preemption only until they finish initializing.
 
     Return an empty list unless some pending task has a high enough priority to preempt another task.
@@ -85,11 +90,11 @@ def list_preemption_exempt_tasks(state: State) -> list[str]:
     waiting = {(task.app, task.revision) for task in map(state.tasks.__getitem__, state.unplaced_task_ids)}
     if not waiting or max(state.priority(state.specs[key]) for key in waiting) <= _find_lowest_priority(state):
         return []
-    return [task.id for task in state.tasks.values() if state.is_initializing(task)]
+    return [task.id for task in state.tasks.values() if state.is_task_initializing_data(task)]
 
 
 def plan_preemptions(
-    state: State, failed: Iterable[tuple[Task, PendingTask]], settings: SchedulerSettings, cache: ReservedCache
+    state: State, failed: Iterable[tuple[Task, PendingTask]], settings: SchedulerSettings, cache: ReservedResourcesCache
 ) -> list[Preemption]:
     """Plan preemptions for the tasks in `failed`, which could not be placed and are in order of priority.
 
@@ -99,9 +104,11 @@ def plan_preemptions(
     """
     asking = [(task, pending) for task, pending in failed if not (pending.demand.volumes or pending.demand.bound_ports)]
     asking = [(task, pending) for task, pending in asking if not pending.demand.devices]
-    asking = [(task, pending) for task, pending in asking if state.resolve_spec(task).namespace not in state.clones]
+    asking = [
+        (task, pending) for task, pending in asking if state.resolve_task_spec(task).namespace not in state.clones
+    ]
     least = _find_lowest_priority(state)
-    asking = [(task, pending) for task, pending in asking if state.priority(state.resolve_spec(task)) > least][
+    asking = [(task, pending) for task, pending in asking if state.priority(state.resolve_task_spec(task)) > least][
         :MAX_PREEMPTORS_PER_PLAN
     ]
     if not asking:
@@ -114,7 +121,7 @@ def plan_preemptions(
     made: list[Preemption] = []
     for task, pending in asking:
         allowed = [room for room in nodes if pending.node_id in (None, room.node.id)]
-        spec = state.resolve_spec(task)
+        spec = state.resolve_task_spec(task)
         tenant = state.tenant_by_namespace.get(spec.namespace)
         choice = _plan_preemption(allowed, pending.demand, state.priority(spec), tenant)
         if choice is not None:
@@ -122,15 +129,17 @@ def plan_preemptions(
     return made
 
 
-def _build_node_capacity(state: State, node: Node, settings: SchedulerSettings, cache: ReservedCache) -> _NodeCapacity:
-    now = CandidateNode(node, cache.of(state, node.id), settings)
+def _build_node_capacity(
+    state: State, node: Node, settings: SchedulerSettings, cache: ReservedResourcesCache
+) -> _NodeCapacity:
+    now = CandidateNode(node, cache.get_node_reservations(state, node.id), settings)
     free_cpu, free_memory = now.cpu_millis_max - now.cpu_millis, now.memory_bytes_max - now.memory_bytes
     running = []
     for task in state.list_node_tasks(node.id):
-        spec = state.resolve_spec(task)
-        resources = spec.all_resources
+        spec = state.resolve_task_spec(task)
+        resources = spec.total_replica_resources
         cpu, memory = to_millicores(resources.cpu), resources.memory_bytes
-        if state.is_initializing(task) or is_held(state, task.app):
+        if state.is_task_initializing_data(task) or is_held(state, task.app):
             continue
         if task.wanted:
             tenant = state.tenant_by_namespace.get(spec.namespace)
@@ -143,7 +152,7 @@ def _build_node_capacity(state: State, node: Node, settings: SchedulerSettings, 
 
 
 def _plan_preemption(
-    nodes: list[_NodeCapacity], demand: Demand, priority: int, tenant: str | None
+    nodes: list[_NodeCapacity], demand: TaskRequirements, priority: int, tenant: str | None
 ) -> tuple[str, list[str]] | None:
     """Choose a node and the tasks of `tenant` to preempt there, and reserve the capacity in `nodes`.
 
@@ -156,9 +165,11 @@ def _plan_preemption(
         return None
     best: tuple[tuple[int, int, int, str], _NodeCapacity, list[_PreemptibleTask]] | None = None
     for room in nodes:
-        if not all(rule.check(CandidateNode(room.node, ReservedResources(), SchedulerSettings())) for rule in filters):
+        if not all(
+            rule.accepts_node(CandidateNode(room.node, ReservedResources(), SchedulerSettings())) for rule in filters
+        ):
             continue
-        victims = _choose_victims(room, cpu, memory, priority, tenant)
+        victims = _choose_tasks_to_preempt(room, cpu, memory, priority, tenant)
         if victims is not None:
             worst = max((victim.priority for victim in victims), default=-(10**9))
             rank = (len(victims) > 0, worst, len(victims), room.node.id)
@@ -174,7 +185,7 @@ def _plan_preemption(
     return room.node.id, [victim.task.id for victim in victims]
 
 
-def _choose_victims(
+def _choose_tasks_to_preempt(
     room: _NodeCapacity, cpu: int, memory: int, priority: int, tenant: str | None
 ) -> list[_PreemptibleTask] | None:
     """Return the lowest-priority tasks of `tenant` that must stop so that `cpu` and `memory` are free.

@@ -21,9 +21,9 @@ from collections.abc import Callable, Mapping, Sequence
 
 from msgspec import Struct
 
-from consensus.model.scheduling import SchedulerSettings
-from hivemind.orchestrator.scheduler.affinity import AffinityMatch
+from consensus.model.scheduler_settings import SchedulerSettings
 from hivemind.orchestrator.scheduler.capacity import CandidateNode
+from hivemind.orchestrator.scheduler.service_affinity import AffinityMatch
 
 
 class Score(Struct, frozen=True, kw_only=True):
@@ -51,7 +51,7 @@ class NodeScorer:
         self._settings = settings
         self._node_ids = node_ids
         self.improves = settings.strategy in ("BestFit", "Random")
-        self._strategy_value = self._make_strategy()
+        self._strategy_value = self._make_strategy_score_function()
 
     def make_base_cost_function(self) -> Callable[[CandidateNode], float]:
         """Return a function that computes a node's cost (negated score) from its load, without affinity."""
@@ -91,7 +91,7 @@ class NodeScorer:
             strategy=settings.weight_strategy * self._strategy_value(candidate),
         )
 
-    def _make_strategy(self) -> Callable[[CandidateNode], float]:
+    def _make_strategy_score_function(self) -> Callable[[CandidateNode], float]:
         match self._settings.strategy:
             case "WorstFit":
                 return lambda candidate: 1 - candidate.booked
@@ -103,13 +103,13 @@ class NodeScorer:
             case "Random":
                 seed = self._settings.random_seed
                 # The number of tasks is part of the hashed text, so that the same node does not win every time.
-                return lambda candidate: draw(f"{seed}/{candidate.node.id}/{candidate.tasks}")
+                return lambda candidate: hash_to_unit_interval(f"{seed}/{candidate.node.id}/{candidate.tasks}")
 
 
 def _score_by_node_order(node_ids: Sequence[str]) -> Mapping[str, float]:
     return {node_id: 1 - number / len(node_ids) for number, node_id in enumerate(sorted(node_ids))}
 
 
-def draw(text: str) -> float:
+def hash_to_unit_interval(text: str) -> float:
     """Return a pseudo-random number from 0 to 1 that depends only on `text`."""
     return int.from_bytes(hashlib.blake2b(text.encode(), digest_size=6).digest(), "big") / float(1 << 48)

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from consensus.model.app import App
 from consensus.model.node import NodeStatus
-from consensus.model.scheduling import SchedulerSettings
+from consensus.model.scheduler_settings import SchedulerSettings
 from consensus.model.setting import read_settings_section
-from consensus.queries.runnable_images import explain_unrunnable_image
+from consensus.queries.unrunnable_images import explain_unrunnable_image
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import CandidateNode, ReservedResources
-from hivemind.orchestrator.scheduler.demand import Demand
 from hivemind.orchestrator.scheduler.filters import (
     EngineSupportsSettings,
     Filter,
     FitsResourceLimits,
-    HasCpu,
     HasDevices,
-    HasMemory,
+    HasFreeCpu,
+    HasFreeMemory,
     SupportsImageArchitecture,
-    explain,
+    explain_no_node_fits,
 )
+from hivemind.orchestrator.scheduler.task_requirements import TaskRequirements
 
 
 def explain_unschedulable(state: State, app: App, revision: int) -> str:
@@ -29,14 +29,16 @@ def explain_unschedulable(state: State, app: App, revision: int) -> str:
     """
     if why := explain_unrunnable_image(state, state.specs[app.name, revision]):
         return why
-    demand = Demand.of(state.specs[app.name, revision], frozenset(), architecture=app.architectures.get(revision, ""))
+    demand = TaskRequirements.from_spec(
+        state.specs[app.name, revision], frozenset(), architecture=app.architectures.get(revision, "")
+    )
     filters: list[Filter] = [
         FitsResourceLimits(demand.cpu_limit, demand.memory_limit_bytes),
         *([SupportsImageArchitecture(demand.architectures)] if demand.architectures else []),
         *([EngineSupportsSettings(demand.process_lacks)] if demand.process_lacks else []),
         *([HasDevices(demand.devices)] if demand.devices else []),
-        HasCpu(demand.cpu),
-        HasMemory(demand.memory_bytes),
+        HasFreeCpu(demand.cpu),
+        HasFreeMemory(demand.memory_bytes),
     ]
     settings = read_settings_section(state.settings, SchedulerSettings)
     candidates = [
@@ -44,6 +46,6 @@ def explain_unschedulable(state: State, app: App, revision: int) -> str:
         for node in state.nodes.values()
         if node.status is not NodeStatus.LEFT
     ]
-    if any(all(rule.check(candidate) for rule in filters) for candidate in candidates):
+    if any(all(rule.accepts_node(candidate) for rule in filters) for candidate in candidates):
         return ""
-    return explain(candidates, filters) if candidates else ""
+    return explain_no_node_fits(candidates, filters) if candidates else ""

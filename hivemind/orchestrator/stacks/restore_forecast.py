@@ -6,15 +6,20 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
-from consensus.log.features import STARTABLE_SUCCESSORS
+from consensus.log.feature_levels import STARTABLE_SUCCESSORS
 from consensus.model.image import repository
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.restore import Restore, VolumeRestore
-from consensus.queries.backups.restores import is_serving
-from consensus.queries.nodes.resumption import explain_unschedulable_node
+from consensus.queries.backups.restores import would_interrupt_serving
+from consensus.queries.nodes.restart_during_drain import explain_unschedulable_node
 from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.store.state import State
-from hivemind.orchestrator.stacks.restore_placement import NoPlace, SimulatedStart, place_volumes, simulate_start
+from hivemind.orchestrator.stacks.restore_placement import (
+    NoPlace,
+    SimulatedAppStart,
+    place_volumes,
+    simulate_restored_app_starts,
+)
 from runtime.tasks.image_pulls import ImageRequest, list_image_requests
 
 
@@ -37,7 +42,7 @@ def predict_restore(state: State, row: Restore) -> RestoreForecast:
     Raises `NoPlace`.
     """
     volumes = row.volumes if all(each.node_id for each in row.volumes) else place_volumes(state, row)
-    serves = is_serving(state, row)
+    serves = would_interrupt_serving(state, row)
     is_closed = any(explain_unschedulable_node(state, each.node_id) for each in volumes)
     if state.feature_level < STARTABLE_SUCCESSORS or not (serves or is_closed):
         return RestoreForecast(volumes)
@@ -51,7 +56,7 @@ def predict_restore(state: State, row: Restore) -> RestoreForecast:
     return found if serves else RestoreForecast(found.volumes)
 
 
-def foresee_restore(state: State, row: Restore) -> tuple[str, Sequence[tuple[str, ImageRequest]]]:
+def predict_restore_blocker_and_pulls(state: State, row: Restore) -> tuple[str, Sequence[tuple[str, ImageRequest]]]:
     """Return a restore's blocker and required image pulls. Implements `api.deps.Deps.foresee_restore`."""
     try:
         found = predict_restore(state, row)
@@ -61,12 +66,12 @@ def foresee_restore(state: State, row: Restore) -> tuple[str, Sequence[tuple[str
 
 
 def _evaluate_volume_placement(state: State, row: Restore, volumes: tuple[VolumeRestore, ...]) -> RestoreForecast:
-    starts = simulate_start(state, row, volumes)
-    awaited = {short(each.app) for start in starts for each in start.spec.depends_on}
+    starts = simulate_restored_app_starts(state, row, volumes)
+    awaited = {strip_namespace(each.app) for start in starts for each in start.spec.depends_on}
     for start in starts:
-        name = short(start.spec.name)
+        name = strip_namespace(start.spec.name)
         if start.problem and (name in awaited or not _is_service_unplaced_now(state, row.stack, name)):
-            closed = (explain_unschedulable_node(state, each) for each in start.homes or _list_node_if_single(state))
+            closed = (explain_unschedulable_node(state, each) for each in start.homes or _list_sole_live_node(state))
             return RestoreForecast(
                 volumes, f"{name} could not start again: {next(filter(None, closed), start.problem)}"
             )
@@ -74,14 +79,14 @@ def _evaluate_volume_placement(state: State, row: Restore, volumes: tuple[Volume
 
 
 def _list_image_pulls(
-    state: State, row: Restore, starts: Sequence[SimulatedStart]
+    state: State, row: Restore, starts: Sequence[SimulatedAppStart]
 ) -> Iterator[tuple[str, ImageRequest]]:
     """Yield the image pulls needed, except the cluster's own images, which come from the recovery point."""
     saved = () if row.contents is None else row.contents.objects.images
     own = {repository(image.name.removesuffix(":")) for image in saved}
     for start in starts:
         for request in list_image_requests(start.spec):
-            if repository(request.image) not in own and state.find_held_image(request.image, row.stack) is None:
+            if repository(request.image) not in own and state.find_registry_image(request.image, row.stack) is None:
                 yield from ((node_id, request) for node_id in start.node_ids)
 
 
@@ -92,6 +97,6 @@ def _is_service_unplaced_now(state: State, stack: str, name: str) -> bool:
     return bool(tasks) and not any(task.node_id for task in tasks)
 
 
-def _list_node_if_single(state: State) -> list[str]:
-    node_ids = [node.id for node in state.nodes.values() if node.has_live_tasks]
+def _list_sole_live_node(state: State) -> list[str]:
+    node_ids = [node.id for node in state.nodes.values() if node.tasks_count_as_alive]
     return node_ids if len(node_ids) == 1 else []

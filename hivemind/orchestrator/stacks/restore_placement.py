@@ -9,14 +9,14 @@ from msgspec.structs import replace
 
 from consensus.apply import volume_group
 from consensus.apply.draft import Draft
-from consensus.apply.naming import to_user_facing_spec
+from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.log.entry import CommandId
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup_selection import is_within
 from consensus.model.mounts import normalize_path
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.restore import Restore, VolumeRestore
-from consensus.model.stack_contents import StackContents
+from consensus.model.stack_backup_contents import StackContents
 from consensus.model.volume import Volume
 from consensus.queries.backups.restores import (
     find_volume,
@@ -26,12 +26,12 @@ from consensus.queries.backups.restores import (
     list_tasks_to_stop,
     list_untouched_workloads,
 )
-from consensus.queries.nodes.resumption import explain_unschedulable_node
+from consensus.queries.nodes.restart_during_drain import explain_unschedulable_node
 from consensus.queries.stacks.stack_deploys import find_row_by_name
-from consensus.queries.volumes.copy_records import is_lost_or_removed, list_live_copies
+from consensus.queries.volumes.copy_records import is_node_lost_or_removed, list_live_copies
 from consensus.queries.volumes.volume_groups import (
     can_have_pool,
-    find_policy,
+    find_replication_policy,
     is_in_pool,
     make_default_policy,
     map_comounted_volumes,
@@ -49,7 +49,7 @@ class NoPlace(Exception):
         self.is_temporary = is_temporary
 
 
-class SimulatedStart(Struct, frozen=True):
+class SimulatedAppStart(Struct, frozen=True):
     """Where an app of the restored stack would start.
 
     Attributes:
@@ -69,7 +69,7 @@ def place_volumes(state: State, row: Restore, *, stays: bool = True) -> tuple[Vo
     If `stays` is true, a volume stays on the node of its current data even if its apps could not start there. Raises
     `NoPlace`.
     """
-    wanted = _read_desired_contents(state, row)
+    wanted = _get_objects_to_restore(state, row)
     specs = [*wanted.apps.values(), *(job.task_spec for job in wanted.jobs.values())]
     mounted = [(spec, names) for spec in specs if not spec.is_global for _, names in _list_slot_volumes(wanted, spec)]
     groups = {each.name: frozenset({each.name}) for each in row.volumes} | dict(map_comounted_volumes(mounted))
@@ -87,7 +87,7 @@ def place_volumes(state: State, row: Restore, *, stays: bool = True) -> tuple[Vo
     placed = []
     for each in row.volumes:
         group = groups[each.name]
-        wants_pool = any(_wants_pool(state, wanted, name) for name in group)
+        wants_pool = any(_volume_belongs_in_storage_pool(state, wanted, name) for name in group)
         former = _find_former_node(wanted, group)
         node_id = (
             nodes[group] or homes[group][1] or successors.get(former) or _choose_fallback_node(state, wanted, group)
@@ -102,9 +102,11 @@ def place_volumes(state: State, row: Restore, *, stays: bool = True) -> tuple[Vo
     return tuple(placed)
 
 
-def simulate_start(state: State, row: Restore, volumes: tuple[VolumeRestore, ...]) -> list[SimulatedStart]:
+def simulate_restored_app_starts(
+    state: State, row: Restore, volumes: tuple[VolumeRestore, ...]
+) -> list[SimulatedAppStart]:
     """Simulate starting the restored apps, placing one replica of each, or one for each slot with data."""
-    wanted, spared = _read_desired_contents(state, row), list_untouched_workloads(state, row)
+    wanted, spared = _get_objects_to_restore(state, row), list_untouched_workloads(state, row)
     draft = _make_post_restore_draft(state, row, wanted, {frozenset({each.name}): each.node_id for each in volumes})
     starts = []
     for spec in _sort_constrained_first(wanted.apps.values()):
@@ -116,7 +118,7 @@ def simulate_start(state: State, row: Restore, volumes: tuple[VolumeRestore, ...
         if spec.is_global:
             app = find_row_by_name(state, "apps", row.stack, name)
             tasks = [] if app is None else filter(state.serves, state.list_app_tasks(app.name))
-            starts.append(SimulatedStart(spec, tuple(sorted({str(task.node_id) for task in tasks})), homes, ""))
+            starts.append(SimulatedAppStart(spec, tuple(sorted({str(task.node_id) for task in tasks})), homes, ""))
         elif spec.replicas:
             placed = simulate_replica_placement(
                 draft, _strip_spec_for_simulation(spec, min(spec.replicas, max(1, len(slots))))
@@ -127,26 +129,31 @@ def simulate_start(state: State, row: Restore, volumes: tuple[VolumeRestore, ...
                 *(explain_unschedulable_node(state, each) for each in homes),
             )
             node_ids = homes or tuple(sorted({each.node_id for each in placed if each.node_id}))
-            starts.append(SimulatedStart(spec, node_ids, homes, next(filter(None, problems), "")))
+            starts.append(SimulatedAppStart(spec, node_ids, homes, next(filter(None, problems), "")))
     return starts
 
 
 def _sort_constrained_first(specs: Iterable[AppSpec]) -> list[AppSpec]:
     """Sort apps with placement constraints first, so that they decide the node of any volumes that they share."""
-    return sorted(specs, key=lambda spec: not (spec.node_affinity or spec.device_needs or spec.host_paths))
+    return sorted(specs, key=lambda spec: not (spec.node_affinity or spec.device_requests or spec.host_paths))
 
 
-def _read_desired_contents(state: State, row: Restore) -> StackContents:
+def _get_objects_to_restore(state: State, row: Restore) -> StackContents:
     if row.contents is not None:
         return row.contents.objects
     stack = row.stack
     apps = list_keys(state, "apps", stack)
     return StackContents(
         namespace=stack,
-        apps={short(key): to_user_facing_spec(state, state.apps[key].spec) for key in apps},
-        jobs={short(key): to_user_facing_spec(state, state.jobs[key].spec) for key in list_keys(state, "jobs", stack)},
-        volumes={short(key): state.volumes[key] for key in list_keys(state, "volumes", stack)},
-        anonymous_volumes={short(key): state.app_volumes[key].slots for key in apps if key in state.app_volumes},
+        apps={strip_namespace(key): to_user_facing_spec(state, state.apps[key].spec) for key in apps},
+        jobs={
+            strip_namespace(key): to_user_facing_spec(state, state.jobs[key].spec)
+            for key in list_keys(state, "jobs", stack)
+        },
+        volumes={strip_namespace(key): state.volumes[key] for key in list_keys(state, "volumes", stack)},
+        anonymous_volumes={
+            strip_namespace(key): state.app_volumes[key].slots for key in apps if key in state.app_volumes
+        },
     )
 
 
@@ -154,13 +161,17 @@ def _list_slot_volumes(wanted: StackContents, spec: AppSpec) -> Iterator[tuple[i
     """Yield each replica slot with the local volumes that it mounts. The slots are inferred from the volumes."""
     anonymous = wanted.anonymous_volumes.get(spec.name, {})
     own = (
-        name for mount in spec.all_volumes if mount.per_replica for name in wanted.volumes if mount.may_refer_to(name)
+        name
+        for mount in spec.all_volume_mounts
+        if mount.per_replica
+        for name in wanted.volumes
+        if mount.may_refer_to(name)
     )
     numbers = (*anonymous, *(name.rpartition("-")[2] for name in own))
     for slot in sorted({1, *(int(each) for each in numbers if each.isdecimal())}):
-        names = [mount.resolve_for_replica(slot).name for mount in spec.all_volumes]
+        names = [mount.resolve_for_replica(slot).name for mount in spec.all_volume_mounts]
         if (found := anonymous.get(str(slot))) is not None:
-            names += (short(mount.volume) for mount in found.used)
+            names += (strip_namespace(mount.volume) for mount in found.used)
         yield slot, frozenset(name for name in names if name in wanted.volumes and wanted.volumes[name].type == "local")
 
 
@@ -175,7 +186,7 @@ def _find_nodes_with_data(state: State, row: Restore, group: frozenset[str]) -> 
             if not has_data(state, origin := state.volumes.get(new.origin)) or origin is None:
                 raise NoPlace(f"the snapshot of volume {name} was deleted, or its node is unreachable")
             required[str(origin.node_id)] = name
-        elif volume is not None and volume.node_id is not None and not is_lost_or_removed(state, volume.node_id):
+        elif volume is not None and volume.node_id is not None and not is_node_lost_or_removed(state, volume.node_id):
             if (new is None or new.keeps) and has_data(state, volume):
                 required[volume.node_id] = name
             elif has_data(state, volume):
@@ -204,7 +215,7 @@ def _make_post_restore_draft(
         if find_volume(state, stack, name) is None:
             draft.put(replace(volume, name=find_volume_key(state, stack, name), node_id=None))
     for group, node_id in nodes.items():
-        _bind(draft, stack, group, node_id)
+        _bind_volumes_in_draft(draft, stack, group, node_id)
     mounted = {path for spec in wanted.workloads for path in spec.host_paths} if row.paths else ()
     for restored in (each for each in row.paths if each.node_id in state.nodes):
         node, paths = (
@@ -231,20 +242,20 @@ def _choose_nodes_by_simulation(
         own = [group for group in nodes if not nodes[group] and any(group & names for names in slots)]
         for tries_home in (True, False) if any(homes[group][1] for group in own) else (False,):
             for group in own:
-                _bind(draft, wanted.namespace, group, homes[group][1] if tries_home else "")
+                _bind_volumes_in_draft(draft, wanted.namespace, group, homes[group][1] if tries_home else "")
             placed = simulate_replica_placement(draft, _strip_spec_for_simulation(spec, len(slots))) if slots else []
             if all(each.node_id for each in placed):
                 break
         for names, each in zip(slots, placed, strict=False):
             for group in (group for group in own if each.node_id and not nodes[group] and names & group):
                 nodes[group] = str(each.node_id)
-                _bind(draft, wanted.namespace, group, nodes[group])
+                _bind_volumes_in_draft(draft, wanted.namespace, group, nodes[group])
 
 
-def _bind(draft: Draft, stack: str, group: frozenset[str], node_id: str) -> None:
+def _bind_volumes_in_draft(draft: Draft, stack: str, group: frozenset[str], node_id: str) -> None:
     for name in sorted(group):
         key = find_volume_key(draft.state, stack, name)
-        volume_group.leave_group(draft, key)
+        volume_group.remove_volume_from_group(draft, key)
         for copy in list_live_copies(draft.state, key):
             draft.delete(type(copy), copy.id)
         known = draft.state.volumes.get(key) or Volume(name=key, namespace=stack, created_at_s=0.0)
@@ -269,14 +280,14 @@ def _choose_fallback_node(state: State, wanted: StackContents, group: frozenset[
     """Choose a fallback node, because data is restored even if no app mounts it, or its app fits nowhere."""
     tenant = state.find_required_tenant_label(wanted.namespace)
     former = {wanted.volumes[name].node_id for name in group if name in wanted.volumes}
-    fitting = [node.id for node in state.nodes.values() if node.schedulable and node.belongs_to(tenant)]
+    fitting = [node.id for node in state.nodes.values() if node.schedulable and node.is_dedicated_to_tenant(tenant)]
     if not fitting:
         raise NoPlace(f"no node is available for volume {min(group)}", is_temporary=True)
     return min(fitting, key=lambda node_id: (node_id not in former, not can_have_pool(state, node_id), node_id))
 
 
-def _wants_pool(state: State, wanted: StackContents, name: str) -> bool:
+def _volume_belongs_in_storage_pool(state: State, wanted: StackContents, name: str) -> bool:
     volume = find_volume(state, wanted.namespace, name)
     if volume is not None and (volume.node_id is not None or volume.name in state.volume_policies):
-        return is_in_pool(state, volume.name) or find_policy(state, volume.name).needs_pool
-    return (wanted.volume_policies.get(name) or make_default_policy(state, name)).needs_pool
+        return is_in_pool(state, volume.name) or find_replication_policy(state, volume.name).needs_storage_pool
+    return (wanted.volume_policies.get(name) or make_default_policy(state, name)).needs_storage_pool

@@ -10,14 +10,14 @@ from consensus.commands import AdvanceRestore, PlaceRestore, ReleaseRestore
 from consensus.model.restore import Restore, RestoreStatus
 from consensus.queries.backups.restore_progress import measure_restore_progress
 from consensus.queries.backups.restores import list_running_tasks, map_missing_images
-from consensus.queries.backups.undo import get_undo_retention_s
-from consensus.queries.stacks.operations import find_restore_conflict
+from consensus.queries.backups.undo_copies import get_undo_retention_s
+from consensus.queries.stacks.operation_conflicts import find_restore_conflict
 from consensus.queries.stacks.stack_deploys import find_row_by_name
-from consensus.queries.volumes.copy_records import is_lost_or_removed, is_member
+from consensus.queries.volumes.copy_records import is_member, is_node_lost_or_removed
 from consensus.store.state import State
 from hivemind.orchestrator.stacks.restore_forecast import predict_restore
 from hivemind.orchestrator.stacks.restore_placement import NoPlace
-from hivemind.orchestrator.stacks.stack_deploys import Wait, record_failures
+from hivemind.orchestrator.stacks.stack_deploys import Wait, make_failure_records
 
 NODE_TIMEOUT_S = 600.0
 """How long a restore waits for a lost node, which may be rebooting."""
@@ -48,10 +48,13 @@ def decide_restore_step(state: State, row: Restore, now_s: float, steps: ClockJu
         end_s = math.inf if row.lacks_data or row.previous is None else row.finished_at_s + get_undo_retention_s(state)
         end_s += steps.delay_s(row.finished_at_s)
         return Wait(end_s) if now_s < end_s else ReleaseRestore(row.id)
-    if row.status is not RestoreStatus.STARTING and (waiting := _decide_on_lost_nodes(state, row, now_s)) is not None:
+    if (
+        row.status is not RestoreStatus.STARTING
+        and (waiting := _wait_or_fail_for_lost_nodes(state, row, now_s)) is not None
+    ):
         return waiting
     if row.status is RestoreStatus.FETCHING:
-        return _decide_fetching(state, row, now_s)
+        return _decide_step_while_fetching(state, row, now_s)
     if row.status is RestoreStatus.STOPPING:
         waits = [f"container {each.id} did not stop" for each in list_running_tasks(state, row)[:1]]
         waits += (
@@ -60,18 +63,18 @@ def decide_restore_step(state: State, row: Restore, now_s: float, steps: ClockJu
             if each.awaits_excluded_files
         )
         return _wait_then_fail(row, now_s, row.step_at_s + STOP_LIMIT_S, waits[0]) if waits else RestoreStep.SWAP
-    return Wait() if state.is_suspended(row.stack) else _decide_after_swap(state, row, now_s)
+    return Wait() if state.is_namespace_suspended(row.stack) else _decide_step_after_data_swap(state, row, now_s)
 
 
-def fail(row: Restore, reason: str) -> AdvanceRestore:
+def make_failure_command(row: Restore, reason: str) -> AdvanceRestore:
     return AdvanceRestore(row.id, row.version, RestoreStatus.FAILED, reason)
 
 
 def _wait_then_fail(row: Restore, now_s: float, due_s: float, reason: str) -> AdvanceRestore | Wait:
-    return Wait(due_s) if now_s < due_s else fail(row, reason)
+    return Wait(due_s) if now_s < due_s else make_failure_command(row, reason)
 
 
-def _decide_on_lost_nodes(state: State, row: Restore, now_s: float) -> AdvanceRestore | Wait | None:
+def _wait_or_fail_for_lost_nodes(state: State, row: Restore, now_s: float) -> AdvanceRestore | Wait | None:
     busy = [
         (each.node_id, f"volume {each.name}") for each in row.volumes if not row.is_swapped or each.awaits_dump_load
     ]
@@ -79,17 +82,17 @@ def _decide_on_lost_nodes(state: State, row: Restore, now_s: float) -> AdvanceRe
     if row.kind != "cluster":
         busy += ((each.node_id, f"host path {each.path}") for each in row.paths if not each.is_applied)
     for node_id, what in busy:
-        if not node_id or not is_lost_or_removed(state, node_id):
+        if not node_id or not is_node_lost_or_removed(state, node_id):
             continue
         if not is_member(state, node_id):
-            return fail(row, f"node {node_id}, to which {what} was being restored, was removed")
+            return make_failure_command(row, f"node {node_id}, to which {what} was being restored, was removed")
         is_stopped = row.status is RestoreStatus.STOPPING and not row.lacks_data
         due_s = state.nodes[node_id].status_since_s + (STOPPED_NODE_TIMEOUT_S if is_stopped else NODE_TIMEOUT_S)
         return _wait_then_fail(row, now_s, due_s, f"node {node_id}, to which {what} was being restored, is lost")
     return None
 
 
-def _decide_fetching(state: State, row: Restore, now_s: float) -> Decision:
+def _decide_step_while_fetching(state: State, row: Restore, now_s: float) -> Decision:
     # Images come first, because a database's WAL is replayed by its own image.
     if map_missing_images(state, row):
         return RestoreStep.LOAD_IMAGES
@@ -107,13 +110,13 @@ def _decide_fetching(state: State, row: Restore, now_s: float) -> Decision:
         patience_s = math.inf if row.kind == "cluster" else STOPPED_NODE_TIMEOUT_S
         return _wait_then_fail(row, now_s, row.step_at_s + patience_s if error.is_temporary else now_s, str(error))
     if found.obstacle and (is_fetched or not is_placed):
-        return postpone_or_fail(row, found.obstacle, now_s)
+        return postpone_or_fail_restore(row, found.obstacle, now_s)
     if found.volumes != row.volumes:
         return PlaceRestore(row.id, row.version, found.volumes)
     return RestoreStep.STOP if is_fetched else Wait()
 
 
-def postpone_or_fail(row: Restore, obstacle: str, now_s: float) -> AdvanceRestore | Wait:
+def postpone_or_fail_restore(row: Restore, obstacle: str, now_s: float) -> AdvanceRestore | Wait:
     """Record why the stack must keep serving, and fail the restore if that persists.
 
     The timeout is at least as long as the download took, so that a long download is not abandoned quickly.
@@ -124,13 +127,15 @@ def postpone_or_fail(row: Restore, obstacle: str, now_s: float) -> AdvanceRestor
     return _wait_then_fail(row, now_s, row.step_at_s + patience_s, obstacle)
 
 
-def _decide_after_swap(state: State, row: Restore, now_s: float) -> Decision:
+def _decide_step_after_data_swap(state: State, row: Restore, now_s: float) -> Decision:
     for each in (each for each in row.volumes if each.awaits_dump_load):
         app = find_row_by_name(state, "apps", row.stack, each.app)
         if app is None or not (app.spec.replicas or app.spec.is_global):
-            return fail(row, f"the dump of volume {each.name} needs the app {each.app}, which is stopped or deleted")
+            return make_failure_command(
+                row, f"the dump of volume {each.name} needs the app {each.app}, which is stopped or deleted"
+            )
     services = measure_restore_progress(state, row, now_s)
-    if failures := record_failures(state, [each for each in services if each.state == "failed"]):
+    if failures := make_failure_records(state, [each for each in services if each.state == "failed"]):
         message = "; ".join(each.message for each in failures)
         # Setting `failures` implies that the data is complete, so omit them otherwise.
         return AdvanceRestore(

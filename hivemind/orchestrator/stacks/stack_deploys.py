@@ -13,26 +13,26 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from consensus.apply.stack_rollouts import find_step_blockers
+from consensus.apply.stack_change_blockers import find_deploy_step_blockers
 from consensus.commands import AdvanceStackDeploy
-from consensus.model.adoption import Adoption
+from consensus.model.compose_adoption import Adoption
 from consensus.model.deployment import DeploymentStatus, FailedReplica
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import NodeStatus
 from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeployStatus
-from consensus.queries.apps.dependencies import is_stopped, list_awaited_apps
-from consensus.queries.backups.deploy_points import advise_data_rollback
-from consensus.queries.backups.restores import explain_restoring
+from consensus.queries.apps.dependencies import is_app_stopped, list_awaited_apps
+from consensus.queries.backups.deploy_recovery_points import advise_data_rollback
+from consensus.queries.backups.restores import explain_stop_by_restore
 from consensus.queries.stacks.deploy_progress import ServiceProgress, measure_service_progress
 from consensus.queries.stacks.stack_deploys import (
-    find_checkpoint,
+    find_rollback_checkpoint,
     find_row_by_name,
     is_migration,
     list_deploys,
-    list_replicas,
+    list_desired_replicas,
 )
 from consensus.queries.volumes.copy_records import is_member
-from consensus.queries.volumes.volume_groups import find_group
+from consensus.queries.volumes.volume_groups import find_volume_group
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -65,10 +65,10 @@ Decision = DeployStep | AdvanceStackDeploy | Wait
 
 def decide_deploy_step(state: State, row: StackDeploy, now_s: float, watch_s: float) -> Decision:
     """Return the next step of a deploy in progress. `watch_s` is how long new replicas must keep running."""
-    if state.is_suspended(row.stack) or explain_restoring(state, row.stack):
+    if state.is_namespace_suspended(row.stack) or explain_stop_by_restore(state, row.stack):
         return Wait()
     if row.adoption is not None and row.adoption.is_open:
-        return _decide_adoption(state, row, row.adoption, now_s, watch_s)
+        return _decide_compose_takeover_step(state, row, row.adoption, now_s, watch_s)
     if row.status is StackDeployStatus.QUEUED:
         return _decide_unless_blocked(state, row, DeployStep.START)
     if row.status is StackDeployStatus.ROLLING_BACK and row.rollback_changes is None:
@@ -76,18 +76,18 @@ def decide_deploy_step(state: State, row: StackDeploy, now_s: float, watch_s: fl
     services = measure_service_progress(state, row, now_s, watch_s)
     failed = [each for each in services if each.state == "failed"]
     unfinished = (each for each in services if each.state in ("waiting", "paused"))
-    open_ones = [each.due_at_s for each in unfinished if not _awaits_failed_service(state, row, each, failed)]
+    open_ones = [each.due_at_s for each in unfinished if not _awaits_failed_dependency(state, row, each, failed)]
     wait = Wait(min(open_ones)) if open_ones else None
     if row.status is StackDeployStatus.ROLLING_BACK:
         return (
-            _fail_rollback(state, row, failed)
+            _make_rollback_failed_command(state, row, failed)
             if failed
             else wait or _make_advance_command(row, StackDeployStatus.ROLLED_BACK)
         )
     if reason := _explain_manual_interference(state, row):
-        return roll_back_or_fail(state, row, reason)
+        return make_rollback_or_fail_command(state, row, reason)
     if failed:
-        return _handle_failures(state, row, failed, wait)
+        return _decide_after_service_failures(state, row, failed, wait)
     if wait is not None or (row.has_deferred_changes and row.mode == "staged"):
         return wait or Wait()
     if row.has_deferred_changes:
@@ -95,18 +95,20 @@ def decide_deploy_step(state: State, row: StackDeploy, now_s: float, watch_s: fl
     return _make_advance_command(row, StackDeployStatus.SUCCEEDED)
 
 
-def _awaits_failed_service(
+def _awaits_failed_dependency(
     state: State, row: StackDeploy, service: ServiceProgress, failed: Sequence[ServiceProgress]
 ) -> bool:
     """Return whether a service is waiting for a failed dependency, with no rollout deadline to end the wait."""
     app = find_row_by_name(state, "apps", row.stack, service.name) if failed and service.kind == "app" else None
     if app is None or app.rollout or service.due_at_s < math.inf:
         return False
-    awaited = {short(each.name) for each in list_awaited_apps(state, app, app.revision)}
+    awaited = {strip_namespace(each.name) for each in list_awaited_apps(state, app, app.revision)}
     return any(each.name in awaited for each in failed)
 
 
-def _decide_adoption(state: State, row: StackDeploy, adoption: Adoption, now_s: float, watch_s: float) -> Decision:
+def _decide_compose_takeover_step(
+    state: State, row: StackDeploy, adoption: Adoption, now_s: float, watch_s: float
+) -> Decision:
     """Return the next step of a deploy that is taking over a Compose project.
 
     Until its last stage, such a deploy can still revert to that project.
@@ -118,23 +120,23 @@ def _decide_adoption(state: State, row: StackDeploy, adoption: Adoption, now_s: 
         message = f"{row.message}; start the compose project manually, because {removal}"
         return _make_advance_command(row, StackDeployStatus.FAILED, message) if removal else Wait()
     if removal:
-        return roll_back_or_fail(state, row, removal)
+        return make_rollback_or_fail_command(state, row, removal)
     if row.status is StackDeployStatus.QUEUED:
         return Wait() if adoption.is_copying else DeployStep.START
     if changed := (*row.overridden, *row.scaled):
-        return roll_back_or_fail(
+        return make_rollback_or_fail_command(
             state, row, f"{changed[0]} was changed manually before the stack could replace the project"
         )
     services = measure_service_progress(state, row, now_s, watch_s)
-    if failures := record_failures(state, [each for each in services if each.state == "failed"]):
-        return roll_back_or_fail(state, row, _join_failure_messages(failures), failures)
-    up_at_s = max((_find_service_up_time_s(state, row, each) for each in services), default=0.0)
+    if failures := make_failure_records(state, [each for each in services if each.state == "failed"]):
+        return make_rollback_or_fail_command(state, row, _join_failure_messages(failures), failures)
+    up_at_s = max((_find_when_service_is_up_s(state, row, each) for each in services), default=0.0)
     if now_s < up_at_s:
         return Wait(min(up_at_s, *(each.due_at_s for each in services)))
     return _decide_unless_blocked(state, row, DeployStep.FINISH)
 
 
-def _find_service_up_time_s(state: State, row: StackDeploy, service: ServiceProgress) -> float:
+def _find_when_service_is_up_s(state: State, row: StackDeploy, service: ServiceProgress) -> float:
     """Return the time at which a service counts as up, by the rules of ``docker compose up --wait``.
 
     The service is monitored for longer once it has taken over from the Compose project.
@@ -144,26 +146,26 @@ def _find_service_up_time_s(state: State, row: StackDeploy, service: ServiceProg
     if service.kind != "app" or not 0 < service.wanted <= service.ready:
         return math.inf
     app, wanted = find_row_by_name(state, "apps", row.stack, service.name), row.objects.apps[service.name]
-    statuses = [task.status for task in list_replicas(state, app)]
+    statuses = [task.status for task in list_desired_replicas(state, app)]
     if any(status.unexpected_restarts for status in statuses):
         return math.inf
-    if wanted is None or wanted.is_checked or wanted.routed_ports or wanted.published_container_ports.get("tcp"):
+    if wanted is None or wanted.has_serving_check or wanted.routed_ports or wanted.published_container_ports.get("tcp"):
         return 0.0
     return max(status.started_at_s or 0.0 for status in statuses) + ADOPTION_MIN_UPTIME_S
 
 
-def roll_back_or_fail(
+def make_rollback_or_fail_command(
     state: State, row: StackDeploy, reason: str, failures: Sequence[DeployFailure] = ()
 ) -> AdvanceStackDeploy:
     """Return the command that rolls a deploy back if it is atomic and has a rollback target, or else ends it."""
     if row.status is StackDeployStatus.ROLLING_BACK:
-        message = f"{row.message}; {reason}. {_advise_repair(state, row)}"
+        message = f"{row.message}; {reason}. {_format_repair_advice(state, row)}"
         return _make_advance_command(row, StackDeployStatus.FAILED, message, failures)
     if _may_roll_back(state, row):
         return _make_advance_command(row, StackDeployStatus.ROLLING_BACK, reason, failures)
     if row.source.kind == "rollback" and (advice := advise_data_rollback(state, row.stack)):
         reason += f". If the newer version has migrated the data, {advice}"
-    elif find_checkpoint(state, row) is not None:
+    elif find_rollback_checkpoint(state, row) is not None:
         reason += f"; `hivemind stack rollback {row.stack}` restores the previous version"
     return _make_advance_command(row, StackDeployStatus.FAILED, reason, failures)
 
@@ -187,14 +189,14 @@ def _make_advance_command(
 
 
 def _decide_unless_blocked(state: State, row: StackDeploy, step: DeployStep) -> Decision:
-    blockers = find_step_blockers(state, row)
+    blockers = find_deploy_step_blockers(state, row)
     if blockers.aborts:
         return _make_advance_command(row, row.status, aborts=blockers.aborts)
     return Wait() if blockers else step
 
 
 def _may_roll_back(state: State, row: StackDeploy) -> bool:
-    return row.mode == "atomic" and find_checkpoint(state, row) is not None
+    return row.mode == "atomic" and find_rollback_checkpoint(state, row) is not None
 
 
 def _explain_manual_interference(state: State, row: StackDeploy) -> str:
@@ -203,7 +205,7 @@ def _explain_manual_interference(state: State, row: StackDeploy) -> str:
         if change.kind != "app" or change.change == "delete" or change.name not in (*row.scaled, *row.overridden):
             continue
         app = find_row_by_name(state, "apps", row.stack, change.name)
-        if app is not None and not is_stopped(state, app):
+        if app is not None and not is_app_stopped(state, app):
             continue
         verb = "deleted" if app is None else "stopped"
         if row.has_deferred_changes and (change.change == "create" or change.is_deferred):
@@ -213,23 +215,25 @@ def _explain_manual_interference(state: State, row: StackDeploy) -> str:
     return ""
 
 
-def _handle_failures(state: State, row: StackDeploy, failed: Sequence[ServiceProgress], wait: Wait | None) -> Decision:
-    failures = record_failures(state, failed)
+def _decide_after_service_failures(
+    state: State, row: StackDeploy, failed: Sequence[ServiceProgress], wait: Wait | None
+) -> Decision:
+    failures = make_failure_records(state, failed)
     reason, checkpoint = (
         _join_failure_messages(failures) + _describe_lost_nodes(state, row),
-        find_checkpoint(state, row),
+        find_rollback_checkpoint(state, row),
     )
     if (
         checkpoint is None
         or row.mode != "atomic"
         or checkpoint.before.caused_any_failure([each.name for each in failed])
     ):
-        return roll_back_or_fail(state, row, reason, failures)
+        return make_rollback_or_fail_command(state, row, reason, failures)
     if wait is not None:
         # A service that the deploy has changed may yet fail, too.
         return wait
     if row.has_deferred_changes:
-        return roll_back_or_fail(state, row, reason, failures)
+        return make_rollback_or_fail_command(state, row, reason, failures)
     message = f"{reason}; the rest of the deploy stays in place, because it has not broken a working service"
     return _make_advance_command(row, StackDeployStatus.FAILED, message, failures)
 
@@ -238,26 +242,28 @@ def _describe_lost_nodes(state: State, row: StackDeploy) -> str:
     """Name the lost nodes that held the stack's volumes, since the deploy's code may then not be at fault."""
     lost: dict[str, list[str]] = defaultdict(list)
     for name in (name for name in list_keys(state, "volumes", row.stack) if not state.volumes[name].snapshot):
-        group, node = find_group(state, name), state.nodes.get(state.volumes[name].node_id or "")
+        group, node = find_volume_group(state, name), state.nodes.get(state.volumes[name].node_id or "")
         if node is not None and node.status is NodeStatus.LOST:
-            lost[node.id].append(short(name))
+            lost[node.id].append(strip_namespace(name))
         elif group is not None and group.promotion is not None and group.promotion.at_s >= row.created_at_s:
-            lost[group.promotion.former].append(short(name))
+            lost[group.promotion.former].append(strip_namespace(name))
     nodes = " and ".join(f"node {node_id} (with volume {', '.join(names)})" for node_id, names in sorted(lost.items()))
     return f"; the cause may be the loss of {nodes}" if lost else ""
 
 
-def _fail_rollback(state: State, row: StackDeploy, failed: Sequence[ServiceProgress]) -> AdvanceStackDeploy:
-    failures = record_failures(state, failed)
+def _make_rollback_failed_command(
+    state: State, row: StackDeploy, failed: Sequence[ServiceProgress]
+) -> AdvanceStackDeploy:
+    failures = make_failure_records(state, failed)
     apps = (find_row_by_name(state, "apps", row.stack, each.name) for each in failed)
     is_down = any(not any(map(state.serves, state.list_app_tasks(app.name))) for app in apps)
     outcome = (
         "the previous version does not start either, so the site is down" if is_down else "the rollback has failed"
     )
-    return roll_back_or_fail(state, row, f"{outcome}: {_join_failure_messages(failures)}", failures)
+    return make_rollback_or_fail_command(state, row, f"{outcome}: {_join_failure_messages(failures)}", failures)
 
 
-def _advise_repair(state: State, row: StackDeploy) -> str:
+def _format_repair_advice(state: State, row: StackDeploy) -> str:
     if advice := advise_data_rollback(state, row.stack):
         return f"If the new version has migrated the data, {advice}. Otherwise, fix the cause and deploy again"
     good = [each for each in list_deploys(state, row.stack) if each.status is StackDeployStatus.SUCCEEDED]
@@ -268,7 +274,7 @@ def _advise_repair(state: State, row: StackDeploy) -> str:
     )
 
 
-def record_failures(state: State, failed: Sequence[ServiceProgress]) -> list[DeployFailure]:
+def make_failure_records(state: State, failed: Sequence[ServiceProgress]) -> list[DeployFailure]:
     """Build records for the first few failed services. The driver later adds any missing log lines."""
     failures = []
     for each in failed[:MAX_FAILURES]:

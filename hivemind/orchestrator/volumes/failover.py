@@ -14,25 +14,25 @@ from collections.abc import Callable, Mapping
 from msgspec import Struct
 
 from consensus.encoding.timestamp import format_utc
-from consensus.model.namespace import format_for_command, short
+from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.volume_group import CLOCK_RATIO, LEASE_S, RENEW_S, Failover, Promotion, VolumeGroup
-from consensus.queries.nodes.stranded import suggest_kept_copy, suggest_recovery
-from consensus.queries.volumes.architectures import has_different_architecture
+from consensus.queries.nodes.stranded_tasks import suggest_kept_copy, suggest_restore_without_node
+from consensus.queries.volumes.architecture_warnings import has_different_architecture
 from consensus.queries.volumes.durable_responses import explain_missing_writes
 from consensus.queries.volumes.volume_groups import (
     explain_failover_blocker,
     explain_writer_outage,
-    is_damaged,
+    has_damaged_data_on_node,
     merge_policies,
 )
 from consensus.store.state import State
-from hivemind.orchestrator.volumes.leases import Leases
+from hivemind.orchestrator.volumes.writer_leases import WriterLeases
 from runtime.volumes.mirrors.services import MirrorStatus
 
 _CLOCK_SLACK_S = 60.0
 
 
-class PromotionChoice(Struct, frozen=True):
+class ChosenMirror(Struct, frozen=True):
     """The mirror chosen to become the writer, with the replication round and snapshot that it has of each volume.
 
     `promised_s` is how many seconds remain of the lease that this mirror itself granted to the old writer (see
@@ -45,7 +45,7 @@ class PromotionChoice(Struct, frozen=True):
     snapshots: dict[str, str] = {}
 
 
-def select_complete_mirrors(
+def select_mirrors_with_all_volumes(
     group: VolumeGroup, answers: Mapping[str, Mapping[str, MirrorStatus]]
 ) -> dict[str, dict[str, MirrorStatus]]:
     """Return each mirror's statuses by volume name, for the mirrors that have all of the group's volumes.
@@ -63,12 +63,12 @@ def choose_mirror_to_promote(
     state: State,
     group: VolumeGroup,
     answers: Mapping[str, Mapping[str, MirrorStatus]],
-    leases: Leases,
+    leases: WriterLeases,
     *,
     asked_s: float,
     wall_s: float,
     can_run: Callable[[str], bool],
-) -> PromotionChoice | str:
+) -> ChosenMirror | str:
     """Return the mirror that should replace the group's lost writer, or the reason why none qualifies.
 
     The writer's lease must have expired.
@@ -82,18 +82,18 @@ def choose_mirror_to_promote(
     assert failover is not None
     asked = [each for each in group.mirror_ids if failover.to in ("", each)]
     complete = {
-        node_id: found for node_id, found in select_complete_mirrors(group, answers).items() if node_id in asked
+        node_id: found for node_id, found in select_mirrors_with_all_volumes(group, answers).items() if node_id in asked
     }
     if not complete:
         lacks = (_explain_incomplete_mirror(group, each, answers.get(each)) for each in asked)
         return f"there is no complete replica ({', '.join(lacks) or 'no other node has had a replica'})"
 
-    damaged = {node_id for node_id in complete if is_damaged(state, group.keys, node_id)}
+    damaged = {node_id for node_id in complete if has_damaged_data_on_node(state, group.keys, node_id)}
     # If the writer's clock was wrong for one of the copies, only their ages can be compared.
     statuses = (status for found in complete.values() for status in found.values())
     are_dated = all(-_CLOCK_SLACK_S <= wall_s - each.data_at_s <= each.age_s + _CLOCK_SLACK_S for each in statuses)
 
-    def rank(choice: PromotionChoice) -> tuple[bool, int, bool, float, float, str]:
+    def rank(choice: ChosenMirror) -> tuple[bool, int, bool, float, float, str]:
         # Rank by epoch first: a partitioned former writer may have sent later data, but from an abandoned history.
         promotion = choice.promotion
         epoch = min(status.epoch for status in complete[promotion.node_id].values())
@@ -134,17 +134,17 @@ def _explain_incomplete_mirror(group: VolumeGroup, node_id: str, found: Mapping[
         return f"node {node_id} {'does not respond' if found is None else 'has none'}"
     name = next(name for name in group.volumes if group.keys[name] not in found)
     command = f"`hivemind volume reset {format_for_command(name, group.namespace)}`"
-    return f"node {node_id} lacks volume {short(name)}; after {command}, which starts it empty, the others can continue"
+    return f"node {node_id} lacks volume {strip_namespace(name)}; after {command}, which starts it empty, the others can continue"
 
 
 def _make_promotion_choice(
-    group: VolumeGroup, node_id: str, found: Mapping[str, MirrorStatus], leases: Leases, asked_s: float
-) -> PromotionChoice:
+    group: VolumeGroup, node_id: str, found: Mapping[str, MirrorStatus], leases: WriterLeases, asked_s: float
+) -> ChosenMirror:
     taken_s = asked_s - max(status.age_s for status in found.values())
     promised_s = max(-math.inf if status.promised_s is None else status.promised_s for status in found.values())
     if group.fence == "armed":
-        alive_s = max(leases.compute_last_alive_s(group), asked_s + promised_s - LEASE_S + RENEW_S)
-        served_s = max(leases.compute_end_s(group), asked_s + promised_s + RENEW_S)
+        alive_s = max(leases.compute_writer_last_alive_s(group), asked_s + promised_s - LEASE_S + RENEW_S)
+        served_s = max(leases.compute_expiry_s(group), asked_s + promised_s + RENEW_S)
         # These times assume that the writer served until this leader or the mirror's daemon started, even after a power
         # cut.
         is_of_epoch = all(status.epoch == group.epoch for status in found.values())
@@ -161,11 +161,11 @@ def _make_promotion_choice(
         most_lost_s=round(max(0.0, served_s - taken_s), 3),
     )
     snapshots = {name: status.snapshot for name, status in found.items() if status.snapshot}
-    return PromotionChoice(promotion, {name: status.round for name, status in found.items()}, promised_s, snapshots)
+    return ChosenMirror(promotion, {name: status.round for name, status in found.items()}, promised_s, snapshots)
 
 
 def _explain_unsafe_promotion(
-    group: VolumeGroup, found: Mapping[str, MirrorStatus], choice: PromotionChoice, max_loss_s: float
+    group: VolumeGroup, found: Mapping[str, MirrorStatus], choice: ChosenMirror, max_loss_s: float
 ) -> str:
     if any(status.epoch != group.epoch for status in found.values()) or len(set(choice.rounds.values())) > 1:
         return "no replica has finished syncing since the volumes last moved or changed"
@@ -179,13 +179,13 @@ def describe_blocked_failover(state: State, group: VolumeGroup, failover: Failov
     name = merge_policies(state, group.volumes).volume
     cause = explain_writer_outage(state, group) or "cannot find the data"
     if failover.lacks_copy:
-        ways = suggest_kept_copy(state, state.volumes[name]), suggest_recovery(state, state.volumes[name])
+        ways = suggest_kept_copy(state, state.volumes[name]), suggest_restore_without_node(state, state.volumes[name])
         way = ", or ".join(filter(None, ways)) or "see `hivemind help lost-data`"
     else:
         way = (
             f"accept the loss of newer data with `hivemind volume promote {format_for_command(name, group.namespace)}`"
         )
     return (
-        f"node {group.writer}, which writes volume {short(name)}, {cause}, and no replica has taken over:"
+        f"node {group.writer}, which writes volume {strip_namespace(name)}, {cause}, and no replica has taken over:"
         f" {failover.problem}. Bring that machine back, or {way}"
     )

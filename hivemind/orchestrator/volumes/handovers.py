@@ -12,25 +12,25 @@ from collections.abc import Iterator
 from itertools import chain, islice
 
 from consensus.commands import BeginHandover, CancelHandover, DelayHandover, NoteRoom
-from consensus.log.features import WRITERS_STAY_UP
-from consensus.model.namespace import short
+from consensus.log.feature_levels import WRITERS_STAY_UP
+from consensus.model.namespace import strip_namespace
 from consensus.model.node import Node, NodeStatus
 from consensus.model.volume_group import Mirror, VolumeGroup
 from consensus.queries.nodes.drain import count_serving_replicas
-from consensus.queries.volumes.copy_records import is_lost_or_removed
+from consensus.queries.volumes.copy_records import is_node_lost_or_removed
+from consensus.queries.volumes.volume_drain_blockers import moves_on_drain
 from consensus.queries.volumes.volume_groups import (
     belongs_in_pool,
     can_have_pool,
-    is_damaged,
+    has_damaged_data_on_node,
     is_in_pool,
     list_group_tasks,
     list_placed_group_tasks,
     list_task_groups,
     merge_policies,
 )
-from consensus.queries.volumes.volume_moves import moves_on_drain
 from consensus.store.state import State
-from hivemind.orchestrator.volumes.hosts import HostEvaluator
+from hivemind.orchestrator.volumes.host_eligibility import VolumeHostEvaluator
 
 RETRY_S = 60.0
 """Delay before a cancelled move is retried. Each attempt may briefly stop the apps."""
@@ -38,7 +38,7 @@ _POLL_S = 2.0
 
 
 def plan_handover_start(
-    state: State, group: VolumeGroup, hosts: HostEvaluator, wall_s: float
+    state: State, group: VolumeGroup, hosts: VolumeHostEvaluator, wall_s: float
 ) -> tuple[BeginHandover | DelayHandover | None, float]:
     """Return the command that starts a needed handover, if any, and the Unix time at which to check again.
 
@@ -59,14 +59,14 @@ def plan_handover_start(
         is_due &= has_copies or any(belongs_in_pool(state, name) for name in outside)
         options = [BeginHandover(first, writer.id, "pool")] if is_due else []
     elif has_copies and is_leaving:
-        targets = list_targets(state, group, hosts)
+        targets = list_handover_target_nodes(state, group, hosts)
         if problem := explain_min_available_block(state, group) if targets else _explain_no_target(state, group, hosts):
             is_known = setback is not None and (setback.to, setback.problem) == ("", problem)
             # Poll, because replica health and node capacity change without triggering a new plan.
             return None if is_known else DelayHandover(group.id, group.epoch, problem), wall_s + _POLL_S
         options = [BeginHandover(first, node_id, "drain") for node_id in targets]
     elif _lacks_capacity_after_failover(state, group, hosts):
-        options = [BeginHandover(first, node_id, "move") for node_id in list_targets(state, group, hosts)]
+        options = [BeginHandover(first, node_id, "move") for node_id in list_handover_target_nodes(state, group, hosts)]
     else:
         options = []
     if options and setback is not None and wall_s < setback.at_s + RETRY_S:
@@ -75,61 +75,63 @@ def plan_handover_start(
     return next(iter(options), None), math.inf
 
 
-def _lacks_capacity_after_failover(state: State, group: VolumeGroup, hosts: HostEvaluator) -> bool:
+def _lacks_capacity_after_failover(state: State, group: VolumeGroup, hosts: VolumeHostEvaluator) -> bool:
     """Return whether a failover promoted a node that has the data but cannot start the group's apps."""
     if group.promotion is None or group.promotion.node_id != group.writer or list_placed_group_tasks(state, group):
         return False
     writer = state.nodes[group.writer]
     is_awaited = any(task.wanted and task.node_id is None and not task.run for task in list_group_tasks(state, group))
-    return is_awaited and (not writer.schedulable or bool(hosts.explain_unfit(writer)))
+    return is_awaited and (not writer.schedulable or bool(hosts.explain_why_apps_cannot_start(writer)))
 
 
-def plan_capacity_update(state: State, group: VolumeGroup, hosts: HostEvaluator) -> NoteRoom | None:
+def plan_failover_capacity_report(state: State, group: VolumeGroup, hosts: VolumeHostEvaluator) -> NoteRoom | None:
     """Return a command that records whether the group's apps could start on another node, if that changed.
 
     This warns users before a failover happens.
     """
     if state.feature_level < WRITERS_STAY_UP:
         return None
-    is_stuck = group.fence == "armed" and not list_targets(state, group, hosts)
+    is_stuck = group.fence == "armed" and not list_handover_target_nodes(state, group, hosts)
     problem = _explain_no_target(state, group, hosts) if is_stuck else ""
     return None if problem == group.no_room else NoteRoom(group.id, group.epoch, problem)
 
 
-def list_targets(state: State, group: VolumeGroup, hosts: HostEvaluator) -> list[str]:
+def list_handover_target_nodes(state: State, group: VolumeGroup, hosts: VolumeHostEvaluator) -> list[str]:
     """Return the nodes that could become the writer now.
 
     These are the suitable mirrors, best first. If no mirror is suitable, return at most one other node.
     """
 
     def rank(mirror: Mirror) -> tuple[object, ...]:
-        harms_database, is_foreign = hosts.rank_architecture(mirror.node_id)
-        damaged = is_damaged(state, group.keys, mirror.node_id)
+        harms_database, is_foreign = hosts.rank_architecture_mismatch(mirror.node_id)
+        damaged = has_damaged_data_on_node(state, group.keys, mirror.node_id)
         return damaged, harms_database, not mirror.current, is_foreign, mirror.node_id
 
     mirrors = sorted(group.mirrors, key=rank)
     nodes = (state.nodes[mirror.node_id] for mirror in mirrors if can_have_pool(state, mirror.node_id))
-    fitting = [node.id for node in nodes if node.schedulable and not hosts.explain_unfit(node)]
+    fitting = [node.id for node in nodes if node.schedulable and not hosts.explain_why_apps_cannot_start(node)]
     if fitting:
         return fitting
     # One is enough, since each attempt makes a whole copy.
-    free = sorted(list_free_hosts(state, group, hosts), key=lambda node: hosts.rank_architecture(node.id))
-    others = (node.id for node in free if not hosts.explain_unfit(node))
+    free = sorted(
+        list_nodes_for_additional_copy(state, group, hosts), key=lambda node: hosts.rank_architecture_mismatch(node.id)
+    )
+    others = (node.id for node in free if not hosts.explain_why_apps_cannot_start(node))
     return list(islice(others, 1))
 
 
-def list_free_hosts(state: State, group: VolumeGroup, hosts: HostEvaluator) -> Iterator[Node]:
+def list_nodes_for_additional_copy(state: State, group: VolumeGroup, hosts: VolumeHostEvaluator) -> Iterator[Node]:
     """Yield the nodes that could receive an additional copy of the group now."""
     taken = (group.writer, *group.mirror_ids)
     for _, node in sorted(state.nodes.items()):
-        if node.id not in taken and node.schedulable and hosts.may_hold(node):
+        if node.id not in taken and node.schedulable and hosts.may_store_data(node):
             yield node
 
 
-def _explain_no_target(state: State, group: VolumeGroup, hosts: HostEvaluator) -> str:
+def _explain_no_target(state: State, group: VolumeGroup, hosts: VolumeHostEvaluator) -> str:
     mirrors = (state.nodes[each] for each in group.mirror_ids)
-    nodes = (node for node in chain(mirrors, list_free_hosts(state, group, hosts)) if node.schedulable)
-    reasons = filter(None, map(hosts.explain_unfit, nodes))
+    nodes = (node for node in chain(mirrors, list_nodes_for_additional_copy(state, group, hosts)) if node.schedulable)
+    reasons = filter(None, map(hosts.explain_why_apps_cannot_start, nodes))
     return next(reasons, "no other schedulable node supports a storage pool and can run its apps")
 
 
@@ -145,17 +147,17 @@ def explain_min_available_block(state: State, group: VolumeGroup) -> str:
             for task in state.list_app_tasks(name)
             if task.wanted
             and state.serves(task)
-            and any(_stops_before_or_with(state, other, group) for other in list_task_groups(state, task))
+            and any(_group_stops_no_later_than(state, other, group) for other in list_task_groups(state, task))
         }
         if count_serving_replicas(state, app) - len(stopping) < app.spec.min_available_count:
             return (
-                f"the move would leave app {short(name)} with fewer replicas than its min_available"
+                f"the move would leave app {strip_namespace(name)} with fewer replicas than its min_available"
                 f" ({app.spec.min_available}); `hivemind volume move` moves it anyway"
             )
     return ""
 
 
-def _stops_before_or_with(state: State, other: VolumeGroup, group: VolumeGroup) -> bool:
+def _group_stops_no_later_than(state: State, other: VolumeGroup, group: VolumeGroup) -> bool:
     """Return whether the apps of the volume group `other` stop before, or together with, the apps of `group`.
 
     One plan may start several handovers, so groups that wait for a drain are ordered by id.
@@ -167,7 +169,9 @@ def _stops_before_or_with(state: State, other: VolumeGroup, group: VolumeGroup) 
     return other.id < group.id and is_leaving and moves_on_drain(state, other)
 
 
-def plan_cancel(state: State, group: VolumeGroup, hosts: HostEvaluator, *, is_whole: bool) -> CancelHandover | None:
+def plan_handover_cancellation(
+    state: State, group: VolumeGroup, hosts: VolumeHostEvaluator, *, is_whole: bool
+) -> CancelHandover | None:
     """Return a command that cancels the group's handover if it cannot finish or is no longer needed.
 
     `is_whole` is true if no app mounts the group's volumes together with volumes outside the group.
@@ -176,7 +180,7 @@ def plan_cancel(state: State, group: VolumeGroup, hosts: HostEvaluator, *, is_wh
     if handover is None:
         return None
     writer, to = state.nodes[group.writer], handover.to
-    if is_lost_or_removed(state, to):
+    if is_node_lost_or_removed(state, to):
         problem = f"node {to} is down"
     elif not is_whole:
         problem = "an app now mounts it together with another volume"
@@ -186,7 +190,7 @@ def plan_cancel(state: State, group: VolumeGroup, hosts: HostEvaluator, *, is_wh
         problem = f"node {writer.id} is active again"
     elif state.nodes[to].status is NodeStatus.READY:
         problem = f"node {to} is not schedulable" if not state.nodes[to].schedulable else ""
-        problem = problem or hosts.explain_unfit(state.nodes[to])
+        problem = problem or hosts.explain_why_apps_cannot_start(state.nodes[to])
     else:
         problem = ""
     return CancelHandover(group.volumes[0], handover.since_s, problem) if problem else None

@@ -16,13 +16,13 @@ from msgspec import Struct
 
 from consensus.model import secret_references
 from consensus.model.app_spec import AppSpec
-from consensus.model.data_mounts import list_secret_and_config_mounts
 from consensus.model.image import pinned
 from consensus.model.mounts import DataMount, ScratchMount, VolumeMount
-from consensus.model.namespace import make_valid_name, short
-from consensus.model.quantity import memory_bytes
+from consensus.model.namespace import make_valid_name, strip_namespace
+from consensus.model.secret_and_config_mounts import list_secret_and_config_mounts
 from consensus.model.side_container import SideContainer
-from consensus.model.stack_contents import StackContents
+from consensus.model.sizes_and_durations import memory_bytes
+from consensus.model.stack_backup_contents import StackContents
 from runtime.tasks.container_spec import resolve_command_and_args
 
 Container = AppSpec | SideContainer
@@ -93,18 +93,18 @@ class ComposeProject:
         # The upper-case suffix cannot collide with an app's name.
         jobs = {f"{key}-JOB" if key in contents.apps else key: job for key, job in contents.jobs.items()}
         specs = contents.apps | {key: job.task_spec for key, job in jobs.items()}
-        self._networks = _plan_networks(specs.values())
+        self._networks = _make_compose_networks(specs.values())
         taken = {port.host_port for spec in specs.values() for port in spec.ports}
         self._free_ports = (port for port in count(_FIRST_PORT) if port not in taken)
         for key, spec in specs.items():
-            self._add_workload(key, spec.resolve_for_replica(1))
+            self._add_app_or_job_as_service(key, spec.resolve_for_replica(1))
             if key not in self._started:
                 schedule = f"; its schedule was {jobs[key].schedule}" if key in jobs and jobs[key].schedule else ""
                 self.notes.append(f"{key}: runs only with `docker compose run {key}`{schedule}.")
         document = {"name": name, "services": self._services, "networks": self._networks, "volumes": self._volumes}
-        self.document = _escape_dollar_signs(_drop_empty(document))
+        self.document = _escape_dollar_signs(_drop_empty_values(document))
 
-    def _add_workload(self, name: str, spec: AppSpec) -> None:
+    def _add_app_or_job_as_service(self, name: str, spec: AppSpec) -> None:
         is_started, after = name in self._started, self._translate_dependencies(name, spec)
         joined = spec.networks or [key for key, each in self._networks.items() if each or not spec.internal]
         joined = [] if spec.network_mode else joined
@@ -114,13 +114,13 @@ class ComposeProject:
 
         def add(key: str, container: Container, **more: object) -> None:
             more["profiles"] = [] if is_started else [_PROFILE]
-            self._services[key] = self._translate_container(key, name, spec, container) | _drop_empty(more)
+            self._services[key] = self._translate_container(key, name, spec, container) | _drop_empty_values(more)
 
         for side in spec.init_containers:
             key = f"{name}-INIT-{side.name}"
             add(key, side, depends_on=after, networks=joined, network_mode=spec.network_mode)
             after = {key: {"condition": "service_completed_successfully"}}
-        names = {short(each) for each in (name, spec.service, *spec.aliases, *spec.ports_by_service) if each}
+        names = {strip_namespace(each) for each in (name, spec.service, *spec.aliases, *spec.ports_by_service) if each}
         suffixes = "", f".{spec.namespace}", f".{spec.namespace}.svc.cluster.local"
         aliases = sorted({each + suffix for each in names for suffix in suffixes} - {name})
         networks = {each: {"aliases": aliases} for each in joined}
@@ -171,7 +171,9 @@ class ComposeProject:
         facts = {key: known[fact] for key, fact in container.env_fields.items() if fact in known}
 
         def expand(text: str) -> str:
-            return secret_references.expand(_FACT.sub(lambda match: facts.get(match[1], match[0]), text), variables)
+            return secret_references.expand_references(
+                _FACT.sub(lambda match: facts.get(match[1], match[0]), text), variables
+            )
 
         image = pinned(container.image, container.image_digest)
         service: Service = {"image": self._images.get(image, image)}
@@ -192,7 +194,7 @@ class ComposeProject:
             service["healthcheck"] = {"disable": True}
             lost += [] if check.disable else ["health_check"]
         mounts = list(self._translate_mounts(app, container))
-        service |= _drop_empty(
+        service |= _drop_empty_values(
             {
                 "pull_policy": "never" if image in self._images else None,
                 "environment": facts | {key: expand(text) for key, text in container.env.items()} | variables,
@@ -224,13 +226,13 @@ class ComposeProject:
             if saved is None:
                 self.notes.append(f"{name}: {kind} {mount.name} is not in the backup.")
             elif mount.env is not None:
-                variables[mount.env] = saved.get_value(mount.used_version).decode()
+                variables[mount.env] = saved.get_version_value(mount.used_version).decode()
             else:
-                path = self._add_file(f"{kind}s/{name}", mount, saved.get_value(mount.used_version))
+                path = self._add_mounted_file(f"{kind}s/{name}", mount, saved.get_version_value(mount.used_version))
                 mounts.append(_make_bind_mount(f"./{path}", mount.path(kind), read_only=not mount.writable))
         return variables, mounts
 
-    def _add_file(self, folder: str, mount: DataMount, content: bytes) -> str:
+    def _add_mounted_file(self, folder: str, mount: DataMount, content: bytes) -> str:
         file = ProjectFile(content, int(mount.mode, 8), mount.uid or 0, mount.gid or 0)
         paths = (f"{folder}/{mount.name}{f'~{number}' if number > 1 else ''}" for number in count(1))
         path = next(each for each in paths if self.files.get(each, file) == file)
@@ -243,7 +245,7 @@ class ComposeProject:
         used = {each.path: each.volume for each in (slots[min(slots)].used if slots else ()) if each.container == own}
         named = {each.mount_path: each for each in container.volumes}
         anonymous = {path: VolumeMount(name=volume, mount_path=path) for path, volume in used.items()}
-        yield from map(self._translate_volume, (anonymous | named).values())
+        yield from map(self._translate_volume_mount, (anonymous | named).values())
         yield from ({"type": "volume", "target": path} for path in container.anonymous_volumes if path not in used)
         for bind in container.binds:
             yield _make_bind_mount(bind.host_path, bind.mount_path, read_only=bind.read_only)
@@ -253,7 +255,7 @@ class ComposeProject:
             elif not scratch.memory:
                 yield {"type": "volume", "target": scratch.mount_path}
 
-    def _translate_volume(self, mount: VolumeMount) -> Service:
+    def _translate_volume_mount(self, mount: VolumeMount) -> Service:
         volume, below = self._contents.volumes.get(mount.name), f"/{mount.sub_path}" if mount.sub_path else ""
         read_only = mount.read_only or (volume is not None and volume.is_read_only)
         if mount.name in self._filled:
@@ -265,14 +267,14 @@ class ComposeProject:
             return {"type": "tmpfs", "target": mount.mount_path}
         # Docker cannot mount a subpath of an empty volume, so each subpath becomes its own volume.
         empty = self._mount_empty_volume(make_valid_name(mount.name + below), mount.mount_path)
-        return empty | _drop_empty({"read_only": read_only})
+        return empty | _drop_empty_values({"read_only": read_only})
 
     def _mount_empty_volume(self, name: str, target: str) -> Service:
         self._volumes[name] = {}
         return {"type": "volume", "source": name, "target": target}
 
 
-def _plan_networks(specs: Collection[AppSpec]) -> dict[str, Service]:
+def _make_compose_networks(specs: Collection[AppSpec]) -> dict[str, Service]:
     """Return the compose networks. A network is internal if any internal app joins it.
 
     Apps that name no network join every network that they are allowed to.
@@ -291,16 +293,16 @@ def _get_non_default_fields(container: Container) -> dict[str, Any]:
 
 
 def _make_bind_mount(source: str, target: str, *, read_only: bool) -> Service:
-    return _drop_empty({"type": "bind", "source": source, "target": target, "read_only": read_only})
+    return _drop_empty_values({"type": "bind", "source": source, "target": target, "read_only": read_only})
 
 
 def _make_port_mapping(target: int, published: int, address: str | None, protocol: str) -> Service:
-    return _drop_empty({"target": target, "published": str(published), "host_ip": address, "protocol": protocol})
+    return _drop_empty_values({"target": target, "published": str(published), "host_ip": address, "protocol": protocol})
 
 
 def _format_tmpfs(mount: ScratchMount) -> str:
     size = None if mount.size is None else memory_bytes(mount.size)
-    options = _drop_empty({"size": size, "mode": mount.mode or "1777", "uid": mount.uid, "gid": mount.gid})
+    options = _drop_empty_values({"size": size, "mode": mount.mode or "1777", "uid": mount.uid, "gid": mount.gid})
     return (
         f"{mount.mount_path}:{'exec,' * mount.executable}{','.join(f'{key}={each}' for key, each in options.items())}"
     )
@@ -310,7 +312,7 @@ def _format_duration(seconds: float) -> str:
     return f"{seconds:.3f}".rstrip("0").removesuffix(".") + "s"
 
 
-def _drop_empty(values: Mapping[str, Any]) -> dict[str, Any]:
+def _drop_empty_values(values: Mapping[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in values.items() if value}
 
 

@@ -12,30 +12,30 @@ import trio
 
 from consensus.model.namespace import flatten_reference
 from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, parse_selector_cutoff
-from hivemind.recovery.export.location import Passphrase, translate_read_errors
-from hivemind.recovery.export.point import ArchiveGap, ExportablePoint, ExportError, PointSummary
-from hivemind.recovery.export.stacks import StackPoint
-from hivemind.recovery.export.volumes import DumpPoint, FilesPoint, read_scheduled_backup
-from hivemind.recovery.export.wal import WAL, WalPoint
-from runtime.backups.clusters.choice import read_cluster_choice
+from hivemind.recovery.export.exportable_point import ArchiveGap, ExportablePoint, ExportError, PointSummary
+from hivemind.recovery.export.stacks import StackRecoveryPoint
+from hivemind.recovery.export.unlocking import PassphraseCandidates, translate_read_errors
+from hivemind.recovery.export.volumes import DatabaseDumpPoint, FileArchivePoint, read_scheduled_backup
+from hivemind.recovery.export.wal import WAL, BaseBackupWithWalPoint
+from runtime.backups.clusters.cluster_choice import read_cluster_choice
 from runtime.backups.clusters.incarnations import format_time
+from runtime.backups.repository.encrypted_store import EncryptedStore
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.manifests import PointListing
-from runtime.backups.repository.names import make_base_backup_name
+from runtime.backups.repository.object_names import make_base_backup_name
 from runtime.backups.repository.repository import Repository
-from runtime.backups.repository.sealed_store import SealedStore
-from runtime.databases.catalog import Catalog, Chunk, parse_damage, parse_entry
-from runtime.volumes.archives import sealing
+from runtime.databases.wal_catalog import Catalog, Chunk, parse_damage_marker, parse_entry
+from runtime.volumes.archives import encryption
 from runtime.volumes.archives.archive import DUMP_MARKS
 from runtime.volumes.backups.encrypted_chunks import read_stored
-from runtime.volumes.backups.increments import DATA_FOLDER
+from runtime.volumes.backups.incremental_store import DATA_FOLDER
 from runtime.volumes.backups.location import DirectoryLocation, Location
-from runtime.volumes.backups.names import (
+from runtime.volumes.backups.naming_and_retention import (
     BackupName,
     explain_ambiguous_restore,
+    list_backups_with_sizes,
     list_restore_candidates,
-    measure_backups,
-    parse_name,
+    parse_backup_name,
     select_volume_backups,
 )
 from runtime.volumes.backups.store import BackupStore, StoreError
@@ -46,7 +46,7 @@ _MAX_UNIX_TIME_S = 253_402_300_799
 
 
 async def find_points(
-    location: Location, passphrase: Passphrase, name: str | None = None
+    location: Location, passphrase: PassphraseCandidates, name: str | None = None
 ) -> tuple[list[ExportablePoint], list[str]]:
     """Return the recovery points of `name` (default: all), and errors for folders that cannot be listed.
 
@@ -58,9 +58,12 @@ async def find_points(
         raise ExportError(str(error)) from error
     points, problems = list[ExportablePoint](), list[str]()
     try:
-        if (repository := await passphrase.unlock(location)) is not None:
+        if (repository := await passphrase.unlock_repository(location)) is not None:
             listing = await repository.list_points(name)
-            points, problems = await _find_points_in_repository(repository, listing, passphrase), listing.problems
+            points, problems = (
+                await _find_points_in_repository(repository, listing, passphrase),
+                listing.manifest_errors,
+            )
     except StoreError as error:
         problems.append(str(error))
     for folder in folders:
@@ -73,31 +76,31 @@ async def find_points(
 
 
 async def _find_points_in_repository(
-    repository: Repository, listing: PointListing, passphrase: Passphrase
+    repository: Repository, listing: PointListing, passphrase: PassphraseCandidates
 ) -> list[ExportablePoint]:
     found: list[ExportablePoint] = []
     choice = await read_cluster_choice(repository, listing.points)
     for stack in sorted({each.name for each in listing.points}):
         points = [each for each in listing.points if each.name == stack]
-        meant = choice.select(points)
+        meant = choice.filter_points(points)
         damaged = (await repository.list_points(stack)).damaged if listing.damaged else {}
         doubt, meant_ids = _explain_no_default_point(PointListing(meant, damaged)), {each.id for each in meant}
-        wal, gaps = dict[str, list[WalPoint]](), dict[str, list[ArchiveGap]]()
+        wal, gaps = dict[str, list[BaseBackupWithWalPoint]](), dict[str, list[ArchiveGap]]()
         for cluster in dict.fromkeys(each.incarnation for each in points):
             own = [each for each in points if each.incarnation == cluster]
             wal[cluster], gaps[cluster] = await _find_stack_wal_points(repository, own, passphrase)
         for point in points:
-            found.append(made := StackPoint(repository, point))
+            found.append(made := StackRecoveryPoint(repository, point))
             made.doubt, made.is_automatic = doubt, point.complete and point.id in meant_ids
-            made.describe_alternatives = partial(choice.describe_alternatives, point, points)
+            made.describe_alternatives = partial(choice.describe_diverging_clusters, point, points)
             made.warn_of_absent = partial(repository.warn_of_absent, stack, point.incarnation, point.id)
-            made.newer_commits = _describe_newer_commits(point, wal[point.incarnation])
+            made.newer_commits = _describe_newer_wal_commits(point, wal[point.incarnation])
             made.wal_gaps = gaps[point.incarnation]
         found += (each for of_cluster in wal.values() for each in of_cluster)
     return found
 
 
-def _describe_newer_commits(point: RecoveryPoint, wal: Sequence[WalPoint]) -> str:
+def _describe_newer_wal_commits(point: RecoveryPoint, wal: Sequence[BaseBackupWithWalPoint]) -> str:
     """Return a note if the archived WAL of the stack's databases extends beyond `point`, or ""."""
     newest = max((each.summary for each in wal), key=lambda each: each.at_s, default=None)
     if newest is None or newest.at_s <= point.at_s:
@@ -116,21 +119,21 @@ def _explain_no_default_point(listing: PointListing) -> str:
         listed = ", ".join(f"{point} of cluster {cluster}" for cluster, point in newest.items())
         return f"several clusters have backed up this stack during the same period; their newest points are {listed}"
     try:
-        listing.select(None)
+        listing.select_undamaged_point(None)
     except (RepositoryDamaged, NoSuchPoint) as error:
         return str(error)
     return ""
 
 
 async def _find_stack_wal_points(
-    repository: Repository, points: Sequence[RecoveryPoint], passphrase: Passphrase
-) -> tuple[list[WalPoint], list[ArchiveGap]]:
+    repository: Repository, points: Sequence[RecoveryPoint], passphrase: PassphraseCandidates
+) -> tuple[list[BaseBackupWithWalPoint], list[ArchiveGap]]:
     """Find the WAL recovery points and gaps that follow `points`, which must belong to one stack of one cluster."""
     open_folder = partial(repository.open_folder, WAL, points[0].name, incarnation=points[0].incarnation)
-    found, gaps = list[WalPoint](), list[ArchiveGap]()
+    found, gaps = list[BaseBackupWithWalPoint](), list[ArchiveGap]()
     for volume in await open_folder().list_folders():
         bases = [(point, entry) for point in points for entry in point.volumes if entry.name == volume]
-        backups = {point.id: StackPoint(repository, point).open_volume(entry) for point, entry in bases}
+        backups = {point.id: StackRecoveryPoint(repository, point).open_volume(entry) for point, entry in bases}
         store, names = open_folder(volume), [make_base_backup_name(*each) for each in bases]
         sizes = await store.list_sizes()
         catalog = _make_catalog(sizes, names)
@@ -140,9 +143,11 @@ async def _find_stack_wal_points(
     return found, gaps
 
 
-async def _find_points_in_folder(location: Location, folder: str, passphrase: Passphrase) -> list[ExportablePoint]:
+async def _find_points_in_folder(
+    location: Location, folder: str, passphrase: PassphraseCandidates
+) -> list[ExportablePoint]:
     sizes = await _list_object_sizes(location.open(folder))
-    volumes = {name.volume for text in sizes if (name := parse_name(text)) is not None}
+    volumes = {name.volume for text in sizes if (name := parse_backup_name(text)) is not None}
     by_volume = sorted(
         (select_volume_backups(volume, sizes) for volume in volumes), key=lambda names: -names[0].began_s
     )
@@ -152,7 +157,7 @@ async def _find_points_in_folder(location: Location, folder: str, passphrase: Pa
     title = f"{namespace}/{schedule}" if namespace else schedule
     names = [name for of_volume in by_volume for name in of_volume]
     data = await _list_object_sizes(location.open(folder, DATA_FOLDER)) if any(name.base for name in names) else {}
-    stored, points = measure_backups(names, sizes, data), dict[str, DumpPoint | FilesPoint]()
+    stored, points = list_backups_with_sizes(names, sizes, data), dict[str, DatabaseDumpPoint | FileArchivePoint]()
     for name, each in zip(names, stored, strict=True):
         kind = f"{name.dump} dump" if name.dump else "files"
         summary = PointSummary(
@@ -163,7 +168,7 @@ async def _find_points_in_folder(location: Location, folder: str, passphrase: Pa
             encrypted=name.sealed,
             size_bytes=each.total_bytes,
         )
-        points[name.text] = (DumpPoint if name.dump else FilesPoint)(
+        points[name.text] = (DatabaseDumpPoint if name.dump else FileArchivePoint)(
             summary, partial(read_scheduled_backup, summary, location, folder, passphrase)
         )
     points[names[0].text].doubt = explain_ambiguous_restore(list_restore_candidates(stored, names[0].dump))
@@ -177,7 +182,7 @@ async def _find_points_in_folder(location: Location, folder: str, passphrase: Pa
 
 
 def _make_catalog(objects: Collection[str], backups: Sequence[BackupName]) -> Catalog:
-    damaged = [each.entry for each in map(parse_damage, objects) if each is not None]
+    damaged = [each.entry for each in map(parse_damage_marker, objects) if each is not None]
     return Catalog(filter(None, map(parse_entry, objects)), backups, damaged)
 
 
@@ -206,23 +211,23 @@ def _list_wal_points(
     catalog: Catalog,
     gaps: Sequence[ArchiveGap],
     backups: Mapping[str, ExportablePoint],
-    passphrase: Passphrase,
-) -> Iterator[WalPoint]:
+    passphrase: PassphraseCandidates,
+) -> Iterator[BaseBackupWithWalPoint]:
     chains = [chain for history in catalog.histories for chain in catalog.list_chains(history)]
     for chain in sorted(chains, key=lambda chain: -chain.until_ms):
         base, history = backups[chain.backup], chain.base.history
-        if isinstance(base, FilesPoint) and chain.until_ms and chain.seconds[1] <= _MAX_UNIX_TIME_S:
+        if isinstance(base, FileArchivePoint) and chain.until_ms and chain.restorable_range_s[1] <= _MAX_UNIX_TIME_S:
             summary = PointSummary(
                 name=base.summary.name,
                 kind="wal",
                 point=chain.base.name,
-                first_s=chain.seconds[0],
-                at_s=chain.seconds[1],
-                encrypted=bool(history.key) or isinstance(store, SealedStore),
+                first_s=chain.restorable_range_s[0],
+                at_s=chain.restorable_range_s[1],
+                encrypted=bool(history.key) or isinstance(store, EncryptedStore),
                 size_bytes=base.summary.size_bytes + sum(sizes[chunk.name] for chunk, _ in chain.chunks),
             )
-            forks = catalog.list_forks(history, chain.chunks[-1][0].timeline)
-            point = WalPoint(summary, base, chain, forks, store, passphrase)
+            forks = catalog.list_timeline_ancestry(history, chain.chunks[-1][0].timeline)
+            point = BaseBackupWithWalPoint(summary, base, chain, forks, store, passphrase)
             point.wal_gaps = gaps
             yield point
 
@@ -231,12 +236,12 @@ async def _list_object_sizes(store: BackupStore) -> dict[str, int]:
     return {each.name: each.size_bytes for each in await store.stored()}
 
 
-async def open_file_as_point(path: Path, passphrase: Passphrase) -> ExportablePoint:
+async def open_file_as_point(path: Path, passphrase: PassphraseCandidates) -> ExportablePoint:
     """Open a single backup file as a recovery point. Its kind is detected from its contents, not its name.
 
     Raises ExportError, OSError.
     """
-    location, name, status = DirectoryLocation(path.parent), parse_name(path.name), await trio.Path(path).stat()
+    location, name, status = DirectoryLocation(path.parent), parse_backup_name(path.name), await trio.Path(path).stat()
     store = location.open()
 
     async def read_start(secret: bytes | None) -> bytes:
@@ -245,8 +250,8 @@ async def open_file_as_point(path: Path, passphrase: Passphrase) -> ExportablePo
 
     with translate_read_errors(path.name):
         start = await read_start(None)
-        if encrypted := start.startswith(sealing.MAGIC):
-            start = await read_start(await passphrase.match(store, path.name))
+        if encrypted := start.startswith(encryption.MAGIC):
+            start = await read_start(await passphrase.find_matching_variant(store, path.name))
     is_dump = start.startswith(tuple(DUMP_MARKS.values()))
     summary = PointSummary(
         name=path.name,
@@ -256,12 +261,12 @@ async def open_file_as_point(path: Path, passphrase: Passphrase) -> ExportablePo
         encrypted=encrypted,
         size_bytes=status.st_size,
     )
-    return (DumpPoint if is_dump else FilesPoint)(
+    return (DatabaseDumpPoint if is_dump else FileArchivePoint)(
         summary, partial(read_scheduled_backup, summary, location, "", passphrase)
     )
 
 
-def select_points(points: Sequence[ExportablePoint], wanted: str | None) -> Sequence[ExportablePoint]:
+def filter_points(points: Sequence[ExportablePoint], wanted: str | None) -> Sequence[ExportablePoint]:
     """Filter recovery points by `wanted`: a kind, a full or partial ID, or a time.
 
     For a time, return each name's newest point at or before it. Raises ExportError if nothing matches.
@@ -280,10 +285,10 @@ def select_points(points: Sequence[ExportablePoint], wanted: str | None) -> Sequ
     raise ExportError(f"--point: there is no recovery point {wanted!r}; without it, the command lists them")
 
 
-def choose_point(points: Sequence[ExportablePoint], wanted: str | None) -> ExportablePoint:
+def choose_single_point(points: Sequence[ExportablePoint], wanted: str | None) -> ExportablePoint:
     """Return the single recovery point that `wanted` selects, by default the newest. Raises ExportError."""
     wanted = None if wanted == "latest" else wanted
-    points = select_points(points, wanted)
+    points = filter_points(points, wanted)
     if len(names := sorted({each.summary.name for each in points})) > 1:
         raise ExportError(f"NAME: expected one of {', '.join(names[:_MAX_SHOWN_NAMES])}")
     if wanted is None and points[0].doubt:
@@ -291,7 +296,7 @@ def choose_point(points: Sequence[ExportablePoint], wanted: str | None) -> Expor
     if wanted is not None and len(points) > 1:
         shown = ", ".join(_describe_point(each.summary) for each in points[:_MAX_SHOWN_NAMES])
         raise ExportError(f"--point: {wanted!r} matches {len(points)} recovery points: {shown}")
-    return (select_points(points, "latest") if wanted is None else points)[0]
+    return (filter_points(points, "latest") if wanted is None else points)[0]
 
 
 def _describe_point(summary: PointSummary) -> str:

@@ -49,7 +49,7 @@ warn_of_newer() {
 """
 
 
-def build_script(
+def build_restic_restore_script(
     point: RecoveryPoint,
     entries: Mapping[str, VolumeEntry],
     files: Mapping[str, ProjectFile],

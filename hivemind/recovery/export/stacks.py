@@ -17,23 +17,23 @@ import yaml
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.architecture import architecture
+from consensus.model.architecture import normalize_architecture
 from consensus.model.cluster_image import tagged
-from consensus.model.image_pin import images_of
-from consensus.model.namespace import make_valid_name, short
+from consensus.model.image_pin import iter_pinned_images
+from consensus.model.namespace import make_valid_name, strip_namespace
 from consensus.model.recovery_point import RecoveryPoint, SavedImage, VolumeEntry
-from consensus.model.stack_contents import StackContents, decode_contents
+from consensus.model.stack_backup_contents import StackContents, decode_contents
 from hivemind.recovery.export.compose import VOLUMES, ComposeProject, ProjectFile
-from hivemind.recovery.export.images import StoredImages, list_blobs
-from hivemind.recovery.export.location import translate_read_errors
-from hivemind.recovery.export.outputs import create_directory, create_file
-from hivemind.recovery.export.point import ExportablePoint, ExportError, FileMetadata, PointSummary, Write
-from hivemind.recovery.export.restic_script import SCRIPT, build_script
-from hivemind.recovery.export.volumes import DumpPoint, FilesPoint, normalize_path
+from hivemind.recovery.export.exportable_point import ExportablePoint, ExportError, FileMetadata, PointSummary, Write
+from hivemind.recovery.export.images import StoredImageReader, list_config_and_layer_digests
+from hivemind.recovery.export.output_files import create_new_directory_atomically, create_new_file_atomically
+from hivemind.recovery.export.restic_script import SCRIPT, build_restic_restore_script
+from hivemind.recovery.export.unlocking import translate_read_errors
+from hivemind.recovery.export.volumes import DatabaseDumpPoint, FileArchivePoint, normalize_archive_path
 from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
 from runtime.backups.repository.repository import CONTENTS_FILE, Repository
 from runtime.registry.manifests import Manifest
-from runtime.volumes.backups.commands import build_preset_command, build_preset_environment
+from runtime.volumes.backups.dump_command_lines import build_preset_command, build_preset_environment
 
 _DUMPS, _HOST_PATHS, _IMAGES, _LOAD_SCRIPT = "dumps", "host-paths", "images", "load.sh"
 _REGISTRY_IMAGES = "registry-images"
@@ -57,7 +57,7 @@ unset COMPOSE_FILE COMPOSE_PROJECT_NAME"""
 class _ExportPlan(Struct):
     """The contents of an export. `parts` and `files` are keyed by relative path, and `images` by tag."""
 
-    parts: dict[str, FilesPoint | DumpPoint]
+    parts: dict[str, FileArchivePoint | DatabaseDumpPoint]
     notes: list[str]
     files: dict[str, ProjectFile] = {}
     images: dict[str, list[str]] = {}
@@ -75,11 +75,11 @@ class _QuotingYamlDumper(yaml.SafeDumper):
 _QuotingYamlDumper.add_representer(str, _QuotingYamlDumper.represent_text)
 
 
-class StackPoint(ExportablePoint):
+class StackRecoveryPoint(ExportablePoint):
     damaged_files: dict[str, None]
 
     def __init__(self, repository: Repository, point: RecoveryPoint) -> None:
-        self._repository, self._point, self._images = repository, point, StoredImages(repository)
+        self._repository, self._point, self._images = repository, point, StoredImageReader(repository)
         self.is_automatic, self.damaged_files = point.complete, {}
         self.summary = PointSummary(
             name=point.name,
@@ -90,7 +90,7 @@ class StackPoint(ExportablePoint):
             size_bytes=point.stored_bytes,
         )
 
-    def open_volume(self, entry: VolumeEntry) -> FilesPoint | DumpPoint:
+    def open_volume(self, entry: VolumeEntry) -> FileArchivePoint | DatabaseDumpPoint:
         @asynccontextmanager
         async def read(only: str | None = None) -> AsyncIterator[AsyncIterator[bytes]]:
             lost: list[str] = []
@@ -106,16 +106,16 @@ class StackPoint(ExportablePoint):
                 folder = next(path for path, each in self._map_paths_to_volumes().items() if each == entry)
                 self.damaged_files.update(dict.fromkeys(folder if entry.dump else f"{folder}/{each}" for each in lost))
 
-        return DumpPoint(self.summary, read) if entry.dump else FilesPoint(self.summary, read, read)
+        return DatabaseDumpPoint(self.summary, read) if entry.dump else FileArchivePoint(self.summary, read, read)
 
     async def verify(self) -> None:
-        for part in (await self._plan()).parts.values():
+        for part in (await self._plan_export()).parts.values():
             await part.verify()
         with translate_read_errors(self._point.id):
             for digest in sorted(self._point.image_blobs):
                 await self._images.copy(digest, lambda _: None)
             try:
-                await self._repository.check_for_restic(self._point)
+                await self._repository.check_restic_only_objects(self._point)
             except RepositoryDamaged as error:
                 raise ExportError(f"restic cannot restore {self._point.id}: {error}") from error
             if self._point.project is not None:
@@ -123,51 +123,54 @@ class StackPoint(ExportablePoint):
                 await self._repository.verify_objects(project, await self._repository.list_objects(project))
 
     async def list_files(self, show: Callable[[str], object]) -> None:
-        plan = await self._plan()
+        plan = await self._plan_export()
         for path in sorted(plan.files):
             show(path)
         for path, part in plan.parts.items():
-            if isinstance(part, DumpPoint):
+            if isinstance(part, DatabaseDumpPoint):
                 show(path)
             else:
                 await part.list_files(partial(lambda folder, name: show(f"{folder}/{name}"), path))
 
-    async def copy_file(self, path: str, write: Write) -> FileMetadata | None:
-        path, parts = normalize_path(path), self._open_volumes()
+    async def stream_file(self, path: str, write: Write) -> FileMetadata | None:
+        path, parts = normalize_archive_path(path), self._open_volumes()
         top = "/".join(path.split("/")[:2])
         # Skip planning for volume data, so that it stays readable even if the specs are damaged.
-        plan = _ExportPlan(parts, []) if top in parts else await self._plan()
+        plan = _ExportPlan(parts, []) if top in parts else await self._plan_export()
         if (file := plan.files.get(path)) is not None:
             write(file.content)
             return FileMetadata(file.mode, file.uid, file.gid)
         if path in plan.parts:
-            await plan.parts[path].copy_all(write)
+            await plan.parts[path].stream_whole_backup(write)
             return None
-        if isinstance(part := plan.parts.get(top), FilesPoint):
-            return await part.copy_file(path.removeprefix(f"{top}/"), write)
+        if isinstance(part := plan.parts.get(top), FileArchivePoint):
+            return await part.stream_file(path.removeprefix(f"{top}/"), write)
         raise ExportError(f"--file: {self._point.id} has no file {path!r}; --list shows its files")
 
-    async def copy_all(self, write: Write) -> None:
+    async def stream_whole_backup(self, write: Write) -> None:
         raise ExportError(f"--to: expected a directory for a stack; `--file {VOLUMES}/NAME` prints a volume as a tar")
 
     async def extract(self, destination: Path) -> list[str]:
-        with create_directory(destination) as directory:
-            plan = await self._plan()
+        with create_new_directory_atomically(destination) as directory:
+            plan = await self._plan_export()
             for path, file in plan.files.items():
                 _write_file(directory / path, file)
             for path, part in plan.parts.items():
                 (directory / path).parent.mkdir(exist_ok=True)
-                with self._skip_damaged(plan, path):
+                with self._skip_damaged_part_if_salvaging(plan, path):
                     plan.notes += [f"{path}: {remark}" for remark in await part.extract(directory / path)]
             for volume, path in plan.sub_paths:
-                _prepare_sub_path(directory / VOLUMES / volume, path)
+                _create_volume_subpath(directory / VOLUMES / volume, path)
             if plan.images:
-                with self._skip_damaged(plan, _IMAGES), create_directory(directory / _IMAGES) as images:
-                    await self._images.save(plan.images, images)
+                with (
+                    self._skip_damaged_part_if_salvaging(plan, _IMAGES),
+                    create_new_directory_atomically(directory / _IMAGES) as images,
+                ):
+                    await self._images.write_docker_archive(plan.images, images)
             if by_tag := {tagged(each.name): each.blobs for each in self._list_saved_registry_images()}:
                 (directory / _REGISTRY_IMAGES).mkdir()
                 try:
-                    await self._images.save(by_tag, directory / _REGISTRY_IMAGES)
+                    await self._images.write_docker_archive(by_tag, directory / _REGISTRY_IMAGES)
                     plan.notes.append(_WITHOUT_REGISTRY)
                 except RepositoryDamaged as error:
                     shutil.rmtree(directory / _REGISTRY_IMAGES)
@@ -184,7 +187,7 @@ class StackPoint(ExportablePoint):
         return [*plan.notes, f"The project contains secrets in plain text. To start it: {' && '.join(steps)}"]
 
     @contextmanager
-    def _skip_damaged(self, plan: _ExportPlan, path: str) -> Iterator[None]:
+    def _skip_damaged_part_if_salvaging(self, plan: _ExportPlan, path: str) -> Iterator[None]:
         """When salvaging, skip a part of the export that is entirely damaged, instead of raising ExportError."""
         try:
             with translate_read_errors(self._point.id):
@@ -200,18 +203,21 @@ class StackPoint(ExportablePoint):
 
         The point's manifest need not be written yet.
         """
-        plan, entries = await self._plan(contents, loads_images=False), self._map_paths_to_volumes()
+        plan, entries = await self._plan_export(contents, loads_images=False), self._map_paths_to_volumes()
         notes = [f"restic does not have the image {tag}: build it again with this tag." for tag in plan.images]
         folders = sorted(plan.parts.keys() - entries.keys())
         notes += (f"restic does not have the folder {path}: copy it from the stack's source." for path in folders)
         steps = [*[f"./{_LOAD_SCRIPT}"] * (_LOAD_SCRIPT in plan.files), "docker compose up -d"]
         notes.append(f"To start the project, run this in its directory: {' && '.join(steps)}")
-        script = build_script(self._point, entries, plan.files, plan.sub_paths, [*plan.notes, *notes])
+        script = build_restic_restore_script(self._point, entries, plan.files, plan.sub_paths, [*plan.notes, *notes])
         return {path: file.content for path, file in plan.files.items()} | {SCRIPT: script}
 
     def _list_saved_registry_images(self) -> list[SavedImage]:
         """Return the saved registry images, with those for this machine's architecture last."""
-        return sorted(self._point.engine_images, key=lambda each: each.architecture == architecture(platform.machine()))
+        return sorted(
+            self._point.images_outside_cluster_registry,
+            key=lambda each: each.architecture == normalize_architecture(platform.machine()),
+        )
 
     def _map_paths_to_volumes(self) -> dict[str, VolumeEntry]:
         """Map export paths to the point's volumes.
@@ -221,16 +227,16 @@ class StackPoint(ExportablePoint):
         """
         entries: dict[str, VolumeEntry] = {}
         for entry in self._point.volumes:
-            name = short(entry.name)
+            name = strip_namespace(entry.name)
             path = f"{_DUMPS}/{name}.{_SUFFIXES.get(entry.dump, 'dump')}" if entry.dump else f"{VOLUMES}/{name}"
             path = f"{_HOST_PATHS}/{name}" if entry.host_path else path
             entries[f"{path}@{make_valid_name(entry.node)}" if path in entries else path] = entry
         return entries
 
-    def _open_volumes(self) -> dict[str, FilesPoint | DumpPoint]:
+    def _open_volumes(self) -> dict[str, FileArchivePoint | DatabaseDumpPoint]:
         return {path: self.open_volume(entry) for path, entry in self._map_paths_to_volumes().items()}
 
-    async def _plan(self, data: bytes | None = None, *, loads_images: bool = True) -> _ExportPlan:
+    async def _plan_export(self, data: bytes | None = None, *, loads_images: bool = True) -> _ExportPlan:
         """Plan the export.
 
         `data` holds the encoded specs and secrets, which by default are read from the repository.
@@ -246,13 +252,13 @@ class StackPoint(ExportablePoint):
             if each.host_path:
                 notes.append(f"The project mounts the host path {each.host_path}: copy it there from {path}.")
         plan = _ExportPlan(self._open_volumes(), notes)
-        with self._skip_damaged(plan, "compose.yaml"):
+        with self._skip_damaged_part_if_salvaging(plan, "compose.yaml"):
             data = data or await self._repository.read_contents(point, salvages=self.salvages)
         if data is None:
             return plan
         with translate_read_errors(point.id):
             contents = await trio.to_thread.run_sync(decode_contents, data)
-            tags = await self._add_images(plan, contents, name)
+            tags = await self._add_images_to_plan(plan, contents, name)
             filled = [path.removeprefix(f"{VOLUMES}/") for path in plan.parts if path.startswith(f"{VOLUMES}/")]
             project = await trio.to_thread.run_sync(ComposeProject, name, contents, filled, tags)
         plan.notes = [each if each.isprintable() else ascii(each) for each in (*plan.notes, *project.notes)]
@@ -267,12 +273,12 @@ class StackPoint(ExportablePoint):
             )
         return plan
 
-    async def _add_images(self, plan: _ExportPlan, contents: StackContents, project: str) -> dict[str, str]:
+    async def _add_images_to_plan(self, plan: _ExportPlan, contents: StackContents, project: str) -> dict[str, str]:
         """Add the cluster-hosted images and the project's folders to `plan`, and return each image's new tag."""
 
         async def find(image: str) -> Manifest | None:
             try:
-                return await self._images.find(contents, image)
+                return await self._images.find_manifest(contents, image)
             except RepositoryDamaged as error:
                 if self._point.complete and not self.salvages:
                     raise
@@ -280,16 +286,16 @@ class StackPoint(ExportablePoint):
                 return None
 
         tags: dict[str, str] = {}
-        for image in sorted({image for spec in contents.workloads for image in images_of(spec)}):
+        for image in sorted({image for spec in contents.workloads for image in iter_pinned_images(spec)}):
             if (manifest := await find(image)) is not None:
                 tags[image] = (
-                    f"{project}:{make_valid_name(short(image.partition('@')[0]).partition(':')[0])}-{len(tags) + 1}"
+                    f"{project}:{make_valid_name(strip_namespace(image.partition('@')[0]).partition(':')[0])}-{len(tags) + 1}"
                 )
-                plan.images[tags[image]] = list_blobs(manifest)
+                plan.images[tags[image]] = list_config_and_layer_digests(manifest)
         for name, volume in contents.volumes.items():
             if volume.type == "folder" and (manifest := await find(volume.image)) is not None:
-                archive = partial(self._images.read, manifest.layers[0].digest)
-                plan.parts[f"{VOLUMES}/{name}"] = FilesPoint(self.summary, archive)
+                archive = partial(self._images.read_blob, manifest.layers[0].digest)
+                plan.parts[f"{VOLUMES}/{name}"] = FileArchivePoint(self.summary, archive)
         return tags
 
     def _plan_dump_load_commands(self, plan: _ExportPlan, contents: StackContents) -> Iterator[str]:
@@ -314,14 +320,14 @@ def _format_yaml(document: object) -> str:
 
 def _write_file(path: Path, file: ProjectFile) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
-    with create_file(path) as write:
+    with create_new_file_atomically(path) as write:
         write(file.content)
     if os.geteuid() == 0:
         os.chown(path, file.uid, file.gid)
     path.chmod(file.mode)
 
 
-def _prepare_sub_path(volume: Path, path: str) -> None:
+def _create_volume_subpath(volume: Path, path: str) -> None:
     """Create a volume's mounted subpath if it is missing. Raises ExportError if it escapes the volume.
 
     Docker follows symlinks in the source of a bind mount, and a container may have created one.

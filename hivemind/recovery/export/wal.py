@@ -15,12 +15,18 @@ from pathlib import Path
 import msgspec
 import trio
 
-from hivemind.recovery.export.location import Passphrase, translate_read_errors
-from hivemind.recovery.export.outputs import create_directory
-from hivemind.recovery.export.point import ExportablePoint, ExportError, FileMetadata, PointSummary, Write
-from hivemind.recovery.export.volumes import FilesPoint
-from runtime.databases.catalog import BaseFacts, Chunk, Entry, RestoreChain
-from runtime.databases.positions import Timeline, floor_to_segment, format_history, format_segment_name, name_history
+from hivemind.recovery.export.exportable_point import ExportablePoint, ExportError, FileMetadata, PointSummary, Write
+from hivemind.recovery.export.output_files import create_new_directory_atomically
+from hivemind.recovery.export.unlocking import PassphraseCandidates, translate_read_errors
+from hivemind.recovery.export.volumes import FileArchivePoint
+from runtime.databases.wal_catalog import BaseFacts, Chunk, Entry, RestoreChain
+from runtime.databases.wal_positions import (
+    Timeline,
+    floor_to_segment,
+    format_segment_name,
+    format_timeline_history,
+    name_history,
+)
 from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError
 from runtime.volumes.backups.dump_format import unpack_dump
 from runtime.volumes.backups.encrypted_chunks import read_stored
@@ -33,7 +39,7 @@ _SEGMENT_SIZES = [1 << power for power in range(20, 31)]
 _PARALLEL_READS = 4
 
 
-class WalPoint(ExportablePoint):
+class BaseBackupWithWalPoint(ExportablePoint):
     """A recovery point made of a base backup and its WAL.
 
     `store` holds the objects of `chain`. `forks` are the timeline switches that lead to its last timeline.
@@ -44,22 +50,22 @@ class WalPoint(ExportablePoint):
     def __init__(
         self,
         summary: PointSummary,
-        base: FilesPoint,
+        base: FileArchivePoint,
         chain: RestoreChain,
         forks: Sequence[Timeline],
         store: BackupStore,
-        passphrase: Passphrase,
+        passphrase: PassphraseCandidates,
     ) -> None:
         self.summary = summary
         self._base, self._chain, self._store, self._passphrase = base, chain, store, passphrase
         self._chunks = [chunk for chunk, _ in chain.chunks]
         self._timeline = self._chunks[-1].timeline
-        self._history = {name_history(self._timeline): format_history(forks).encode()} if forks else {}
+        self._history = {name_history(self._timeline): format_timeline_history(forks).encode()} if forks else {}
         self._secret: bytes | None = None
 
     async def verify(self) -> None:
         await self._read_base_metadata()
-        await self._read_chunks(self._chunks, lambda _chunk, _data: None)
+        await self._read_wal_chunks(self._chunks, lambda _chunk, _data: None)
         await self._base.verify()
 
     async def list_files(self, show: Callable[[str], object]) -> None:
@@ -69,10 +75,10 @@ class WalPoint(ExportablePoint):
         for name in sorted({*segments, *self._history}):
             show(f"{WAL}/{name}")
 
-    async def copy_file(self, path: str, write: Write) -> FileMetadata | None:
+    async def stream_file(self, path: str, write: Write) -> FileMetadata | None:
         folder, _, name = path.partition("/")
         if folder == VOLUME:
-            return await self._base.copy_file(name, write)
+            return await self._base.stream_file(name, write)
         if folder == WAL and name in self._history:
             write(self._history[name])
             return None
@@ -83,23 +89,25 @@ class WalPoint(ExportablePoint):
         if folder != WAL or not chunks:
             raise ExportError(f"--file: {self.summary.point} has no file {path!r}; --list shows its files")
         with tempfile.TemporaryDirectory() as scratch:
-            await self._read_chunks(chunks, partial(_write_chunk, Path(scratch), segment_bytes))
+            await self._read_wal_chunks(chunks, partial(_write_chunk_to_segments, Path(scratch), segment_bytes))
             async with await trio.open_file(Path(scratch, name), "rb") as file:
                 while piece := await file.read(CHUNK_BYTES):
                     write(piece)
         return None
 
-    async def copy_all(self, write: Write) -> None:
+    async def stream_whole_backup(self, write: Write) -> None:
         raise ExportError("--to: expected a directory for a base backup with its WAL, or --file")
 
     async def extract(self, destination: Path) -> list[str]:
         facts = await self._read_base_metadata()
-        with create_directory(destination) as directory:
+        with create_new_directory_atomically(destination) as directory:
             for folder in (VOLUME, WAL):
                 (directory / folder).mkdir()
             for name, data in self._history.items():
                 (directory / WAL / name).write_bytes(data)
-            await self._read_chunks(self._chunks, partial(_write_chunk, directory / WAL, facts.segment_bytes))
+            await self._read_wal_chunks(
+                self._chunks, partial(_write_chunk_to_segments, directory / WAL, facts.segment_bytes)
+            )
             remarks = await self._base.unpack(directory / VOLUME)
         data_directory = f"{VOLUME}/{facts.directory[:200]}".removesuffix("/")
         return [
@@ -113,8 +121,8 @@ class WalPoint(ExportablePoint):
         base = self._chain.base
         with translate_read_errors(base.name):
             if base.history.key:
-                self._secret = await self._passphrase.match(self._store, base.name)
-            facts = msgspec.json.decode(await self._read(base), type=BaseFacts)
+                self._secret = await self._passphrase.find_matching_variant(self._store, base.name)
+            facts = msgspec.json.decode(await self._read_wal_object(base), type=BaseFacts)
             if facts.segment_bytes not in _SEGMENT_SIZES:
                 raise ArchiveError(f"no WAL has segments of {facts.segment_bytes} bytes")
         for chunk in self._chunks:
@@ -122,21 +130,21 @@ class WalPoint(ExportablePoint):
                 raise ExportError(f"{chunk.name} is damaged: it is too large")
         return facts
 
-    async def _read(self, entry: Entry) -> bytes:
+    async def _read_wal_object(self, entry: Entry) -> bytes:
         packed = bytearray()
         async with read_stored(self._store, entry.name, self._secret) as pieces:
             async for piece in pieces:
                 _append_within_limit(packed, [piece])
         return bytes(await trio.to_thread.run_sync(_append_within_limit, bytearray(), unpack_dump(io.BytesIO(packed))))
 
-    async def _read_chunks(self, chunks: Iterable[Chunk], use: Callable[[Chunk, bytes], None]) -> None:
+    async def _read_wal_chunks(self, chunks: Iterable[Chunk], use: Callable[[Chunk, bytes], None]) -> None:
         waiting, failures = iter(chunks), list[Exception]()
 
         async def fetch() -> None:
             try:
                 for chunk in waiting:
                     with translate_read_errors(chunk.name):
-                        if len(data := await self._read(chunk)) != chunk.end - chunk.start:
+                        if len(data := await self._read_wal_object(chunk)) != chunk.end - chunk.start:
                             raise ArchiveError(f"it has {len(data)} bytes")
                     use(chunk, data)
             except (ExportError, OSError) as error:
@@ -166,7 +174,7 @@ def _split_into_segments(chunk: Chunk, segment_bytes: int) -> Iterator[tuple[str
         yield format_segment_name(chunk.timeline, begin, segment_bytes), start - begin, part
 
 
-def _write_chunk(folder: Path, segment_bytes: int, chunk: Chunk, data: bytes) -> None:
+def _write_chunk_to_segments(folder: Path, segment_bytes: int, chunk: Chunk, data: bytes) -> None:
     for name, offset, part in _split_into_segments(chunk, segment_bytes):
         path = folder / name
         with path.open("r+b" if os.path.exists(path) else "xb") as file:

@@ -3,5 +3,5 @@
 saved_states.py   the format and retention of saved cluster states
 state_order.py    recovers the order of saved states if a clock was wrong
 incarnations.py   decides which clusters are current, and detects two running copies of a cluster
-choice.py         which cluster's recovery points a command refers to
+cluster_choice.py  which cluster's recovery points a command refers to
 """

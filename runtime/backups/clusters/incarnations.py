@@ -10,8 +10,8 @@ from collections.abc import Container, Iterable, Sequence
 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import Severity
-from consensus.queries.alerts import Problem
-from runtime.backups.clusters.saved_states import Incarnation, Lineage
+from consensus.queries.alert_reconciliation import ObservedProblem
+from runtime.backups.clusters.saved_states import ClusterLineage, Incarnation
 
 SAVE_INTERVAL_S = 3600.0
 """A running cluster saves its state at least this often, which also shows other clusters that it is alive."""
@@ -24,8 +24,8 @@ def format_time(at_s: float) -> str:
 
 def drop_clusters_without_backups(found: Sequence[Incarnation], with_points: Container[str]) -> list[Incarnation]:
     """Filter out clusters that have never backed up a stack, such as a fresh install that ran `backup init`."""
-    roots = {each.lineage.root_id for each in found if each.lineage.id in with_points}
-    return [each for each in found if each.lineage.root_id in roots or not roots]
+    roots = {each.lineage.original_cluster_id for each in found if each.lineage.id in with_points}
+    return [each for each in found if each.lineage.original_cluster_id in roots or not roots]
 
 
 def choose_cluster(found: Sequence[Incarnation], wanted: str | None) -> Incarnation:
@@ -56,7 +56,7 @@ def list_current_clusters(found: Sequence[Incarnation]) -> list[Incarnation]:
     """
     current: list[Incarnation] = []
     for cluster in reversed(_sort_by_creation(found)):
-        if not any(_has_replaced(newer, cluster) for newer in current):
+        if not any(_has_replaced_cluster(newer, cluster) for newer in current):
             current.append(cluster)
     return current
 
@@ -72,13 +72,13 @@ def _sort_by_creation(found: Sequence[Incarnation]) -> list[Incarnation]:
     return sorted(found, key=rank)
 
 
-def _has_replaced(newer: Incarnation, older: Incarnation) -> bool:
+def _has_replaced_cluster(newer: Incarnation, older: Incarnation) -> bool:
     """Return whether `newer` is a restore of the same cluster as `older`, and `older` is no longer running.
 
     An old server that came back and was shut down again does not make the choice ambiguous.
     """
     has_ended = older.times_s[0] <= max(newer.lineage.created_at_s, newer.times_s[0] - ALIVE_S)
-    return has_ended and newer.lineage.root_id == older.lineage.root_id
+    return has_ended and newer.lineage.original_cluster_id == older.lineage.original_cluster_id
 
 
 def _describe_cluster(cluster: Incarnation) -> str:
@@ -87,7 +87,7 @@ def _describe_cluster(cluster: Incarnation) -> str:
     return f"{lineage.id}  {origin} {format_time(lineage.created_at_s)}, last saved {format_time(cluster.times_s[0])}"
 
 
-def list_history(found: Iterable[Incarnation], chosen: Incarnation) -> list[tuple[Incarnation, float]]:
+def list_cluster_and_ancestors(found: Iterable[Incarnation], chosen: Incarnation) -> list[tuple[Incarnation, float]]:
     """Return `chosen` and its ancestors, newest first, each with the time at which it was replaced.
 
     Anything that an ancestor wrote after that time belongs to a different history.
@@ -98,12 +98,16 @@ def list_history(found: Iterable[Incarnation], chosen: Incarnation) -> list[tupl
     return history
 
 
-def find_duplicate_cluster(own: Lineage, others: Iterable[Incarnation], now_s: float) -> Problem | None:
+def detect_duplicate_running_cluster(
+    own: ClusterLineage, others: Iterable[Incarnation], now_s: float
+) -> ObservedProblem | None:
     """Return the alert about another running copy of the cluster `own`, or None if there is none."""
     for other in sorted(others, key=lambda each: each.lineage.id):
         since_s = max(own.created_at_s, now_s - ALIVE_S)
         # A time far in the future is from a wrong clock, and says nothing about when the state was saved.
-        if other.lineage.root_id != own.root_id or not any(since_s < at_s < now_s + ALIVE_S for at_s in other.times_s):
+        if other.lineage.original_cluster_id != own.original_cluster_id or not any(
+            since_s < at_s < now_s + ALIVE_S for at_s in other.times_s
+        ):
             continue
         if other.lineage.id in own.earlier_ids:
             fact = f"cluster {other.lineage.id}, from which this one was restored, is still running"
@@ -111,5 +115,5 @@ def find_duplicate_cluster(own: Lineage, others: Iterable[Incarnation], now_s: f
             at = format_time(other.lineage.created_at_s)
             fact = f"this cluster was restored elsewhere at {at} as cluster {other.lineage.id}, which is running too"
         advice = "Both may serve your apps, each with its own data: shut down the one that is not in use"
-        return Problem(Severity.CRITICAL, "cluster", f"{fact}. {advice} (`hivemind help disaster-recovery`)")
+        return ObservedProblem(Severity.CRITICAL, "cluster", f"{fact}. {advice} (`hivemind help disaster-recovery`)")
     return None

@@ -22,7 +22,7 @@ from msgspec import Struct
 
 from consensus.model.cluster import Cluster
 from consensus.replica import snapshot
-from runtime.backups.clusters.state_order import Position, sort_states
+from runtime.backups.clusters.state_order import SavedStatePosition, sort_state_times_by_write_order
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.store import StoreError
@@ -36,7 +36,7 @@ _KEPT_LAST = 10
 _KEPT_HOURS = 24
 
 
-class Lineage(Struct, frozen=True):
+class ClusterLineage(Struct, frozen=True):
     """A cluster's identity and ancestry. `earlier_ids` are the clusters it was restored from, oldest first."""
 
     id: str
@@ -44,11 +44,11 @@ class Lineage(Struct, frozen=True):
     earlier_ids: tuple[str, ...] = ()
 
     @classmethod
-    def of(cls, cluster: Cluster) -> Lineage:
+    def of(cls, cluster: Cluster) -> ClusterLineage:
         return cls(cluster.id, cluster.created_at_s, cluster.earlier_ids)
 
     @property
-    def root_id(self) -> str:
+    def original_cluster_id(self) -> str:
         """The id of the original cluster, which all its restores share."""
         return (*self.earlier_ids, self.id)[0]
 
@@ -56,7 +56,7 @@ class Lineage(Struct, frozen=True):
 class Incarnation(Struct, frozen=True):
     """A cluster in a repository. `times_s` holds the Unix times of its states, last written first, and is not empty."""
 
-    lineage: Lineage
+    lineage: ClusterLineage
     times_s: list[float]
 
 
@@ -104,7 +104,7 @@ def _make_state_name(at_s: float) -> str:
     return datetime.fromtimestamp(at_s, UTC).strftime(_TIME_FORMAT)
 
 
-async def write_state(repository: Repository, lineage: Lineage, saved: SavedState, at_s: float) -> None:
+async def write_state(repository: Repository, lineage: ClusterLineage, saved: SavedState, at_s: float) -> None:
     """Upload a cluster state, and record its position in the write order. Raises StoreError."""
     folder = repository.open_folder(_FOLDER)
     if _LINEAGE not in (names := await folder.list_sizes()):
@@ -155,16 +155,18 @@ async def list_state_times_s(repository: Repository, incarnation: str, *, exact:
     ordered_s = [times_s.pop(name) for name in order if name in times_s]
     later_s = sorted(times_s.values(), reverse=True)
     if exact and len(later_s) > 1:
-        later_s = sort_states([await _read_position(repository, incarnation, at_s) for at_s in later_s])
+        later_s = sort_state_times_by_write_order(
+            [await _read_state_log_position(repository, incarnation, at_s) for at_s in later_s]
+        )
     return later_s + ordered_s
 
 
-async def _read_position(repository: Repository, incarnation: str, at_s: float) -> Position:
+async def _read_state_log_position(repository: Repository, incarnation: str, at_s: float) -> SavedStatePosition:
     try:
         _, image = await read_state(repository, incarnation, at_s)
     except (RepositoryDamaged, UnknownFormat):
-        return Position(at_s)
-    return Position(at_s, image.index, {each.session: each.last_used_s for each in image.sessions})
+        return SavedStatePosition(at_s)
+    return SavedStatePosition(at_s, image.index, {each.session: each.last_used_s for each in image.sessions})
 
 
 async def read_incarnation(repository: Repository, incarnation: str, *, exact: bool = True) -> Incarnation | None:
@@ -177,12 +179,12 @@ async def read_incarnation(repository: Repository, incarnation: str, *, exact: b
         return None
     try:
         data = await repository.open_folder(_FOLDER, incarnation=incarnation).get(_LINEAGE, most_bytes=1 << 20)
-        return Incarnation(msgspec.json.decode(data, type=Lineage), times_s)
+        return Incarnation(msgspec.json.decode(data, type=ClusterLineage), times_s)
     except (RepositoryDamaged, msgspec.MsgspecError):
         # The lineage object is only a shortcut that avoids this download.
         _, image = await read_state(repository, incarnation, times_s[0])
         assert image.state.cluster is not None
-        return Incarnation(Lineage.of(image.state.cluster), times_s)
+        return Incarnation(ClusterLineage.of(image.state.cluster), times_s)
 
 
 async def read_incarnations(repository: Repository, *, exact: bool = True) -> tuple[list[Incarnation], dict[str, str]]:
@@ -207,7 +209,7 @@ async def verify_newest_state(repository: Repository) -> None:
     await read_state(repository, repository.incarnation, found.times_s[0])
 
 
-def select_expired(times_s: Sequence[float], points_s: Collection[float]) -> list[float]:
+def select_expired_state_times(times_s: Sequence[float], points_s: Collection[float]) -> list[float]:
     """Return the times of the states to delete. `times_s` is ordered last written first.
 
     The latest states are kept, plus one for each recent hour. The state that was current at each recovery point is kept
@@ -243,6 +245,6 @@ def is_point_after_state(times_s: Sequence[float], point_s: float, state_s: floa
 
 async def prune_states(repository: Repository, points_s: Collection[float]) -> None:
     """Delete this cluster's expired states. Raises StoreError."""
-    expired = select_expired(await list_state_times_s(repository, repository.incarnation), points_s)
+    expired = select_expired_state_times(await list_state_times_s(repository, repository.incarnation), points_s)
     folder = repository.open_folder(_FOLDER)
     await folder.remove_many([*map(_make_state_name, expired), *_list_order_objects(await folder.list_sizes())[:-1]])

@@ -8,7 +8,7 @@ from itertools import pairwise
 from msgspec import Struct
 
 
-class Position(Struct, frozen=True):
+class SavedStatePosition(Struct, frozen=True):
     """The data by which a saved state is ordered.
 
     Attributes:
@@ -22,7 +22,7 @@ class Position(Struct, frozen=True):
     sessions: dict[str, float] = {}
 
 
-def sort_states(states: Sequence[Position]) -> list[float]:
+def sort_state_times_by_write_order(states: Sequence[SavedStatePosition]) -> list[float]:
     """Return the times of the states, last written first.
 
     If log indexes and times disagree, either a clock was wrong or the log was reverted, for example with a disk
@@ -38,7 +38,7 @@ def sort_states(states: Sequence[Position]) -> list[float]:
     return times_s[::-1]
 
 
-def _continues_raft_log(later: Position, earlier: Position) -> bool:
+def _continues_raft_log(later: SavedStatePosition, earlier: SavedStatePosition) -> bool:
     """Return whether `later` continues the Raft log of `earlier`, rather than a log that was reverted.
 
     A reverted log has no record of the daemons that ran after the point that it was reverted to.

@@ -12,13 +12,13 @@ from pathlib import Path
 import trio
 
 from consensus.model.backup_selection import make_exclusion_filter
-from consensus.model.quantity import format_size
 from consensus.model.restore import PathRestore, Restore
-from runtime.backups.host_paths.access import HostPathAccess, translate_path_errors
-from runtime.backups.host_paths.exchange import BEFORE, NEW, WorkDirectory, open_work_directory
-from runtime.backups.opening import Repositories
-from runtime.backups.repository.errors import SALVAGED, RepositoryDamaged, describe_paths
-from runtime.backups.repository.restic.restoring import is_resumable
+from consensus.model.sizes_and_durations import format_size
+from runtime.backups.host_paths.content_swap import BEFORE, NEW, WorkDirectory, open_work_directory
+from runtime.backups.host_paths.safe_access import HostPathAccess, translate_path_errors
+from runtime.backups.repository.errors import SALVAGED, RepositoryDamaged, format_truncated_paths
+from runtime.backups.repository.restic.restoring import holds_interrupted_restore
+from runtime.backups.repository_opener import RepositoryOpener
 from runtime.backups.restore.excluded_files import warn_of_lost_excluded_files
 from runtime.node import disks
 from runtime.volumes.archives.archive import contents
@@ -26,18 +26,20 @@ from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeError, VolumeStorageFull
 
 
-class PathRestorer:
+class HostPathRestorer:
     """Fetches, applies and discards host path restores.
 
     The steps return warnings, and raise VolumeError, StoreError and NoSuchPoint.
     """
 
-    def __init__(self, access: HostPathAccess, repositories: Repositories) -> None:
+    def __init__(self, access: HostPathAccess, repositories: RepositoryOpener) -> None:
         self._access, self._repositories = access, repositories
         self._locks: dict[str, trio.Lock] = defaultdict(trio.Lock)
 
     @asynccontextmanager
-    async def _open(self, wanted: PathRestore, *, creates_parents: bool = True) -> AsyncIterator[WorkDirectory]:
+    async def _open_work_directory(
+        self, wanted: PathRestore, *, creates_parents: bool = True
+    ) -> AsyncIterator[WorkDirectory]:
         # The thread of a cancelled step may still be moving files when the undo begins.
         async with self._locks[wanted.path], self._access.open(wanted.path, creates_parents=creates_parents) as place:
             with translate_path_errors(wanted.path), ExitStack() as stack:
@@ -47,12 +49,12 @@ class PathRestorer:
 
     async def fetch(self, row: Restore, wanted: PathRestore) -> list[str]:
         """Download the new contents or, for an undo, check that the previous contents still exist."""
-        async with self._open(wanted) as work:
+        async with self._open_work_directory(wanted) as work:
             if wanted.origin:
                 if not await trio.Path(work.path, BEFORE + wanted.origin).exists():
                     raise VolumeError(f"{work.real}/{BEFORE}{wanted.origin} with the previous contents was deleted")
                 return []
-            work.require_private()
+            work.require_not_writable_by_containers()
             repository, source = self._repositories.open(row.source.access), row.source
             await repository.check()
             point = await repository.find_point(source.stack, source.point, source.incarnation)
@@ -62,17 +64,21 @@ class PathRestorer:
             lost: list[str] | None = [] if source.salvages else None
 
             async def reserve(size_bytes: int) -> None:
-                await trio.to_thread.run_sync(_require_space, new, size_bytes)
+                await trio.to_thread.run_sync(_require_disk_space, new, size_bytes)
 
             await repository.restore_files(point, entry, new, lost=lost, reserve=reserve)
             if wanted.is_file and len(await trio.to_thread.run_sync(os.listdir, new)) != 1:
                 raise RepositoryDamaged(f"recovery point {point.id} does not have the file {wanted.path}")
             await trio.to_thread.run_sync(btrfs.sync, new)
-        return [f"host path {wanted.path}: {describe_paths(lost)} could not be restored: {SALVAGED}"] if lost else []
+        return (
+            [f"host path {wanted.path}: {format_truncated_paths(lost)} could not be restored: {SALVAGED}"]
+            if lost
+            else []
+        )
 
     async def apply(self, _row: Restore, wanted: PathRestore) -> list[str]:
         incoming = BEFORE + wanted.origin if wanted.origin else NEW + wanted.token
-        async with self._open(wanted) as work:
+        async with self._open_work_directory(wanted) as work:
             old = trio.Path(work.path, BEFORE + wanted.token)
             if not (wanted.origin or await old.exists() or await trio.Path(work.path, incoming).exists()):
                 raise VolumeError(f"the download in {work.real} was deleted")
@@ -89,20 +95,20 @@ class PathRestorer:
 
     async def discard(self, wanted: PathRestore) -> None:
         """Delete the download of a restore that has ended without using it."""
-        async with self._open(wanted, creates_parents=False) as work:
+        async with self._open_work_directory(wanted, creates_parents=False) as work:
             await trio.to_thread.run_sync(partial(work.remove_downloads, only=NEW + wanted.token))
 
 
 def _prepare_download(work: WorkDirectory, wanted: PathRestore) -> Path:
     new = work.path / (NEW + wanted.token)
-    work.remove_downloads(but=new.name if is_resumable(new) else "")
+    work.remove_downloads(but=new.name if holds_interrupted_restore(new) else "")
     new.mkdir(0o700, exist_ok=True)
     return new
 
 
-def _require_space(new: Path, size_bytes: int) -> None:
-    disk, needed_bytes = disks.measure(new), max(0, size_bytes - contents(new).size_bytes)
-    if disks.Disk(disk.total, disk.free - needed_bytes).room < 1:
+def _require_disk_space(new: Path, size_bytes: int) -> None:
+    disk, needed_bytes = disks.measure_disk(new), max(0, size_bytes - contents(new).size_bytes)
+    if disks.DiskSpace(disk.total, disk.free - needed_bytes).free_to_minimum_ratio < 1:
         raise VolumeStorageFull(
             f"the restore needs {format_size(needed_bytes)} and a reserve in addition to the current data, and the file"
             f" system has {disk}"

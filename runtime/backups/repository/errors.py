@@ -61,12 +61,15 @@ class FilesDamaged(RepositoryDamaged):
         if paths[0] == DUMP_PATH:
             what, advice = "the dump", "`backup export --salvage` extracts the rest, which no restore loads"
         else:
-            what, advice = describe_paths(paths), "with `--salvage`, `backup restore` and `backup export` use the rest"
+            what, advice = (
+                format_truncated_paths(paths),
+                "with `--salvage`, `backup restore` and `backup export` use the rest",
+            )
         super().__init__(f"{what} cannot be read, because {cause}; {advice}")
         self.paths = paths
 
 
-def describe_paths(paths: Sequence[str]) -> str:
+def format_truncated_paths(paths: Sequence[str]) -> str:
     """Format a list of paths, shortened to fit into a restore's status message."""
     names: list[str] = []
     for path in paths:
@@ -79,7 +82,7 @@ def describe_paths(paths: Sequence[str]) -> str:
     return f"{len(paths)} file{'s' * (len(paths) > 1)} ({', '.join(names)}{more})"
 
 
-def suggest_removal(stack: str, point_id: str) -> str:
+def suggest_point_removal_commands(stack: str, point_id: str) -> str:
     """Return the commands that delete a recovery point, for use in a message.
 
     Two commands are given, because `backup rm` acts on the cluster's own repository. If the damage is in a copy of that

@@ -26,9 +26,9 @@ import trio
 import zstandard
 
 from consensus.model.recovery_point import RecoveryPoint
+from runtime.backups.repository.encrypted_store import MAX_OBJECT_BYTES, EncryptedStore
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
-from runtime.backups.repository.names import IMAGES, LAYERS, make_blob_name
-from runtime.backups.repository.sealed_store import MAX_OBJECT_BYTES, SealedStore
+from runtime.backups.repository.object_names import IMAGES, LAYERS, make_blob_name
 from runtime.registry.digests import DIGEST, WrongDigest, compute_digest
 from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.retries import ignore_rejected_write
@@ -51,7 +51,7 @@ class Repository(Protocol):
     incarnation: str
     writes_restic: bool
 
-    def open_folder(self, *folders: str, incarnation: str | None = None, expected_bytes: int = 0) -> SealedStore: ...
+    def open_folder(self, *folders: str, incarnation: str | None = None, expected_bytes: int = 0) -> EncryptedStore: ...
 
     async def list_incarnations(self) -> list[str]: ...
 
@@ -93,7 +93,7 @@ class BlobFolder:
     async def measure(self, digest: str) -> int | None:
         """Return the stored size of a blob, or None if any of its objects is missing or marked as damaged."""
         with suppress(RepositoryDamaged):
-            names = [make_blob_name(each) for each in await self._list_parts(digest)]
+            names = [make_blob_name(each) for each in await self._list_blob_part_digests(digest)]
             if all(map(self._is_intact, names)) and not self._is_damaged(make_blob_name(digest) + _PARTS):
                 return sum(self._sizes[name] for name in names)
         return (
@@ -102,14 +102,14 @@ class BlobFolder:
             else self._whole_sizes.get(make_blob_name(digest))
         )
 
-    async def recheck(self, digest: str) -> None:
+    async def recheck_damaged_objects(self, digest: str) -> None:
         """Reread a blob's objects that are marked as damaged, in case they were put back, and unmark the intact ones.
 
         Stops at the first object that is still damaged.
         """
         intact = []
         with suppress(RepositoryDamaged):
-            parts = await self._list_parts(digest)
+            parts = await self._list_blob_part_digests(digest)
             intact += [make_blob_name(digest) + _PARTS] * (len(parts) > 1)
             for part in parts:
                 if self._is_damaged(make_blob_name(part)):
@@ -125,22 +125,24 @@ class BlobFolder:
                 intact.append(_make_unsplit_marker_name(digest))
         for name in filter(self._is_damaged, intact):
             with ignore_rejected_write(self._layers.describe(name)):
-                await self._mark_replaced(name)
+                await self._clear_damage_marker(name)
             self._marks[name, "replaced"] = self._marks[name, "damaged"]
 
-    async def list_damaged(self, digest: str) -> list[str]:
+    async def list_damaged_objects(self, digest: str) -> list[str]:
         """Return the locations of the missing or damaged objects that make `measure` reject a blob."""
         name = make_blob_name(digest)
         if name in self._whole_sizes:
             return [self._whole.describe(name)]
         with suppress(RepositoryDamaged):
             if parts := [
-                each for each in map(make_blob_name, await self._list_parts(digest)) if not self._is_intact(each)
+                each
+                for each in map(make_blob_name, await self._list_blob_part_digests(digest))
+                if not self._is_intact(each)
             ]:
                 return list(map(self._layers.describe, parts))
         return [self._layers.describe(name + _PARTS)]
 
-    async def _list_parts(self, digest: str) -> list[str]:
+    async def _list_blob_part_digests(self, digest: str) -> list[str]:
         if (name := make_blob_name(digest) + _PARTS) not in self._sizes:
             return [digest]
         if digest not in self._parts:
@@ -160,7 +162,7 @@ class BlobFolder:
                 # The reader reports the damage itself.
                 log.info("image_damage_not_marked", name=name, reason=str(error))
 
-    def list_readers(self, digest: str) -> list[Callable[[], AsyncGenerator[bytes, None]]]:
+    def list_blob_readers(self, digest: str) -> list[Callable[[], AsyncGenerator[bytes, None]]]:
         """Return a reader for each stored form of a blob. Readers mark damage, so that the next backup repairs it."""
         name = make_blob_name(digest)
         has_parts = name in self._sizes or name + _PARTS in self._sizes
@@ -168,7 +170,7 @@ class BlobFolder:
         return [partial(each, digest) for each in readers]
 
     async def _read_parts(self, digest: str) -> AsyncGenerator[bytes, None]:
-        for part in await self._list_parts(digest):
+        for part in await self._list_blob_part_digests(digest):
             yield await self._read_part(part)
 
     async def _read_part(self, digest: str) -> bytes:
@@ -184,7 +186,7 @@ class BlobFolder:
             raise
         return data
 
-    async def mark_all_damage(self, digest: str) -> None:
+    async def find_and_mark_damaged_parts(self, digest: str) -> None:
         """Read all of a blob's parts to mark every damaged one.
 
         A normal reader stops at the first damaged part, but a single backup should replace them all.
@@ -243,13 +245,13 @@ class BlobFolder:
             else:
                 store, name = self._repository.open_folder(IMAGES, expected_bytes=size), make_blob_name(digest)
                 self._whole_sizes[name] = await store.write(name, verified)
-                await self._mark_replaced(_make_unsplit_marker_name(digest))
+                await self._clear_damage_marker(_make_unsplit_marker_name(digest))
 
     async def _put(self, name: str, data: bytes) -> None:
         self._sizes[name] = await self._layers.put(name, data)
-        await self._mark_replaced(name)
+        await self._clear_damage_marker(name)
 
-    async def _mark_replaced(self, name: str) -> None:
+    async def _clear_damage_marker(self, name: str) -> None:
         if self._is_damaged(name):
             await self._layers.put(f"{name}.replaced-{self._marks[name, 'damaged']}", b"")
             self._marks[name, "replaced"] = self._marks[name, "damaged"]
@@ -262,7 +264,7 @@ class BlobFolder:
         unused = set(digests).difference(needed)
         for digest in sorted(unused):
             with suppress(RepositoryDamaged):
-                unused.update(await self._list_parts(digest))
+                unused.update(await self._list_blob_part_digests(digest))
         await self.prune(lambda digest: digest not in unused or digest in needed)
 
     async def prune(self, is_needed: Callable[[str], bool]) -> None:
@@ -270,7 +272,7 @@ class BlobFolder:
         used = set[str]()
         for digest in filter(is_needed, self.list_digests()):
             # This raises for a damaged parts list. Its parts must be kept, because the list may become readable again.
-            used.update(await self._list_parts(digest))
+            used.update(await self._list_blob_part_digests(digest))
 
         def select_unused(names: Iterable[str]) -> list[str]:
             digests = {name: name.partition(".")[0].replace("-", ":") for name in names}
@@ -288,7 +290,7 @@ class BlobFolder:
             await store.clear((), lambda name: not is_needed(name.partition(".")[0].replace("-", ":")))
 
 
-class ImageBlobs:
+class ImageBlobReader:
     """Reads image blobs from any incarnation in the repository, never from a node. All methods raise StoreError."""
 
     def __init__(self, repository: Repository) -> None:
@@ -310,17 +312,21 @@ class ImageBlobs:
         """Return the stored size of a blob. Raises RepositoryDamaged if it is missing or known to be damaged."""
         for folder in await self._list_folders():
             if await folder.measure(digest) is None:
-                await folder.recheck(digest)
+                await folder.recheck_damaged_objects(digest)
             if (size := await folder.measure(digest)) is not None:
                 return size
         raise ObjectLost(f"image blob {digest} in {self._repository.location} is missing or damaged")
 
-    async def list_damaged(self, digest: str) -> list[str]:
+    async def list_damaged_objects(self, digest: str) -> list[str]:
         """Return the locations of a blob's missing or damaged objects. Empty if an intact copy exists."""
         try:
             await self.measure(digest)
         except RepositoryDamaged:
-            return [name for folder in (await self._list_folders())[:1] for name in await folder.list_damaged(digest)]
+            return [
+                name
+                for folder in (await self._list_folders())[:1]
+                for name in await folder.list_damaged_objects(digest)
+            ]
         return []
 
     async def require_blobs_present(self, points: Iterable[RecoveryPoint]) -> None:
@@ -339,7 +345,7 @@ class ImageBlobs:
         Raises RepositoryDamaged.
         """
         problem, sent, checksum = "it is missing", 0, hashlib.sha256()
-        for reader in [each for folder in await self._list_folders() for each in folder.list_readers(digest)]:
+        for reader in [each for folder in await self._list_folders() for each in folder.list_blob_readers(digest)]:
             try:
                 async with aclosing(reader()) as pieces:
                     position = 0
@@ -364,7 +370,7 @@ class ImageBlobs:
                     continue
         except RepositoryDamaged:
             for folder in await self._list_folders():
-                await folder.mark_all_damage(digest)
+                await folder.find_and_mark_damaged_parts(digest)
             raise
 
 

@@ -7,62 +7,65 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from consensus.model.recovery_point import RecoveryPoint
+from runtime.backups.repository.encrypted_store import MAX_OBJECT_BYTES
 from runtime.backups.repository.errors import RepositoryDamaged
-from runtime.backups.repository.findings import Findings
-from runtime.backups.repository.image_blobs import ImageBlobs
-from runtime.backups.repository.inventory import Inventory, StackFolders
-from runtime.backups.repository.last_check import LastCheck, is_due
+from runtime.backups.repository.image_blobs import ImageBlobReader
+from runtime.backups.repository.integrity_check_cache import LastCheck, is_due
+from runtime.backups.repository.integrity_findings import IntegrityFindings
+from runtime.backups.repository.inventory import StackFolders, StackObjectInventory
 from runtime.backups.repository.restic.blobs import open_blobs
-from runtime.backups.repository.restic.losses import map_lost_packs_by_tree
+from runtime.backups.repository.restic.lost_blobs import map_lost_packs_by_tree
 from runtime.backups.repository.restic.store import SNAPSHOTS, run_each_concurrently
-from runtime.backups.repository.sealed_store import MAX_OBJECT_BYTES
 from runtime.volumes.backups.retries import ignore_rejected_write
 
 
 class StackIntegrityCheck:
     """One integrity check of a stack's backups. Methods raise StoreError."""
 
-    def __init__(self, folders: StackFolders, images: ImageBlobs, last: LastCheck, before_s: float) -> None:
+    def __init__(self, folders: StackFolders, images: ImageBlobReader, last: LastCheck, before_s: float) -> None:
         self._folders, self._images, self._last, self._before_s = folders, images, last, before_s
         self._damaged: dict[str, set[str]] = defaultdict(set)
 
-    async def run(self, *, rereads: bool) -> Findings:
+    async def run(self, *, rereads: bool) -> IntegrityFindings:
         """Run the check. With `rereads`, also download each point's manifest, small records and snapshot files."""
         folders, damaged = self._folders, self._damaged
         found = await folders.take_inventory(reread=rereads)
         points = found.listing.points
         if rereads:
-            await self._read_small_objects(found)
+            await self._verify_metadata_objects(found)
             await self._repair_snapshots(points)
             self._last.read_s = self._before_s
         intact = self._last.intact
         corrupt = {name for name in (*found.marked, *intact) if not intact.get(name)}
         for point_id in found.listing.damaged:
-            damaged[point_id].add(folders.manifests.describe(f"{folders.name}.{point_id}"))
+            damaged[point_id].add(folders.manifests.describe_location(f"{folders.name}.{point_id}"))
         digests = sorted({digest for point in points for digest in point.image_blobs})
-        lost_blobs = {digest: await self._images.list_damaged(digest) for digest in digests}
+        lost_blobs = {digest: await self._images.list_damaged_objects(digest) for digest in digests}
         for point in points:
             wrong = (name for name, size in point.objects.items() if found.objects.get(name) != size or name in corrupt)
             damaged[point.id].update(map(folders.data.describe, wrong))
             # An incomplete point may refer to images that were never stored.
             damaged[point.id].update(*(lost_blobs[each] for each in point.image_blobs if point.complete))
-        await self._check_trees([each for each in points if each.snapshots])
+        await self._check_restic_directory_trees([each for each in points if each.snapshots])
         # A point that was deleted in the meantime is not damaged, and one that was completed is not an orphan.
         listed = (await folders.manifests.read_all(folders.name)).ids
-        return Findings(
+        return IntegrityFindings(
             checked=frozenset(found.listing.ids & listed),
             damaged={key: tuple(sorted(names)) for key, names in sorted(damaged.items()) if names and key in listed},
             orphans={key: names for key, names in self._describe_orphans(found).items() if key not in listed},
         )
 
-    def _describe_orphans(self, found: Inventory) -> dict[str, tuple[str, ...]]:
+    def _describe_orphans(self, found: StackObjectInventory) -> dict[str, tuple[str, ...]]:
         data, restic = self._folders.data, self._folders.restic
         return {
-            key: (*(restic.describe(SNAPSHOTS, name) for name in each.snapshots), *map(data.describe, each.objects))
-            for key, each in found.list_orphaned_settings(self._before_s).items()
+            key: (
+                *(restic.describe_location(SNAPSHOTS, name) for name in each.snapshots),
+                *map(data.describe, each.objects),
+            )
+            for key, each in found.map_orphans_by_point(self._before_s).items()
         }
 
-    async def _read_small_objects(self, found: Inventory) -> None:
+    async def _verify_metadata_objects(self, found: StackObjectInventory) -> None:
         """Read the specs and checksums of all recovery points, and the objects marked as damaged.
 
         The damaged objects may have become readable again.
@@ -100,12 +103,12 @@ class StackIntegrityCheck:
 
         await run_each_concurrently(repair, points)
 
-    async def _check_trees(self, points: Sequence[RecoveryPoint]) -> None:
+    async def _check_restic_directory_trees(self, points: Sequence[RecoveryPoint]) -> None:
         last, store = self._last, self._folders.restic
         if not points:
             return
         if not is_due(last.walked_s, self._before_s, points):
-            await last.detect_changes(store)
+            await last.invalidate_if_damage_suspected(store)
             if last.whole.issuperset(each.id for each in points):
                 return
         async with open_blobs(store, self._folders.scratch) as blobs:
@@ -119,4 +122,4 @@ class StackIntegrityCheck:
                     self._damaged[point.id] |= lost
                 else:
                     whole.append(point.id)
-            last.record_walk(self._before_s, whole, blobs.pack_sizes)
+            last.record_full_check(self._before_s, whole, blobs.pack_sizes)

@@ -21,10 +21,10 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from consensus.model.recovery_point import POINT_ID, RecoveryPoint, parse_id_time
+from consensus.model.recovery_point import POINT_ID, RecoveryPoint, parse_time_from_point_id
+from runtime.backups.repository.encrypted_store import EncryptedStore
 from runtime.backups.repository.manifests import Manifests, PointListing
 from runtime.backups.repository.restic.store import SNAPSHOTS, ResticStore, Snapshot, run_each_concurrently
-from runtime.backups.repository.sealed_store import SealedStore
 from runtime.volumes.backups.retries import ignore_rejected_write
 
 EXPIRED, FAILED = ".expired", ".failed"
@@ -41,13 +41,13 @@ def parse_point_id(name: str) -> str:
     return match[0] if (match := re.match(POINT_ID, name)) else ""
 
 
-def began_before(run: str, before_s: float) -> bool:
+def backup_began_before(run: str, before_s: float) -> bool:
     """Return whether a backup began before a time. IDs have whole seconds, so the same second does not count."""
-    return parse_id_time(run) + 1 <= before_s
+    return parse_time_from_point_id(run) + 1 <= before_s
 
 
 @dataclass
-class Orphan:
+class OrphanedBackupData:
     """The names of an orphan's objects in the data folder, and of its restic snapshots."""
 
     objects: list[str] = field(default_factory=list)
@@ -60,7 +60,7 @@ class Orphan:
 
 
 @dataclass
-class Inventory:
+class StackObjectInventory:
     """The listing of a stack's objects in the repository.
 
     Attributes:
@@ -80,14 +80,14 @@ class Inventory:
         """Return the point IDs and object names whose tombstones are in effect."""
         return {each.rpartition(".")[0] for each in self.tombstones} - self.listing.ids - self.listing.pinned
 
-    def list_orphaned_settings(self, before_s: float) -> dict[str, Orphan]:
+    def map_orphans_by_point(self, before_s: float) -> dict[str, OrphanedBackupData]:
         """Return the orphans by point ID, except for backups that began after `before_s` and may still be running.
 
         A snapshot that is damaged, or that a user made or changed with restic, is keyed by its short ID.
         """
         listed, pinned, needed = self.listing.ids, self.listing.pinned, list_needed_objects(self.listing.points)
         explained = listed | self.list_tombstoned()
-        orphans = defaultdict(Orphan, {run: Orphan() for run in pinned - listed})
+        orphans = defaultdict(OrphanedBackupData, {run: OrphanedBackupData() for run in pinned - listed})
         for name in sorted(self.objects.keys() - needed - explained):
             if (run := parse_point_id(name)) and run not in explained:
                 orphans[run].objects.append(name)
@@ -99,7 +99,7 @@ class Inventory:
         return {
             key: orphan
             for key, orphan in sorted(orphans.items())
-            if key in pinned or orphan.was_completed or not parse_point_id(key) or began_before(key, before_s)
+            if key in pinned or orphan.was_completed or not parse_point_id(key) or backup_began_before(key, before_s)
         }
 
 
@@ -109,11 +109,11 @@ class StackFolders:
 
     name: str
     manifests: Manifests
-    data: SealedStore
+    data: EncryptedStore
     restic: ResticStore
     scratch: Path | None
 
-    async def take_inventory(self, *, reread: bool = False, with_snapshots: bool = True) -> Inventory:
+    async def take_inventory(self, *, reread: bool = False, with_snapshots: bool = True) -> StackObjectInventory:
         """List the manifests, tombstones and snapshots.
 
         They are listed in this order, so that a concurrent prune causes no false orphans.
@@ -122,7 +122,7 @@ class StackFolders:
         tombstones = {name for name in sizes if name.endswith((EXPIRED, FAILED)) and parse_point_id(name)}
         marked = {name.removesuffix(DAMAGED) for name in sizes if name.endswith(DAMAGED)}
         objects = {name: size for name, size in sizes.items() if not name.endswith((EXPIRED, FAILED, DAMAGED))}
-        found = Inventory(listing, objects, tombstones, marked)
+        found = StackObjectInventory(listing, objects, tombstones, marked)
 
         async def read_stray(name: str) -> None:
             snapshot = await self.restic.read_snapshot(name)
@@ -137,8 +137,10 @@ class StackFolders:
 
     async def warn_of_absent(self, after: str, until_s: float) -> list[str]:
         """Return a warning if a point newer than the ID `after`, up to `until_s`, has data but no manifest."""
-        orphans = (await self.take_inventory(with_snapshots=False)).list_orphaned_settings(math.inf)
-        absent = [key for key, each in orphans.items() if each.was_completed and parse_id_time(key) <= until_s]
+        orphans = (await self.take_inventory(with_snapshots=False)).map_orphans_by_point(math.inf)
+        absent = [
+            key for key, each in orphans.items() if each.was_completed and parse_time_from_point_id(key) <= until_s
+        ]
         if (newest := max(absent, default="")) <= after:
             return []
         return [
@@ -149,7 +151,7 @@ class StackFolders:
     async def write_tombstones(self, names: Iterable[str]) -> None:
         """Write tombstones, ignoring a refusal, because a full store must still be prunable."""
         with ignore_rejected_write(self.data.describe("")):
-            await run_each_concurrently(self.data.touch, sorted(names))
+            await run_each_concurrently(self.data.create_empty_marker, sorted(names))
 
 
 def list_needed_objects(points: Iterable[RecoveryPoint]) -> set[str]:

@@ -14,8 +14,8 @@ from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
 from runtime.backups.repository.errors import KeyFileMissing, NoRepository, RepositoryDamaged, WrongPassphrase
-from runtime.backups.repository.names import CLUSTERS
-from runtime.volumes.archives import sealing
+from runtime.backups.repository.object_names import CLUSTERS
+from runtime.volumes.archives import encryption
 from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError, read_first_bytes, write_bytes
 
@@ -38,7 +38,7 @@ class KeyFile(_FormatHeader, frozen=True):
     """
 
     id: Annotated[str, Meta(pattern=r"^[0-9a-f]{16}$")]
-    salt: Annotated[bytes, Meta(min_length=sealing.SALT_BYTES, max_length=sealing.SALT_BYTES)]
+    salt: Annotated[bytes, Meta(min_length=encryption.SALT_BYTES, max_length=encryption.SALT_BYTES)]
     key: bytes
     checksum: str
 
@@ -64,12 +64,14 @@ def normalize_passphrase(passphrase: str) -> bytes:
 
 
 async def _derive_secret_box(passphrase: str, salt: bytes) -> SecretBox:
-    return SecretBox((await trio.to_thread.run_sync(sealing.derive_key, normalize_passphrase(passphrase), salt)).secret)
+    return SecretBox(
+        (await trio.to_thread.run_sync(encryption.derive_key, normalize_passphrase(passphrase), salt)).secret
+    )
 
 
 async def wrap_key(key: bytes, passphrase: str) -> KeyFile:
     """Encrypt the repository's key with the passphrase. Raises StoreError."""
-    repository_id, salt = derive_repository_id(key), secrets.token_bytes(sealing.SALT_BYTES)
+    repository_id, salt = derive_repository_id(key), secrets.token_bytes(encryption.SALT_BYTES)
     wrapped = bytes((await _derive_secret_box(passphrase, salt)).encrypt(key))
     return KeyFile(FORMAT, repository_id, salt, wrapped, _compute_checksum(repository_id, salt, wrapped))
 

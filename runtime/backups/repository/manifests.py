@@ -13,15 +13,15 @@ from consensus.model.recovery_point import (
     POINT_ID,
     NoSuchPoint,
     RecoveryPoint,
-    matches_id,
-    parse_id_time,
     parse_selector_cutoff,
+    parse_time_from_point_id,
     select_point,
-    sort_points,
+    selector_matches_point_id,
+    sort_points_newest_first,
 )
+from runtime.backups.repository.encrypted_store import EncryptedStore
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
-from runtime.backups.repository.pins import PinMarker, group_markers_by_manifest
-from runtime.backups.repository.sealed_store import SealedStore
+from runtime.backups.repository.pin_markers import PinMarker, group_markers_by_manifest
 from runtime.volumes.backups.retries import ignore_rejected_write
 from runtime.volumes.backups.store import StoreError
 from runtime.waiting import open_first_error_nursery
@@ -48,10 +48,10 @@ class PointListing(Struct, frozen=True):
         return {*(each.id for each in self.points), *self.damaged}
 
     @property
-    def problems(self) -> list[str]:
+    def manifest_errors(self) -> list[str]:
         return list(self.damaged.values())
 
-    def select(self, wanted: str | None) -> RecoveryPoint:
+    def select_undamaged_point(self, wanted: str | None) -> RecoveryPoint:
         """Return the recovery point that `wanted`, an id or a time, selects. Raises RepositoryDamaged if that would
         silently skip a damaged point, and NoSuchPoint if no single point matches.
         """
@@ -59,7 +59,11 @@ class PointListing(Struct, frozen=True):
         matching = [
             each
             for each in self.damaged
-            if (matches_id(each, wanted or "") if limit_s is None else parse_id_time(each) <= limit_s)
+            if (
+                selector_matches_point_id(each, wanted or "")
+                if limit_s is None
+                else parse_time_from_point_id(each) <= limit_s
+            )
         ]
         try:
             point = select_point(self.points, wanted)
@@ -67,7 +71,7 @@ class PointListing(Struct, frozen=True):
             if matching:
                 raise RepositoryDamaged(self.damaged[max(matching)]) from None
             raise
-        if matching and parse_id_time(max(matching)) >= parse_id_time(point.id):
+        if matching and parse_time_from_point_id(max(matching)) >= parse_time_from_point_id(point.id):
             raise RepositoryDamaged(f"{self.damaged[max(matching)]}; to use {point.id} instead, select it by its ID")
         return point
 
@@ -82,7 +86,7 @@ class Manifests:
     Manifests are immutable, so they are cached for as long as they are listed.
     """
 
-    def __init__(self, store: SealedStore, incarnation: str) -> None:
+    def __init__(self, store: EncryptedStore, incarnation: str) -> None:
         self._store, self._incarnation = store, incarnation
         self._cache: dict[str, RecoveryPoint] = {}
 
@@ -117,7 +121,7 @@ class Manifests:
         async with open_first_error_nursery() as nursery:
             for _ in range(_PARALLEL_READS):
                 nursery.start_soon(read_each, wanted)
-        return PointListing(sort_points(points), damaged, frozenset(pinned))
+        return PointListing(sort_points_newest_first(points), damaged, frozenset(pinned))
 
     async def _is_pinned(self, newest_first: Sequence[PinMarker]) -> bool:
         """Return whether the markers leave a point pinned.
@@ -161,10 +165,10 @@ class Manifests:
         ).items():
             if name in names and newest.is_pin and not (older and older[0].is_pin):
                 copy = newest._replace(number=newest.number + 1)
-                with ignore_rejected_write(self.describe(copy.name)):
+                with ignore_rejected_write(self.describe_location(copy.name)):
                     await self._store.put(copy.name, copy.name.encode())
 
-    def describe(self, name: str) -> str:
+    def describe_location(self, name: str) -> str:
         return self._store.describe(name)
 
     async def remove_damaged(self, name: str) -> None:
@@ -204,7 +208,7 @@ class Manifests:
         if len(data) > _MAX_BYTES:
             raise StoreError(f"the manifest of {point.name} exceeds the limit of {_MAX_BYTES >> 20} MiB")
         self._decode(name, data)
-        self._store.recheck()
+        self._store.invalidate_location_check()
         await self._store.put(name, data)
 
     def _decode(self, name: str, data: bytes) -> RecoveryPoint:

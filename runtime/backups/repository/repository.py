@@ -27,15 +27,16 @@ from nacl.exceptions import CryptoError
 from consensus import clock
 from consensus.model.backup import S3Target
 from consensus.model.recovery_point import (
+    BackupDataReference,
     NoSuchPoint,
     PointRetention,
     RecoveryPoint,
     RepositoryAccess,
-    StoredData,
     VolumeEntry,
-    sort_points,
+    sort_points_newest_first,
 )
 from runtime.backups.repository import key_file
+from runtime.backups.repository.encrypted_store import MAX_OBJECT_BYTES, EncryptedStore
 from runtime.backups.repository.errors import (
     KeyFileMissing,
     NoRepository,
@@ -44,40 +45,45 @@ from runtime.backups.repository.errors import (
     PointPinned,
     RepositoryDamaged,
     RepositoryExists,
-    suggest_removal,
+    suggest_point_removal_commands,
 )
-from runtime.backups.repository.expiry import (
-    PruneResult,
-    StackPrune,
-    expire_points,
-    expire_unlisted,
-    open_pruner,
-    require_intact,
-)
-from runtime.backups.repository.files import FilesBackup, Progress, check_objects, make_object_name, read_tar
-from runtime.backups.repository.findings import Findings
-from runtime.backups.repository.image_blobs import ImageBlobs
+from runtime.backups.repository.image_blobs import ImageBlobReader
 from runtime.backups.repository.integrity_check import StackIntegrityCheck
+from runtime.backups.repository.integrity_check_cache import LastCheck, is_due, is_small
+from runtime.backups.repository.integrity_findings import IntegrityFindings
 from runtime.backups.repository.inventory import DAMAGED, EXPECTED, FAILED, StackFolders
-from runtime.backups.repository.last_check import LastCheck, is_due, is_small
+from runtime.backups.repository.legacy_file_backups import (
+    IncrementalDirectoryBackup,
+    Progress,
+    make_object_name,
+    read_backup_as_tar,
+    require_objects_present,
+)
 from runtime.backups.repository.manifests import Manifests, PointListing, make_manifest_name
-from runtime.backups.repository.names import CLUSTERS
-from runtime.backups.repository.restic import reading
-from runtime.backups.repository.restic.backup import SnapshotBackup
-from runtime.backups.repository.restic.blobs import Blobs, open_blobs
-from runtime.backups.repository.restic.index import run_blocking
-from runtime.backups.repository.restic.labels import PROJECT_TAG
+from runtime.backups.repository.object_names import CLUSTERS
+from runtime.backups.repository.pruning import (
+    PruneResult,
+    StackBackupPruner,
+    delete_orphan_or_damaged,
+    delete_unpinned_points,
+    open_restic_pruner,
+    require_intact_manifests,
+)
+from runtime.backups.repository.restic import snapshot_reader
+from runtime.backups.repository.restic.backup import ResticVolumeBackup
+from runtime.backups.repository.restic.blobs import BlobStore, open_blobs
+from runtime.backups.repository.restic.index import run_index_call_in_thread
 from runtime.backups.repository.restic.restoring import restore_snapshot
+from runtime.backups.repository.restic.snapshot_metadata import PROJECT_TAG
 from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, SNAPSHOTS
-from runtime.backups.repository.sealed_store import MAX_OBJECT_BYTES, SealedStore
-from runtime.backups.repository.snapshots import ResticStores, hash_passphrase
+from runtime.backups.repository.restic_stores import ResticStores, hash_passphrase
 from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError, compress_chunks, unpack_tar
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
 from runtime.volumes.backups.location import Location, open_location
-from runtime.volumes.backups.retries import fail_fast, ignore_rejected_write
-from runtime.volumes.backups.s3_addresses import Resolve
+from runtime.volumes.backups.retries import ignore_rejected_write, limit_retries_to_seconds
+from runtime.volumes.backups.s3_address_pinning import Resolve
 from runtime.volumes.backups.store import DeletionRefused, ObjectUnreadable, StoreError, read_first_bytes, write_bytes
-from runtime.volumes.thread_streams import iterate_in_thread, open_chunks, rechunk
+from runtime.volumes.thread_streams import iterate_in_thread, open_chunks_as_file, rechunk
 from runtime.waiting import open_first_error_nursery
 
 _POINTS, _DATA = "points", "data"
@@ -121,16 +127,16 @@ class Repository:
     async def create(cls, location: Location, passphrase: str, incarnation: str) -> Self:
         """Test the location, and create a repository in it. Raises RepositoryExists."""
         repository = cls(location, secrets.token_bytes(key_file.KEY_BYTES), incarnation)
-        await repository._refuse_existing()
-        repository.is_append_only = not await _probe(location)
+        await repository._refuse_existing_repository()
+        repository.is_append_only = not await _probe_store_access(location)
         wrapped, passkey = await key_file.wrap_key(repository.key, passphrase), await hash_passphrase(passphrase)
         # Key derivation takes long enough for a concurrent request to create the repository first.
-        await repository._refuse_existing()
+        await repository._refuse_existing_repository()
         await key_file.write_key_file(location, wrapped)
-        await repository._restic.set_passphrase_hash(passkey)
+        await repository._restic.rewrite_key_files(passkey)
         return repository
 
-    async def _refuse_existing(self) -> None:
+    async def _refuse_existing_repository(self) -> None:
         try:
             await key_file.read_key_file(self.location)
         except KeyFileMissing as error:
@@ -155,9 +161,9 @@ class Repository:
 
         Raises DeletionRefused if it cannot delete, unless the repository is append-only.
         """
-        with fail_fast():
+        with limit_retries_to_seconds():
             await self.check()
-            if not await _probe(self.location) and not self.is_append_only:
+            if not await _probe_store_access(self.location) and not self.is_append_only:
                 raise DeletionRefused(f"the credentials for {self.location} may not delete objects")
 
     async def change_passphrase(self, passphrase: str) -> None:
@@ -172,39 +178,39 @@ class Repository:
         else:
             await self.check()
         await key_file.write_key_file(self.location, wrapped)
-        await self._restic.set_passphrase_hash(passkey)
+        await self._restic.rewrite_key_files(passkey)
 
     async def enable_restic_access(self, passphrase: str) -> None:
         """Make a repository from an earlier version readable by restic. `passphrase` must already have unlocked it."""
         if await self._restic.read_passphrase_hash() is None:
-            await self._restic.set_passphrase_hash(await hash_passphrase(passphrase))
+            await self._restic.rewrite_key_files(await hash_passphrase(passphrase))
 
     async def list_incarnations(self) -> list[str]:
-        return await SealedStore(self.location, self.key, [CLUSTERS]).list_folders()
+        return await EncryptedStore(self.location, self.key, [CLUSTERS]).list_folders()
 
     def _require_incarnation(self) -> str:
         if not self.incarnation:
             raise StoreError(f"the backup repository at {self.location} was opened read-only")
         return self.incarnation
 
-    def open_folder(self, *folders: str, incarnation: str | None = None, expected_bytes: int = 0) -> SealedStore:
+    def open_folder(self, *folders: str, incarnation: str | None = None, expected_bytes: int = 0) -> EncryptedStore:
         """Return a folder of this incarnation, or a read-only folder of another one."""
         owner = incarnation or self._require_incarnation()
         check = self.check if owner == self.incarnation else None
-        return SealedStore(self.location, self.key, [CLUSTERS, owner, *folders], check, expected_bytes)
+        return EncryptedStore(self.location, self.key, [CLUSTERS, owner, *folders], check, expected_bytes)
 
-    def _open_data(self, point: RecoveryPoint) -> SealedStore:
+    def _open_point_data_folder(self, point: RecoveryPoint) -> EncryptedStore:
         return self.open_folder(_DATA, point.name, incarnation=point.incarnation)
 
     @asynccontextmanager
-    async def _mark_damage(self, point: RecoveryPoint) -> AsyncIterator[None]:
+    async def _mark_corrupt_objects_on_error(self, point: RecoveryPoint) -> AsyncIterator[None]:
         """Mark an object in this incarnation's data folder that the block finds corrupt, so that checks report it."""
         try:
             yield
         except ObjectCorrupt as error:
             if point.incarnation == self.incarnation and error.name in point.objects:
                 with ignore_rejected_write(error.name):
-                    await self._open_data(point).touch(error.name + DAMAGED)
+                    await self._open_point_data_folder(point).create_empty_marker(error.name + DAMAGED)
             raise
 
     def _open_manifests(self, incarnation: str) -> Manifests:
@@ -212,7 +218,7 @@ class Repository:
             self._manifests[incarnation] = Manifests(self.open_folder(_POINTS, incarnation=incarnation), incarnation)
         return self._manifests[incarnation]
 
-    async def find_previous(self, name: str, volume: str, node: str = "") -> StoredData | None:
+    async def find_previous(self, name: str, volume: str, node: str = "") -> BackupDataReference | None:
         """Return the volume's latest file backup, as the base for an incremental backup.
 
         If the recovery point has several entries for the volume, the one from `node` is preferred.
@@ -227,14 +233,14 @@ class Repository:
         self,
         name: str,
         point_id: str,
-        previous: StoredData | None,
+        previous: BackupDataReference | None,
         *,
         volume: str,
         is_doubtful: bool = False,
         scratch: Path | None = None,
         progress: Progress | None = None,
         is_excluded: Callable[[str], bool] | None = None,
-    ) -> AsyncIterator[FilesBackup | SnapshotBackup]:
+    ) -> AsyncIterator[IncrementalDirectoryBackup | ResticVolumeBackup]:
         """Start a file backup of a volume of the stack `name`. Its unnamed temporary files are created in `scratch`.
 
         Args:
@@ -246,37 +252,39 @@ class Repository:
             def open_scratch() -> IO[bytes]:
                 return stack.enter_context(tempfile.TemporaryFile(dir=scratch))
 
-            def open_store(expected_bytes: int) -> SealedStore:
+            def open_store(expected_bytes: int) -> EncryptedStore:
                 return self.open_folder(_DATA, name, expected_bytes=expected_bytes)
 
             if self.writes_restic:
-                blobs = await stack.enter_async_context(self._begin_snapshot(name, point_id, is_doubtful=is_doubtful))
-                snapshot = SnapshotBackup(
+                blobs = await stack.enter_async_context(
+                    self._begin_restic_snapshot(name, point_id, is_doubtful=is_doubtful)
+                )
+                snapshot = ResticVolumeBackup(
                     blobs, name, volume, point_id, open_scratch=open_scratch, progress=progress, is_excluded=is_excluded
                 )
                 if previous is not None and not is_doubtful:
                     snapshot.use_as_base(previous)
                 yield snapshot
             else:
-                backup = FilesBackup(open_store, point_id, open_scratch, progress)
+                backup = IncrementalDirectoryBackup(open_store, point_id, open_scratch, progress)
                 if previous is not None and not is_doubtful:
                     await backup.use_as_base(previous)
                 yield backup
 
     @asynccontextmanager
-    async def _begin_snapshot(self, name: str, point_id: str, *, is_doubtful: bool) -> AsyncIterator[Blobs]:
+    async def _begin_restic_snapshot(self, name: str, point_id: str, *, is_doubtful: bool) -> AsyncIterator[BlobStore]:
         store = self._restic.open(self._require_incarnation(), name, is_writable=True, is_cached=not is_doubtful)
 
         async def initialize() -> None:
             await store.initialize(await self._restic.read_passphrase_hash())
 
-        await store.prepare()
+        await store.prepare_for_writing()
         async with AsyncExitStack() as stack:
             async with open_first_error_nursery() as nursery:
                 nursery.start_soon(initialize)
                 blobs = await stack.enter_async_context(open_blobs(store, self._scratch))
-            await blobs.adopt(point_id)
-            await blobs.mark_truncated()
+            await blobs.write_missing_index_files(point_id)
+            await blobs.mark_truncated_packs()
             # Tree packs are always verified before reuse, because the directory walk does not read the earlier trees of
             # a directory that has moved, or whose parent is damaged.
             blobs.doubtful = {each for each in blobs.index.list_packs() if is_doubtful or each.is_tree}
@@ -291,32 +299,32 @@ class Repository:
         *,
         volume: str,
         is_doubtful: bool = False,
-    ) -> StoredData:
+    ) -> BackupDataReference:
         """Store a database dump in the format of `dump_format`. With `is_doubtful`, stored data may be damaged, so none
         is reused without being read.
         """
         if self.writes_restic:
             async with self.begin_files(name, point_id, None, volume=volume, is_doubtful=is_doubtful) as backup:
-                assert isinstance(backup, SnapshotBackup)
+                assert isinstance(backup, ResticVolumeBackup)
                 return await backup.write_dump(pieces)
         dump = make_object_name(point_id, "dump")
         size = await self.open_folder(_DATA, name, expected_bytes=expected_bytes).write(dump, pieces)
-        return StoredData(name=dump, stored_bytes=size, size_bytes=size, added_bytes=size)
+        return BackupDataReference(name=dump, stored_bytes=size, size_bytes=size, added_bytes=size)
 
-    async def write_project(self, point: RecoveryPoint, files: Mapping[str, bytes]) -> StoredData:
+    async def write_compose_project(self, point: RecoveryPoint, files: Mapping[str, bytes]) -> BackupDataReference:
         """Store a point's compose project as a restic snapshot. `files` maps relative paths to contents."""
-        await self._restic.refuse_other_keys(point.incarnation, point.name)
+        await self._restic.refuse_additional_restic_passwords(point.incarnation, point.name)
         async with self.begin_files(point.name, point.id, None, volume=PROJECT_TAG) as backup:
-            assert isinstance(backup, SnapshotBackup)
+            assert isinstance(backup, ResticVolumeBackup)
             backup.is_incomplete = not point.complete
-            return await backup.write_project(files)
+            return await backup.write_compose_project(files)
 
-    async def write_record(self, name: str, point_id: str, kind: str, data: bytes) -> StoredData:
+    async def write_record(self, name: str, point_id: str, kind: str, data: bytes) -> BackupDataReference:
         """Store a small object, of up to MAX_OBJECT_BYTES, for a recovery point."""
         record = make_object_name(point_id, kind)
         packed = await trio.to_thread.run_sync(partial(DumpPacker("zstd").pack, data, is_last=True))
         stored_bytes = await self.open_folder(_DATA, name).put(record, packed)
-        return StoredData(name=record, stored_bytes=stored_bytes, size_bytes=len(data))
+        return BackupDataReference(name=record, stored_bytes=stored_bytes, size_bytes=len(data))
 
     async def write_point(self, point: RecoveryPoint, contents: bytes) -> RecoveryPoint:
         """Complete a recovery point whose volumes are stored, by writing its specs and manifest.
@@ -325,7 +333,7 @@ class Repository:
         """
         if len(contents) > MAX_OBJECT_BYTES:
             raise StoreError(f"the specs and secrets of {point.name} exceed the limit of {MAX_OBJECT_BYTES >> 20} MiB")
-        manifests, store = self._open_manifests(point.incarnation), self._open_data(point)
+        manifests, store = self._open_manifests(point.incarnation), self._open_point_data_folder(point)
         earlier = (await manifests.read_all(point.name)).points
         if known := next((each for each in earlier if each.id == point.id), None):
             return known
@@ -333,15 +341,17 @@ class Repository:
         # The backup run's number preserves the order even if earlier manifests are missing.
         sequence = max(point.number, 1 + max((each.sequence for each in earlier), default=0))
         point = replace(point, contents=stored, sequence=sequence)
-        check_objects(store, point.objects, await store.list_sizes())
+        require_objects_present(store, point.objects, await store.list_sizes())
         restic = self._restic.open(point.incarnation, point.name, is_writable=True)
         if point.snapshots and (lost := point.snapshots.keys() - await restic.list_sizes(SNAPSHOTS)):
-            raise ObjectLost(f"{restic.describe(SNAPSHOTS, min(lost))} is missing")
+            raise ObjectLost(f"{restic.describe_location(SNAPSHOTS, min(lost))} is missing")
         await manifests.write(point)
         # A prune that mistakes this backup for a failed one either sees the manifest, or has deleted a snapshot by now.
         if point.snapshots and point.snapshots.keys() - (names := await restic.list_sizes(SNAPSHOTS)):
             try:
-                async with open_pruner(self._open_stack_folders(point.name, point.incarnation), point.at_s) as pruner:
+                async with open_restic_pruner(
+                    self._open_stack_folders(point.name, point.incarnation), point.at_s
+                ) as pruner:
                     await pruner.check_point_complete(point)
             except RepositoryDamaged:
                 await self.open_folder(_POINTS).remove(make_manifest_name(point))
@@ -364,15 +374,15 @@ class Repository:
         if not points:
             # A disk that is not mounted must not look like a repository without backups.
             await self.check()
-        return PointListing(sort_points(points), damaged, pinned)
+        return PointListing(sort_points_newest_first(points), damaged, pinned)
 
     async def find_point(self, name: str, wanted: str | None = None, incarnation: str | None = None) -> RecoveryPoint:
-        """Return the stack's point that the selector `wanted` chooses; see `PointListing.select`.
+        """Return the stack's point that the selector `wanted` chooses; see `PointListing.select_undamaged_point`.
 
         Raises NoSuchPoint if there is none.
         """
         try:
-            return (await self._list_points(name, incarnation, reread=True)).select(wanted)
+            return (await self._list_points(name, incarnation, reread=True)).select_undamaged_point(wanted)
         except NoSuchPoint as error:
             raise NoSuchPoint(f"stack {name!r} in {self.location}: {error}") from None
 
@@ -393,47 +403,47 @@ class Repository:
     async def check_point(self, point: RecoveryPoint) -> None:
         """Check that the manifest is intact, and that its objects exist with their sizes. No data is read."""
         await self.check_manifest(point)
-        await self.check_volumes(point)
+        await self.check_volume_blobs_exist(point)
 
-    async def check_volumes(self, point: RecoveryPoint) -> None:
+    async def check_volume_blobs_exist(self, point: RecoveryPoint) -> None:
         """Check that the blobs of the point's volumes are present. This reads the stack's whole index."""
         if point.snapshots:
             async with self._open_blobs(point) as blobs:
                 for entry in (each for each in point.volumes if each.data.tree):
                     try:
-                        await run_blocking(reading.check_presence, blobs, entry.data)
+                        await run_index_call_in_thread(snapshot_reader.check_snapshot_data_present, blobs, entry.data)
                     except RepositoryDamaged as error:
                         raise RepositoryDamaged(f"{entry.title}: {error}") from error
 
-    async def check_for_restic(self, point: RecoveryPoint) -> None:
+    async def check_restic_only_objects(self, point: RecoveryPoint) -> None:
         """Check the objects that only restic needs for a restore, including all index files."""
         if point.snapshots:
             async with self._open_blobs(point, is_cached=False) as blobs:
-                await reading.check_restic_compatibility(blobs, point.snapshots)
+                await snapshot_reader.check_restic_compatibility(blobs, point.snapshots)
 
     async def list_objects(self, point: RecoveryPoint) -> dict[str, int]:
         """Return the size of each pack and other object that holds a point's data, by the name for `verify_objects`."""
         if not point.snapshots:
             return point.objects
         async with self._open_blobs(point) as blobs:
-            return point.objects | await reading.list_packs(blobs, point.snapshots.values())
+            return point.objects | await snapshot_reader.map_needed_pack_sizes(blobs, point.snapshots.values())
 
     async def verify_objects(self, point: RecoveryPoint, names: Collection[str]) -> None:
         """Download objects, and raise RepositoryDamaged unless each is exactly as it was written."""
-        store, plain = self._open_data(point), point.objects.keys() & names
+        store, plain = self._open_point_data_folder(point), point.objects.keys() & names
         for name in sorted(plain):
-            async with self._mark_damage(point), store.read(name) as pieces:
+            async with self._mark_corrupt_objects_on_error(point), store.read(name) as pieces:
                 async for _ in pieces:
                     pass
         if packs := set(names) - plain:
             async with self._open_blobs(point) as blobs:
-                await reading.verify_packs(blobs, packs)
+                await snapshot_reader.verify_packs(blobs, packs)
 
     async def check_manifest(self, point: RecoveryPoint) -> None:
         """Check the point's manifest and the sizes of its objects. This takes only a few requests."""
         await self._open_manifests(point.incarnation).read(make_manifest_name(point))
-        store = self._open_data(point)
-        check_objects(store, point.objects, await store.list_sizes())
+        store = self._open_point_data_folder(point)
+        require_objects_present(store, point.objects, await store.list_sizes())
 
     async def read_contents(self, point: RecoveryPoint, *, salvages: bool = False) -> bytes:
         """Return the specs and secrets that `write_point` stored.
@@ -456,24 +466,24 @@ class Repository:
             )
             raise RepositoryDamaged(f"{error}. It has the specs and secrets; {advice}") from error
 
-    async def _read_contents_from_project(self, point: RecoveryPoint, project: StoredData) -> bytes:
+    async def _read_contents_from_project(self, point: RecoveryPoint, project: BackupDataReference) -> bytes:
         """Return the specs and secrets from the project snapshot."""
         async with (
             self._open_blobs(point) as blobs,
-            reading.stream_entries_with_data(
-                blobs, reading.list_entries(blobs, project, f"./{CONTENTS_FILE}")
+            snapshot_reader.stream_entries_with_data(
+                blobs, snapshot_reader.list_entries(blobs, project, f"./{CONTENTS_FILE}")
             ) as items,
         ):
-            return await run_blocking(lambda: b"".join(data for _, data in items))
+            return await run_index_call_in_thread(lambda: b"".join(data for _, data in items))
 
-    async def read_record(self, point: RecoveryPoint, record: StoredData) -> bytes:
-        store = self._open_data(point)
-        with _translate_damage(store, record):
-            async with self._mark_damage(point), store.read_blocking(record.name) as pieces:
+    async def read_record(self, point: RecoveryPoint, record: BackupDataReference) -> bytes:
+        store = self._open_point_data_folder(point)
+        with _translate_decoding_errors(store, record):
+            async with self._mark_corrupt_objects_on_error(point), store.read_blocking(record.name) as pieces:
                 limit = min(record.size_bytes, MAX_OBJECT_BYTES)
-                return await trio.to_thread.run_sync(_unpack_contents, pieces, limit)
+                return await trio.to_thread.run_sync(_decompress_stack_contents, pieces, limit)
 
-    def _open_blobs(self, point: RecoveryPoint, *, is_cached: bool = True) -> AbstractAsyncContextManager[Blobs]:
+    def _open_blobs(self, point: RecoveryPoint, *, is_cached: bool = True) -> AbstractAsyncContextManager[BlobStore]:
         """Open a point's restic blobs. Damage in this incarnation is marked, so that the next backup repairs it."""
         is_own = point.incarnation == self.incarnation
         store = self._restic.open(point.incarnation, point.name, is_writable=is_own, is_cached=is_own and is_cached)
@@ -498,17 +508,24 @@ class Repository:
                 unreadable parts are filled with zeros.
             reserve: called with the total size of the files before any is written. It raises if they do not fit.
         """
-        with _translate_damage(self._open_data(point), entry.data):
+        with _translate_decoding_errors(self._open_point_data_folder(point), entry.data):
             if entry.data.tree:
                 async with self._open_blobs(point) as blobs:
                     if reserve is not None:
-                        await reserve(await run_blocking(reading.measure_tree, blobs, entry.data))
+                        await reserve(
+                            await run_index_call_in_thread(
+                                snapshot_reader.measure_restored_snapshot_bytes, blobs, entry.data
+                            )
+                        )
                     await restore_snapshot(blobs, entry.data, directory, progress, lost)
                 return
             if reserve is not None:
                 await reserve(entry.data.size_bytes)
-            async with self._mark_damage(point), read_tar(self._open_data(point), entry.data, progress) as pieces:
-                await trio.to_thread.run_sync(unpack_tar, directory, open_chunks(pieces))
+            async with (
+                self._mark_corrupt_objects_on_error(point),
+                read_backup_as_tar(self._open_point_data_folder(point), entry.data, progress) as pieces,
+            ):
+                await trio.to_thread.run_sync(unpack_tar, directory, open_chunks_as_file(pieces))
 
     @asynccontextmanager
     async def read_volume(
@@ -520,36 +537,46 @@ class Repository:
             only: a path such as `a/b`. The tar may then omit everything except that path, its parents and its contents.
             lost: if given, a damaged snapshot is salvaged, and the paths of its damaged files are appended here.
         """
-        async with self._mark_damage(point), AsyncExitStack() as stack:
+        async with self._mark_corrupt_objects_on_error(point), AsyncExitStack() as stack:
             if entry.data.tree:
                 blobs = await stack.enter_async_context(self._open_blobs(point))
-                entries = reading.list_entries(blobs, entry.data, f"./{only}" if only else None)
-                items = await stack.enter_async_context(reading.stream_entries_with_data(blobs, entries, lost=lost))
-                tar = rechunk(reading.encode_tar(items), CHUNK_BYTES)
-                packed = _pack_dump(reading.encode_dump(items)) if entry.dump else compress_chunks(tar, "zstd")
+                entries = snapshot_reader.list_entries(blobs, entry.data, f"./{only}" if only else None)
+                items = await stack.enter_async_context(
+                    snapshot_reader.stream_entries_with_data(blobs, entries, lost=lost)
+                )
+                tar = rechunk(snapshot_reader.encode_tar(items), CHUNK_BYTES)
+                packed = (
+                    _compress_dump(snapshot_reader.yield_dump_content(items))
+                    if entry.dump
+                    else compress_chunks(tar, "zstd")
+                )
             elif entry.dump:
-                packed = await stack.enter_async_context(self._open_data(point).read_blocking(entry.data.name))
+                packed = await stack.enter_async_context(
+                    self._open_point_data_folder(point).read_blocking(entry.data.name)
+                )
             else:
-                tar = await stack.enter_async_context(read_tar(self._open_data(point), entry.data))
+                tar = await stack.enter_async_context(
+                    read_backup_as_tar(self._open_point_data_folder(point), entry.data)
+                )
                 packed = compress_chunks(tar, "zstd")
             yield await stack.enter_async_context(aclosing(iterate_in_thread(packed)))
 
-    def _open_writable(self, incarnation: str, *folders: str) -> SealedStore:
+    def _open_writable_folder(self, incarnation: str, *folders: str) -> EncryptedStore:
         """Open a writable folder of any incarnation.
 
         Another incarnation's folder is changed only at a user's request.
         """
-        return SealedStore(self.location, self.key, [CLUSTERS, incarnation, *folders], self.check)
+        return EncryptedStore(self.location, self.key, [CLUSTERS, incarnation, *folders], self.check)
 
     def _open_stack_folders(self, name: str, incarnation: str, *, is_cached: bool = True) -> StackFolders:
-        is_own, open_writable = incarnation == self.incarnation, partial(self._open_writable, incarnation)
+        is_own, open_writable = incarnation == self.incarnation, partial(self._open_writable_folder, incarnation)
         manifests = self._open_manifests(incarnation) if is_own else Manifests(open_writable(_POINTS), incarnation)
         restic = self._restic.open(incarnation, name, is_writable=True, is_cached=is_own and is_cached)
         return StackFolders(name, manifests, open_writable(_DATA, name), restic, self._scratch)
 
     async def set_pinned(self, point: RecoveryPoint | OrphanOrDamagedPoint, *, is_pinned: bool) -> None:
         """Pin a recovery point to protect it from all deletion, or unpin it. Can raise NoSuchPoint."""
-        manifests = Manifests(self._open_writable(point.incarnation, _POINTS), point.incarnation)
+        manifests = Manifests(self._open_writable_folder(point.incarnation, _POINTS), point.incarnation)
         if isinstance(point, OrphanOrDamagedPoint):
             await manifests.write_pin_marker(f"{point.name}.{point.id}", is_pinned=is_pinned)
         else:
@@ -561,7 +588,7 @@ class Repository:
         for incarnation in await self.list_incarnations():
             for stack in [name] if name else await self._list_stacks(incarnation):
                 found = await self._open_stack_folders(stack, incarnation).take_inventory(reread=True)
-                keys = (*found.list_orphaned_settings(math.inf), *found.listing.damaged)
+                keys = (*found.map_orphans_by_point(math.inf), *found.listing.damaged)
                 unlisted += (OrphanOrDamagedPoint(incarnation, stack, key) for key in keys)
         return unlisted
 
@@ -577,13 +604,13 @@ class Repository:
         """
         folders = self._open_stack_folders(point.name, point.incarnation)
         if isinstance(point, OrphanOrDamagedPoint):
-            await expire_unlisted(folders, point.id)
-        elif not await expire_points(folders, [point]):
+            await delete_orphan_or_damaged(folders, point.id)
+        elif not await delete_unpinned_points(folders, [point]):
             raise PointPinned(point.name, point.id)
         if point.incarnation != self.incarnation and not (left := await folders.manifests.read_all(point.name)).damaged:
             # That cluster may still be making backups. If this was its last point of the stack, the cluster is assumed
             # to be gone.
-            prune = StackPrune(folders, LastCheck(), clock.now_s(), resumes=bool(left.points))
+            prune = StackBackupPruner(folders, LastCheck(), clock.now_s(), resumes=bool(left.points))
             await prune.run(PointRetention(last=sys.maxsize), (), ())
 
     async def record_failures(self, name: str, failed: Collection[str]) -> None:
@@ -593,7 +620,7 @@ class Repository:
             found = await folders.take_inventory(with_snapshots=False)
             await folders.write_tombstones({run + FAILED for run in set(failed) - found.listing.ids} - found.tombstones)
 
-    async def record_expected_point(self, name: str, point_id: str) -> None:
+    async def mark_missing_point_as_orphan(self, name: str, point_id: str) -> None:
         """Mark a recovery point as an orphan, which protects its data from pruning. This is for a point that the
         cluster remembers, in a stack that has pack files but no manifest at all.
 
@@ -607,7 +634,7 @@ class Repository:
         # A restored cluster remembers a point of its predecessor.
         if point_id not in (await self.list_points(name)).ids:
             with ignore_rejected_write(folders.data.describe(marker := point_id + EXPECTED)):
-                await folders.data.touch(marker)
+                await folders.data.create_empty_marker(marker)
 
     async def prune(
         self,
@@ -629,14 +656,16 @@ class Repository:
                 complete point.
         """
         folders = self._open_stack_folders(name, self._require_incarnation())
-        return await StackPrune(folders, self._checks[name], before_s, resumes=resumes).run(keep, protect, failed)
+        return await StackBackupPruner(folders, self._checks[name], before_s, resumes=resumes).run(
+            keep, protect, failed
+        )
 
     async def repair_index(self, name: str, *, at_s: float) -> None:
         """Repair restic's index of a stack that cannot be pruned now. No data is deleted."""
-        async with open_pruner(self._open_stack_folders(name, self._require_incarnation()), at_s) as pruner:
+        async with open_restic_pruner(self._open_stack_folders(name, self._require_incarnation()), at_s) as pruner:
             await pruner.repair_index()
 
-    async def survey(self, name: str, *, before_s: float, is_doubtful: bool = False) -> Findings:
+    async def survey(self, name: str, *, before_s: float, is_doubtful: bool = False) -> IntegrityFindings:
         """Find a stack's damaged points and orphans in this incarnation. Nothing is deleted.
 
         Args:
@@ -646,7 +675,7 @@ class Repository:
         """
         points, last = (await self.list_points(name, self._require_incarnation())).points, self._checks[name]
         folders = self._open_stack_folders(name, self.incarnation, is_cached=not is_small(points))
-        survey = StackIntegrityCheck(folders, ImageBlobs(self), last, before_s)
+        survey = StackIntegrityCheck(folders, ImageBlobReader(self), last, before_s)
         findings = await survey.run(rereads=is_doubtful or is_due(last.read_s, before_s, points))
         # A disk that was unmounted meanwhile must not look like lost data.
         await self.check()
@@ -656,7 +685,7 @@ class Repository:
         """Return whether a stack has packs or index files marked as damaged, which backups must not rely on."""
         return bool(await self._restic.open(self.incarnation, name, is_writable=False).list_sizes(MARKS))
 
-    async def list_all_points(self, name: str | None = None) -> list[RecoveryPoint]:
+    async def list_own_points_strictly(self, name: str | None = None) -> list[RecoveryPoint]:
         """Return this incarnation's complete list of points, for deciding which images, WAL or states can be deleted.
 
         `name` limits the list to one stack. Raises RepositoryDamaged if a manifest is damaged, and ObjectLost if one is
@@ -665,15 +694,15 @@ class Repository:
         absent = list[tuple[str, str]]()
         for stack in [name] if name else await self._list_stacks(self.incarnation):
             found = await self._open_stack_folders(stack, self.incarnation).take_inventory(with_snapshots=False)
-            require_intact(stack, found.listing)
-            for key, orphan in found.list_orphaned_settings(math.inf).items():
+            require_intact_manifests(stack, found.listing)
+            for key, orphan in found.map_orphans_by_point(math.inf).items():
                 if key in found.listing.pinned or orphan.was_completed:
                     absent.append((stack, key))
-        if (listing := await self.list_points(name, self.incarnation)).problems:
-            raise RepositoryDamaged(f"an unreadable recovery point may need them: {listing.problems[0]}")
+        if (listing := await self.list_points(name, self.incarnation)).manifest_errors:
+            raise RepositoryDamaged(f"an unreadable recovery point may need them: {listing.manifest_errors[0]}")
         for stack, key in absent:
             if key not in listing.ids:
-                advice = f"put it back, or run {suggest_removal(stack, key)}"
+                advice = f"put it back, or run {suggest_point_removal_commands(stack, key)}"
                 raise ObjectLost(f"the manifest of recovery point {key} is missing: {advice}")
         return listing.points
 
@@ -703,7 +732,7 @@ def open_repository(
     return repository
 
 
-async def _probe(location: Location) -> bool:
+async def _probe_store_access(location: Location) -> bool:
     """Write, list and read a test object, and return whether it could be deleted again."""
     store, name, data = location.open(), f"{PROBE_PREFIX}{secrets.token_hex(8)}", secrets.token_bytes(64)
     may_delete = True
@@ -720,16 +749,16 @@ async def _probe(location: Location) -> bool:
     return may_delete
 
 
-def _pack_dump(output: Iterable[bytes]) -> Iterator[bytes]:
+def _compress_dump(output: Iterable[bytes]) -> Iterator[bytes]:
     packer = DumpPacker("zstd")
     for piece in output:
         yield packer.pack(piece, is_last=False)
     yield packer.pack(b"", is_last=True)
 
 
-def _unpack_contents(pieces: Iterator[bytes], most_bytes: int) -> bytes:
+def _decompress_stack_contents(pieces: Iterator[bytes], most_bytes: int) -> bytes:
     plain = io.BytesIO()
-    for piece in unpack_dump(open_chunks(pieces)):
+    for piece in unpack_dump(open_chunks_as_file(pieces)):
         plain.write(piece)
         if plain.tell() > most_bytes:
             raise ArchiveError("it is too large")
@@ -737,7 +766,7 @@ def _unpack_contents(pieces: Iterator[bytes], most_bytes: int) -> bytes:
 
 
 @contextmanager
-def _translate_damage(store: SealedStore, data: StoredData) -> Iterator[None]:
+def _translate_decoding_errors(store: EncryptedStore, data: BackupDataReference) -> Iterator[None]:
     try:
         yield
     # tarfile passes invalid numbers and names from headers on to the operating system.

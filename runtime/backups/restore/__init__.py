@@ -1,7 +1,7 @@
 """This node's work in restoring a stack from a backup. See `consensus.model.restore`.
 
-node     watches the cluster's state, runs and retries the restore steps, and reports their results
-checks.py  checks the databases of restore tests
-excluded_files  carries the live files that backups exclude over into the restored data
-fetch    fills the new copy of a volume, and loads a database dump after the copy is swapped in
+restore_runner     watches the cluster's state, runs and retries the restore steps, and reports their results
+database_check.py  checks the databases of restore tests
+excluded_files     carries the live files that backups exclude over into the restored data
+volume_fetch       fills the new copy of a volume, and loads a database dump after the copy is swapped in
 """

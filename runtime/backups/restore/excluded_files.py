@@ -14,9 +14,9 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from consensus.model.backup_selection import FileFilter
-from runtime.backups.repository.errors import describe_paths
-from runtime.volumes.archives.attributes import attributes
+from runtime.backups.repository.errors import format_truncated_paths
 from runtime.volumes.archives.tar_writer import SymlinkSafePaths, find_data_regions
+from runtime.volumes.archives.xattrs import attributes
 from runtime.volumes.copying.tree_copy import apply_metadata
 
 _DRAFT = ".hivemind-keeping"
@@ -36,8 +36,8 @@ def keep_excluded(live: Path, restored: Path, is_excluded: FileFilter, skips: Fi
             parts = wanted.split("/")
             for parent in ("/".join(parts[:end]) for end in range(2, len(parts) + 1) if wanted not in folders):
                 if parent not in folders:
-                    _add(source.locate(parent), target.locate(parent))
-                    if not stat.S_ISDIR(os.lstat(target.locate(parent)).st_mode):
+                    _link_or_copy(source.get_entry_path(parent), target.get_entry_path(parent))
+                    if not stat.S_ISDIR(os.lstat(target.get_entry_path(parent)).st_mode):
                         return False
                     folders.add(parent)
             return True
@@ -46,7 +46,7 @@ def keep_excluded(live: Path, restored: Path, is_excluded: FileFilter, skips: Fi
             folder, is_inside = waiting.pop()
             # Other stacks and the host's programs may delete files in a host path concurrently.
             try:
-                with os.scandir(source.enter(folder)) as entries:
+                with os.scandir(source.open_directory(folder)) as entries:
                     found = [(f"{folder}/{each.name}", each.is_dir(follow_symlinks=False)) for each in entries]
             except FileNotFoundError:
                 if folder == ".":
@@ -62,7 +62,7 @@ def keep_excluded(live: Path, restored: Path, is_excluded: FileFilter, skips: Fi
                     elif is_folder:
                         waiting.append((path, is_kept))
                     elif is_kept:
-                        _add(source.locate(path), target.locate(path))
+                        _link_or_copy(source.get_entry_path(path), target.get_entry_path(path))
                 except FileNotFoundError:
                     if (live / path).is_symlink() or (live / path).exists():
                         raise
@@ -73,10 +73,12 @@ def warn_of_lost_excluded_files(what: str, paths: Sequence[str]) -> list[str]:
     if not paths:
         return []
     reason = "the recovery point has a file in place of their directory"
-    return [f"{what}: of the excluded files, only the previous data has {describe_paths(paths)}, because {reason}"]
+    return [
+        f"{what}: of the excluded files, only the previous data has {format_truncated_paths(paths)}, because {reason}"
+    ]
 
 
-def _add(source: str, target: str) -> None:
+def _link_or_copy(source: str, target: str) -> None:
     """Atomically link or copy a file, or create an empty directory, unless the target exists."""
     status = os.lstat(source)
     if os.path.lexists(target) or stat.S_ISSOCK(status.st_mode):

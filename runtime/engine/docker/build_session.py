@@ -22,7 +22,7 @@ import anyio.to_thread
 from h2.exceptions import ProtocolError
 from msgspec import Struct, field
 
-from runtime.engine.docker.context_files import ContextFiles
+from runtime.engine.docker.build_context_files import ContextFiles
 from runtime.engine.docker.file_sync import FileSync
 from runtime.engine.docker.grpc_server import (
     NOT_FOUND,
@@ -30,13 +30,19 @@ from runtime.engine.docker.grpc_server import (
     PERMISSION_DENIED,
     UNIMPLEMENTED,
     UNKNOWN,
+    CallHandler,
     GrpcServer,
-    Handler,
     Metadata,
     Replies,
     Status,
 )
-from runtime.engine.docker.protobuf import MessageInvalid, decode_fields, encode_message, get_bytes, get_text
+from runtime.engine.docker.protobuf import (
+    MessageInvalid,
+    decode_fields,
+    encode_message,
+    get_bytes_field,
+    get_text_field,
+)
 from runtime.engine.docker.ssh_agent import PrivateKey, SshAgent
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream
 
@@ -84,26 +90,26 @@ class BuildSession:
         """
         return self._server.handle(data)
 
-    def _route_grpc_call(self, method: bytes, metadata: Metadata) -> Handler:
+    def _route_grpc_call(self, method: bytes, metadata: Metadata) -> CallHandler:
         match method.decode(errors="replace"), self.inputs:
             case "/grpc.health.v1.Health/Check", _:
-                return Handler([_SERVING, Status(OK)])
+                return CallHandler([_SERVING, Status(OK)])
             case "/moby.filesync.v1.Auth/Credentials", _ if self._local_only:
-                return Handler([Status(PERMISSION_DENIED, _CLOSED)])
+                return CallHandler([Status(PERMISSION_DENIED, _CLOSED)])
             case name, SessionInputs() as inputs if name == DIFF_COPY:
                 return _send_files(inputs, metadata)
             case "/moby.buildkit.secrets.v1.Secrets/GetSecret", SessionInputs(secrets=secrets):
-                return Handler(on_message=partial(_send_secret, secrets))
+                return CallHandler(on_message=partial(_send_secret, secrets))
             case "/moby.sshforward.v1.SSH/CheckAgent", SessionInputs(ssh_keys=keys):
-                return Handler(on_message=partial(_check_agent, keys))
+                return CallHandler(on_message=partial(_check_ssh_agent_exists, keys))
             case "/moby.sshforward.v1.SSH/ForwardAgent", SessionInputs(ssh_keys=keys):
                 name = "".join(_list_metadata_values(metadata, b"buildkit.ssh.id")) or "default"
-                return Handler(on_message=partial(_forward_agent, SshAgent(keys.get(name, ()))))
+                return CallHandler(on_message=partial(_forward_to_ssh_agent, SshAgent(keys.get(name, ()))))
         # BuildKit takes this to mean that the client has no credentials, and no secret or agent for a step.
-        return Handler([Status(UNIMPLEMENTED, "not offered by Hivemind")])
+        return CallHandler([Status(UNIMPLEMENTED, "not offered by Hivemind")])
 
 
-def _send_files(inputs: SessionInputs, metadata: Metadata) -> Handler:
+def _send_files(inputs: SessionInputs, metadata: Metadata) -> CallHandler:
     """Return a handler that sends the requested context or Dockerfile directory to BuildKit.
 
     Exclude patterns are not applied, because the sender of the archive has already applied the ignore file.
@@ -111,12 +117,12 @@ def _send_files(inputs: SessionInputs, metadata: Metadata) -> Handler:
     name = "".join(_list_metadata_values(metadata, b"dir-name"))
     files = {"context": inputs.context, "dockerfile": inputs.dockerfile}.get(name)
     if files is None:
-        return Handler([Status(NOT_FOUND, "the build has no such context")])
+        return CallHandler([Status(NOT_FOUND, "the build has no such context")])
     paths = _list_metadata_values(metadata, b"followpaths")
     sync = FileSync(
         files.select(paths) if paths and not _list_metadata_values(metadata, b"include-patterns") else files
     )
-    return Handler(sync.list_entries(), sync.handle)
+    return CallHandler(sync.list_entries(), sync.handle_packet)
 
 
 def _list_metadata_values(metadata: Metadata, key: bytes) -> list[str]:
@@ -127,18 +133,18 @@ def _list_metadata_values(metadata: Metadata, key: bytes) -> list[str]:
 
 
 def _send_secret(secrets: Mapping[str, bytes], request: bytes) -> Replies:
-    value = secrets.get(get_text(dict(decode_fields(request)), 1))
+    value = secrets.get(get_text_field(dict(decode_fields(request)), 1))
     return [Status(NOT_FOUND, "not found")] if value is None else [encode_message({1: value}), Status(OK)]
 
 
-def _check_agent(keys: Mapping[str, Sequence[PrivateKey]], request: bytes) -> Replies:
-    name = get_text(dict(decode_fields(request)), 1) or "default"
+def _check_ssh_agent_exists(keys: Mapping[str, Sequence[PrivateKey]], request: bytes) -> Replies:
+    name = get_text_field(dict(decode_fields(request)), 1) or "default"
     return [b"", Status(OK)] if name in keys else [Status(NOT_FOUND, f"build.ssh has no key with the ID {name}")]
 
 
-def _forward_agent(agent: SshAgent, message: bytes) -> Replies:
+def _forward_to_ssh_agent(agent: SshAgent, message: bytes) -> Replies:
     try:
-        return [encode_message({1: data}) for data in agent.handle(get_bytes(dict(decode_fields(message)), 1))]
+        return [encode_message({1: data}) for data in agent.handle(get_bytes_field(dict(decode_fields(message)), 1))]
     except ValueError as error:
         return [Status(UNKNOWN, str(error))]
 

@@ -11,13 +11,13 @@ import anyio
 from consensus.model.container_settings import Ulimit
 from runtime.engine.base import EngineInfo, ImageRef
 from runtime.engine.docker.build_session import DIFF_COPY, BuildSession, SessionInputs, serve_session
-from runtime.engine.docker.buildkit import BuildLog
+from runtime.engine.docker.build_step_cgroups import PERIOD_US, StepLimits
+from runtime.engine.docker.buildkit_log import BuildLog
 from runtime.engine.docker.errors import translate_docker_errors
-from runtime.engine.docker.image_values import parse_image_ref
+from runtime.engine.docker.image_conversion import parse_image_ref
+from runtime.engine.docker.json_conversion import parse_engine_info
 from runtime.engine.docker.protobuf import MessageInvalid
-from runtime.engine.docker.pushes import DockerPushes
-from runtime.engine.docker.step_cgroups import PERIOD_US, StepLimits
-from runtime.engine.docker.values import parse_engine_info
+from runtime.engine.docker.pushes import ImagePusher
 from runtime.engine.docker_api import DockerError
 from runtime.engine.docker_api.errors import DockerConnectionError
 from runtime.engine.errors import EngineUnavailable, ImageNotFound
@@ -34,7 +34,7 @@ class BuildFailed(Exception):
     """The image build failed. The message names the failed step and includes its last output lines."""
 
 
-class DockerBuilds(DockerPushes):
+class DockerBuilds(ImagePusher):
     """Builds images on a Docker engine."""
 
     @property
@@ -63,10 +63,10 @@ class DockerBuilds(DockerPushes):
         If the engine accepts a BuildKit session, `inputs` is used instead of the archive. This is preferred, because
         BuildKit keeps two copies of each uploaded archive in its cache. `inputs` is required if `context` is None.
 
-        BuildKit ignores `limits`, so `step_cgroups` enforces them separately. `check_step` is called with the name of
-        each BuildKit step before that step's output, and may abort the build by raising BuildFailed. With `local_only`,
-        BuildKit is refused even anonymous access to registries that ask for tokens, and uses the engine's own images
-        instead.
+        BuildKit ignores `limits`, so `build_step_cgroups` enforces them separately. `check_step` is called with the
+        name of each BuildKit step before that step's output, and may abort the build by raising BuildFailed. With
+        `local_only`, BuildKit is refused even anonymous access to registries that ask for tokens, and uses the engine's
+        own images instead.
 
         Raises:
             BuildFailed: a step failed, or the Dockerfile is invalid.
@@ -109,7 +109,7 @@ class DockerBuilds(DockerPushes):
                 documents = self._docker.images.build(context, session=session_id, **params)
                 await stack.enter_async_context(documents)
                 async for document in documents:
-                    lines = log.lines(document)
+                    lines = log.format_document(document)
                     for step in log.take_new_steps():
                         if check_step is not None:
                             await check_step(step)
@@ -119,7 +119,7 @@ class DockerBuilds(DockerPushes):
             raise EngineUnavailable(error.message) from error
         except (DockerError, MessageInvalid) as error:
             reason = error.message if isinstance(error, DockerError) else f"invalid response from the engine: {error}"
-            raise BuildFailed(log.failure(reason)) from error
+            raise BuildFailed(log.describe_failure(reason)) from error
         return await self.image(name)
 
     @asynccontextmanager
@@ -153,7 +153,7 @@ class DockerBuilds(DockerPushes):
         finally:
             await answer.aclose()
 
-    async def free_cache(self, keep_bytes: int = 0) -> None:
+    async def prune_build_cache(self, keep_bytes: int = 0) -> None:
         """Prune the build cache down to `keep_bytes`, least recently used first. Raises EngineError.
 
         Layers that belong to images are neither counted nor removed.

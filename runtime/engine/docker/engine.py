@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from consensus.model.image import ImageFound
 from runtime.container_access import ContainerStats, LogLines
-from runtime.engine.access import Access
 from runtime.engine.base import (
     EXEC_OUTPUT_LIMIT_BYTES,
     ContainerSpec,
@@ -35,7 +34,8 @@ from runtime.engine.base import (
     VolumeState,
 )
 from runtime.engine.docker.builds import DockerBuilds
-from runtime.engine.docker.changes import read_changes
+from runtime.engine.docker.cgroup_placement import ParentCgroupPlacer
+from runtime.engine.docker.changed_files import read_changed_files
 from runtime.engine.docker.errors import (
     CONTAINER_ERRORS,
     CREATE_ERRORS,
@@ -45,37 +45,36 @@ from runtime.engine.docker.errors import (
     VOLUME_ERRORS,
     translate_docker_errors,
 )
-from runtime.engine.docker.exec import DockerExecStream, exit_code_after_eof
+from runtime.engine.docker.exec import DockerExecStream, wait_for_exit_code
 from runtime.engine.docker.exec_kill import MARKER_VARIABLE, kill_marked_processes
 from runtime.engine.docker.followed_log import open_log
+from runtime.engine.docker.foreign_containers import make_restart_policy_update, parse_container_details
 from runtime.engine.docker.images import EngineImages
-from runtime.engine.docker.json_file import json_files
-from runtime.engine.docker.networks import DockerEngineNetworks
-from runtime.engine.docker.placement import ContainerPlacer
-from runtime.engine.docker.setups import make_policy_update, parse_container_details
-from runtime.engine.docker.sub_paths import convert_sub_paths_to_binds, make_directory, supports_sub_paths
-from runtime.engine.docker.values import (
+from runtime.engine.docker.json_conversion import (
     build_container_config,
-    container_stats,
     cpu_time,
     data_root,
-    is_unchanged,
-    log_driver,
-    make_device_request,
-    network_created_s,
+    is_cached_state_current,
+    make_cdi_device_request,
     parse_container_state,
+    parse_container_stats,
     parse_container_usage,
+    parse_default_log_driver,
     parse_engine_event,
     parse_engine_info,
+    parse_engine_time_s,
+    parse_network_created_s,
+    parse_stop_timeout_s,
     parse_volume_state,
-    stop_timeout_s,
-    system_time_s,
 )
-from runtime.engine.docker.volume_access import set_access
-from runtime.engine.docker.workspaces import DockerWorkspaces
+from runtime.engine.docker.json_file_logs import json_files
+from runtime.engine.docker.networks import DockerEngineNetworks
+from runtime.engine.docker.pipeline_workspaces import DockerWorkspaces
+from runtime.engine.docker.sub_paths import convert_sub_paths_to_binds, make_directory, supports_sub_paths
+from runtime.engine.docker.volume_permissions import set_access
 from runtime.engine.docker_api import Docker, DockerConnectionError, DockerError
 from runtime.engine.docker_api.multiplexed import Message
-from runtime.engine.docker_api.responses import Volume, Volumes, decoded
+from runtime.engine.docker_api.responses import Volume, VolumeList, decoded
 from runtime.engine.docker_api.streams import ResponseStream
 from runtime.engine.env_file import with_env_file
 from runtime.engine.errors import (
@@ -90,7 +89,8 @@ from runtime.engine.errors import (
     PathNotFound,
 )
 from runtime.engine.registry_login import RegistryLogin
-from runtime.engine.reserve import Reserve
+from runtime.engine.system_reserve import NodeReserveLimiter
+from runtime.engine.volume_permissions import DirectoryPermissions
 from runtime.usage_history import process_trees
 
 T = TypeVar("T")
@@ -105,9 +105,11 @@ class DockerEngine:
     given, it caps the combined resources of all containers.
     """
 
-    def __init__(self, docker: Docker, *, address: str = "127.0.0.1", reserve: Reserve | None = None) -> None:
+    def __init__(
+        self, docker: Docker, *, address: str = "127.0.0.1", reserve: NodeReserveLimiter | None = None
+    ) -> None:
         self._docker = docker
-        self._placer = ContainerPlacer(docker, reserve)
+        self._placer = ParentCgroupPlacer(docker, reserve)
         self._log_driver: str | None = None
         self._data_root = ""
         self._images = EngineImages(docker)
@@ -141,8 +143,8 @@ class DockerEngine:
         with translate_docker_errors({}):
             await self._docker.system.ping()
 
-    def has_ended(self, running: ContainerState) -> bool:
-        return self._sees_processes and running.pid is not None and not _process(running.pid).exists()
+    def has_container_ended(self, running: ContainerState) -> bool:
+        return self._sees_processes and running.pid is not None and not _get_proc_path(running.pid).exists()
 
     async def ensure_image(
         self,
@@ -165,10 +167,10 @@ class DockerEngine:
         return await self._images.in_registry(image, login)
 
     async def list_images(self) -> Sequence[StoredImage]:
-        return await self._images.all()
+        return await self._images.list_all()
 
     async def image_layers(self, image_id: str) -> Sequence[ImageLayer]:
-        return await self._images.layers(image_id)
+        return await self._images.list_layers(image_id)
 
     async def load_image(self, archive: AsyncIterator[bytes], image_id: str, name: str) -> None:
         """Load an image from an archive and give it `name`. See `EngineImages.load`."""
@@ -183,7 +185,7 @@ class DockerEngine:
     async def create(self, spec: ContainerSpec) -> str:
         with translate_docker_errors(CREATE_ERRORS):
             if self._log_driver is None:
-                self._log_driver = log_driver(await self._docker.system.info())
+                self._log_driver = parse_default_log_driver(await self._docker.system.info())
             spec = replace(spec, mounts=await convert_sub_paths_to_binds(self._docker, spec.mounts))
             if self._docker.is_podman and self._docker.docker_host.startswith("unix:"):
                 await _check_bind_sources(spec.mounts)
@@ -193,7 +195,7 @@ class DockerEngine:
             )
             if spec.cdi_devices:
                 has_cdi = bool((await self.info()).cdi_folders)
-                config["HostConfig"]["DeviceRequests"] = [make_device_request(spec.cdi_devices, has_cdi=has_cdi)]
+                config["HostConfig"]["DeviceRequests"] = [make_cdi_device_request(spec.cdi_devices, has_cdi=has_cdi)]
             return (await self._placer.create(config, spec.name)).id
 
     async def start(self, engine_id: str) -> None:
@@ -205,7 +207,7 @@ class DockerEngine:
         seconds = None if grace_s is None else max(0, round(grace_s))
         with translate_docker_errors(CONTAINER_ERRORS):
             if seconds is None:
-                seconds = stop_timeout_s(await container.show())
+                seconds = parse_stop_timeout_s(await container.show())
             if signal is None:
                 await container.stop(t=seconds)
             else:
@@ -234,7 +236,7 @@ class DockerEngine:
             await self._docker.containers.container(engine_id).delete(force=force, v=volumes)
 
     async def inspect(self, engine_id: str) -> ContainerState:
-        (state,) = await self._mark_interrupted([await self._inspect(engine_id)])
+        (state,) = await self._mark_exits_before_engine_start([await self._inspect(engine_id)])
         return state
 
     async def inspect_setup(self, engine_id: str) -> ForeignContainerDetails:
@@ -247,12 +249,12 @@ class DockerEngine:
 
     async def set_restart_policy(self, engine_id: str, policy: str) -> None:
         with translate_docker_errors(CONTAINER_ERRORS):
-            await self._docker.containers.container(engine_id).update(make_policy_update(policy))
+            await self._docker.containers.container(engine_id).update(make_restart_policy_update(policy))
         # Older versions of Podman accept the request, and ignore the policy.
         if (await self.inspect_setup(engine_id)).restart_policy != policy:
             raise InvalidSpec("the container engine cannot change restart policies")
 
-    async def _mark_interrupted(self, states: Sequence[ContainerState]) -> Sequence[ContainerState]:
+    async def _mark_exits_before_engine_start(self, states: Sequence[ContainerState]) -> Sequence[ContainerState]:
         """Return `states` with `interrupted` set for containers that exited before the engine's latest start.
 
         The states must have been read before this call. Raises EngineError.
@@ -265,7 +267,7 @@ class DockerEngine:
             return states
         await self.ping()
         with translate_docker_errors({}):
-            started_s = self._podman_started_s if self._docker.is_podman else await self._fetch_start_time()
+            started_s = self._podman_started_s if self._docker.is_podman else await self._fetch_engine_start_time_s()
         if started_s is None:
             return states
         return [
@@ -282,7 +284,7 @@ class DockerEngine:
             return replace(state, status="dead")
         if state.pid is not None:
             # The pid is of use only if the engine is on this machine and in this pid namespace.
-            self._sees_processes = self._docker.docker_host.startswith("unix:") and _process(state.pid).exists()
+            self._sees_processes = self._docker.docker_host.startswith("unix:") and _get_proc_path(state.pid).exists()
         if state.network_of is None or state.status != "running":
             return state
         try:
@@ -293,9 +295,11 @@ class DockerEngine:
 
     async def list(self, labels: Mapping[str, str], *, seen: Iterable[ContainerState] = ()) -> Sequence[ContainerState]:
         with translate_docker_errors({}):
-            listed = await self._docker.containers.list(all=True, filters={"label": _label_filter(labels)})
+            listed = await self._docker.containers.list(all=True, filters={"label": _format_label_filter(labels)})
             known = {state.engine_id: state for state in seen}
-            states = {c.id: known[c.id] for c in listed if c.id in known and is_unchanged(c.attrs, known[c.id])}
+            states = {
+                c.id: known[c.id] for c in listed if c.id in known and is_cached_state_current(c.attrs, known[c.id])
+            }
         failures: dict[str, EngineError] = {}
         limiter = anyio.CapacityLimiter(_PARALLEL_INSPECTS)
 
@@ -314,35 +318,37 @@ class DockerEngine:
                     tasks.start_soon(inspect, container.id)
         for error in failures.values():
             raise error
-        return await self._mark_interrupted([states[container.id] for container in listed if container.id in states])
+        return await self._mark_exits_before_engine_start(
+            [states[container.id] for container in listed if container.id in states]
+        )
 
     @asynccontextmanager
     async def events(self, labels: Mapping[str, str]) -> AsyncIterator[AsyncIterator[EngineEvent]]:
-        filters = {"type": ["container"], "label": _label_filter(labels)}
+        filters = {"type": ["container"], "label": _format_label_filter(labels)}
         with translate_docker_errors({}):
             # The engine responds before it has subscribed this client. `since`, a time on the engine's own clock, makes
             # it send the events in between.
             info = await self._docker.system.info()
             # After a restart, the engine may have another log driver.
-            now_s, self._log_driver = system_time_s(info), log_driver(info)
+            now_s, self._log_driver = parse_engine_time_s(info), parse_default_log_driver(info)
             self._data_root = data_root(info)
-            await self._placer.follow(info)
+            await self._placer.update_from_engine_info(info)
             since = f"{now_s:.6f}"
             if self._docker.is_podman:
                 # Podman resets its default network's creation time whenever any network changes, so a later reading may
                 # be wrong.
-                self._podman_started_s = await self._fetch_start_time()
+                self._podman_started_s = await self._fetch_engine_start_time_s()
             async with self._docker.events.subscribe(since=since, filters=filters) as subscriber:
                 yield _EventIterator(subscriber)
 
-    async def _fetch_start_time(self) -> float | None:
+    async def _fetch_engine_start_time_s(self) -> float | None:
         """Return the engine's latest start time in Unix seconds, or None if unknown.
 
         It is the creation time of the default bridge network. The engine recreates that network at each start,
         after it has stopped the containers that had kept running.
         """
         try:
-            return network_created_s(await self._docker.networks.inspect("bridge"))
+            return parse_network_created_s(await self._docker.networks.inspect("bridge"))
         except DockerConnectionError:
             raise
         except DockerError:
@@ -373,25 +379,25 @@ class DockerEngine:
     async def _fetch_engine_time_s(self) -> float:
         """Return the engine's current time in Unix seconds."""
         with translate_docker_errors({}):
-            return system_time_s(await self._docker.system.info())
+            return parse_engine_time_s(await self._docker.system.info())
 
     async def stats(self, engine_id: str) -> ContainerStats:
-        stats = await self._sample_rates(engine_id)
+        stats = await self._sample_container_stats(engine_id)
         if stats.memory_bytes or (pid := (await self.inspect(engine_id)).pid) is None or not self._sees_processes:
             return stats
         # Without the kernel's memory controller, the engine reports no memory usage.
         used = await anyio.to_thread.run_sync(process_trees.usage, {engine_id: pid})
         return replace(stats, memory_bytes=used[engine_id][1]) if engine_id in used else stats
 
-    async def _sample_rates(self, engine_id: str) -> ContainerStats:
+    async def _sample_container_stats(self, engine_id: str) -> ContainerStats:
         if not self._docker.is_podman:
-            return await self._fetch_stats_sample(engine_id, container_stats, one_shot=False)
+            return await self._fetch_stats_sample(engine_id, parse_container_stats, one_shot=False)
         # Podman sends no previous sample, and measures the machine's CPU time differently. So take two samples.
         before = await self.cpu_time(engine_id)
         await anyio.sleep(_RATE_S)
         now = await self.cpu_time(engine_id)
         used, passed = now.cpu_s - before.cpu_s, now.at_s - before.at_s
-        stats = await self._fetch_stats_sample(engine_id, container_stats, one_shot=True)
+        stats = await self._fetch_stats_sample(engine_id, parse_container_stats, one_shot=True)
         return replace(stats, cpu_percent=max(0.0, used / passed * 100) if passed > 0 else 0.0)
 
     async def usage(self, engine_id: str) -> ContainerUsage:
@@ -433,7 +439,7 @@ class DockerEngine:
                 async with exec_.start() as stream:
                     while (message := await stream.read_out()) is not None:
                         output += message.data[: EXEC_OUTPUT_LIMIT_BYTES - len(output)]
-                exit_code = await exit_code_after_eof(exec_)
+                exit_code = await wait_for_exit_code(exec_)
         except TimeoutError:
             if exec_ is not None:
                 await kill_marked_processes(container, exec_, mark)
@@ -475,7 +481,7 @@ class DockerEngine:
 
     async def list_changes(self, engine_id: str) -> Mapping[str, bool]:
         with translate_docker_errors(CONTAINER_ERRORS):
-            return await read_changes(self._docker.containers.container(engine_id))
+            return await read_changed_files(self._docker.containers.container(engine_id))
 
     async def write_files(self, engine_id: str, path: str, pieces: AsyncIterator[bytes]) -> None:
         with translate_docker_errors(FILE_ERRORS):
@@ -494,7 +500,7 @@ class DockerEngine:
             volume = await self._docker.volumes.create(config)
             return parse_volume_state(decoded(Volume, await volume.show()))
 
-    async def set_access(self, volume: VolumeState, access: Access, *, image: str) -> None:
+    async def set_access(self, volume: VolumeState, access: DirectoryPermissions, *, image: str) -> None:
         with translate_docker_errors(CREATE_ERRORS):
             await set_access(self._docker, volume, access, image)
 
@@ -508,8 +514,8 @@ class DockerEngine:
 
     async def list_volumes(self, labels: Mapping[str, str]) -> Sequence[VolumeState]:
         with translate_docker_errors({}):
-            answer = await self._docker.volumes.list(filters={"label": _label_filter(labels)})
-            return [parse_volume_state(volume) for volume in decoded(Volumes, answer).volumes or []]
+            answer = await self._docker.volumes.list(filters={"label": _format_label_filter(labels)})
+            return [parse_volume_state(volume) for volume in decoded(VolumeList, answer).volumes or []]
 
     async def remove_volume(self, name: str, *, force: bool = False) -> None:
         with translate_docker_errors(VOLUME_ERRORS):
@@ -526,11 +532,11 @@ async def _check_bind_sources(mounts: Iterable[Mount]) -> None:
             raise PathNotFound(mount.source)
 
 
-def _process(pid: int) -> Path:
+def _get_proc_path(pid: int) -> Path:
     return Path("/proc") / str(pid)
 
 
-def _label_filter(labels: Mapping[str, str]) -> Sequence[str]:
+def _format_label_filter(labels: Mapping[str, str]) -> Sequence[str]:
     return [f"{name}={value}" for name, value in labels.items()]
 
 

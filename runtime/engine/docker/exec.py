@@ -25,7 +25,7 @@ async def _fetch_exit_code(exec_: Exec) -> int | None:
     return None if state.running else state.exit_code
 
 
-async def exit_code_after_eof(exec_: Exec) -> int | None:
+async def wait_for_exit_code(exec_: Exec) -> int | None:
     """Return the exit code of a command whose output has ended, or None if the engine reports none within 2 s."""
     # The engine ends the output a moment before it records the exit code, and sends no event then.
     for _ in range(_EXIT_POLLS):
@@ -77,6 +77,6 @@ class DockerExecStream:
 
     async def exit_code(self) -> int | None:
         with translate_docker_errors({}):
-            code = await exit_code_after_eof(self._exec) if self._ended else await _fetch_exit_code(self._exec)
+            code = await wait_for_exit_code(self._exec) if self._ended else await _fetch_exit_code(self._exec)
         self.has_exited = code is not None
         return code

@@ -9,7 +9,7 @@ from __future__ import annotations
 import anyio
 import structlog
 
-from runtime.engine.docker.exec import exit_code_after_eof, is_running
+from runtime.engine.docker.exec import is_running, wait_for_exit_code
 from runtime.engine.docker_api import DockerError
 from runtime.engine.docker_api.containers import DockerContainer
 from runtime.engine.docker_api.exec import Exec
@@ -104,5 +104,5 @@ async def _run_kill_script(container: DockerContainer, mark: str) -> str:
     async with killer.start() as stream:
         while (message := await stream.read_out()) is not None:
             output += message.data.decode(errors="replace")
-    exit_code = await exit_code_after_eof(killer)
+    exit_code = await wait_for_exit_code(killer)
     return "" if exit_code == 0 else output or f"exit code {exit_code}"

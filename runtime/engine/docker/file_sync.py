@@ -11,9 +11,9 @@ import stat
 import tarfile
 from collections.abc import Iterator
 
-from runtime.engine.docker.context_files import ContextEntry, ContextFiles, encode_path
+from runtime.engine.docker.build_context_files import ContextEntry, ContextFiles, encode_path
 from runtime.engine.docker.grpc_server import OK, UNKNOWN, Replies, Status
-from runtime.engine.docker.protobuf import decode_fields, encode_message, get_text
+from runtime.engine.docker.protobuf import decode_fields, encode_message, get_text_field
 
 _STAT, _REQUEST, _DATA, _FINISH = range(4)
 _KINDS = {tarfile.REGTYPE: 0, tarfile.DIRTYPE: 1 << 31, tarfile.SYMTYPE: 1 << 27, tarfile.FIFOTYPE: 1 << 25}
@@ -33,7 +33,7 @@ class FileSync:
             yield encode_message({1: _STAT, 2: _encode_stat(path, entry)})
         yield encode_message({1: _STAT})
 
-    def handle(self, message: bytes) -> Replies:
+    def handle_packet(self, message: bytes) -> Replies:
         packet = dict(decode_fields(message))
         kind, index = packet.get(1), packet.get(3, 0)
         if kind == _REQUEST and isinstance(index, int) and index < len(self._listed):
@@ -44,7 +44,7 @@ class FileSync:
             yield encode_message({1: _FINISH})
             yield Status(OK)
         else:
-            yield Status(UNKNOWN, get_text(packet, 4) or "unexpected packet")
+            yield Status(UNKNOWN, get_text_field(packet, 4) or "unexpected packet")
 
 
 def _encode_stat(path: bytes, entry: ContextEntry) -> bytes:

@@ -20,7 +20,7 @@ from itertools import pairwise
 from typing import Any
 
 from runtime.container_access import LogLine, LogLines
-from runtime.engine.docker.logs import DockerLog, count_tail_chunks
+from runtime.engine.docker.logs import LogLineIterator, count_tail_chunks
 from runtime.engine.docker_api.containers import DockerContainer
 from runtime.engine.docker_api.multiplexed import Message
 from runtime.engine.docker_api.streams import ResponseStream
@@ -54,7 +54,7 @@ class _DuplicateFilter:
         self._newest: LogLine | None = None
         self._repeating = False
 
-    def without(self, lines: LogLines) -> LogLines:
+    def drop_duplicates(self, lines: LogLines) -> LogLines:
         """Return `lines` without the lines that were already seen."""
         times = [line.timestamp_s for line in lines]
         newest_s = -math.inf if self._newest is None else self._newest.timestamp_s
@@ -86,7 +86,7 @@ class _DuplicateFilter:
         return True
 
 
-class FollowedLog(AsyncIterator[LogLines]):
+class GapFillingLogStream(AsyncIterator[LogLines]):
     """An iterator over the live log stream `live` that fills in the lines the engine skipped.
 
     If the skipped lines have been rotated away, a notice is inserted instead. The iterator checks for missing lines in
@@ -127,7 +127,7 @@ class FollowedLog(AsyncIterator[LogLines]):
                     self._unchecked_bytes = CHECKED_BYTES
                     return missed
                 self._missed = None
-            lines = await self._next()
+            lines = await self._read_live_batch()
             gap = await self._find_gap(lines)
             if gap is not None:
                 lines, self._held = lines[:gap], lines[gap:]
@@ -140,7 +140,7 @@ class FollowedLog(AsyncIterator[LogLines]):
             if lines:
                 return lines
 
-    async def _next(self) -> LogLines:
+    async def _read_live_batch(self) -> LogLines:
         """Return the next batch of new lines from the live stream.
 
         At the end of the stream, returns an empty batch once, so that the caller checks for missed lines.
@@ -157,7 +157,7 @@ class FollowedLog(AsyncIterator[LogLines]):
                 if self._last_s is not None:
                     self._missed = self._reread_missed_lines(self._last_s, None)
                     return []
-            elif lines := self._repeats.without(lines):
+            elif lines := self._repeats.drop_duplicates(lines):
                 self._unchecked_bytes += sum(len(line.text) for line in lines)
                 return lines
         raise StopAsyncIteration
@@ -181,12 +181,12 @@ class FollowedLog(AsyncIterator[LogLines]):
         for number, line in enumerate(lines):
             if line.timestamp_s - last_s >= MIN_GAP_S:
                 by_s = math.inf if self._unchecked_bytes >= CHECKED_BYTES else read_s
-                if await self._existed_at(line.timestamp_s, by_s):
+                if await self._was_written_before_read(line.timestamp_s, by_s):
                     return number
             last_s, read_s = line.timestamp_s, self._now_s()
         return None
 
-    async def _existed_at(self, written_s: float, read_s: float) -> bool:
+    async def _was_written_before_read(self, written_s: float, read_s: float) -> bool:
         """Return whether a line written at `written_s` (engine's clock) already existed at `read_s` (local clock).
 
         Returns False for lines older than this request: the engine reads such lines from files that it has already
@@ -222,19 +222,19 @@ async def open_log(
     again: ResponseStream[Message] | None = None
     end_s = math.inf if until_s is None else until_s
 
-    def between(since_s: float, until_s: float) -> DockerLog:
+    def between(since_s: float, until_s: float) -> LogLineIterator:
         # The previous stream closed itself when it was read to its end.
         nonlocal again
         until_s = min(until_s, end_s)
         again = stream(since_s, None if math.isinf(until_s) else until_s)
-        return DockerLog(again)
+        return LogLineIterator(again)
 
     if tail:
         tail = await count_tail_chunks(tail, lambda pieces: stream(since_s, until_s, tail=pieces))
     async with stream(since_s, until_s, tail="all" if tail is None else tail, follow=follow) as messages:
-        log = DockerLog(messages)
+        log = LogLineIterator(messages)
         try:
-            yield FollowedLog(log, between, engine_time_s) if follow else log
+            yield GapFillingLogStream(log, between, engine_time_s) if follow else log
         finally:
             if again is not None:
                 await again.aclose()

@@ -34,7 +34,7 @@ Replies = Iterable[bytes | Status]
 Metadata = Sequence[tuple[bytes, bytes]]
 
 
-class Handler(Struct, frozen=True):
+class CallHandler(Struct, frozen=True):
     """Serves one call: `first` is sent at once, and `on_message` replies to each message of the client."""
 
     first: Replies = ()
@@ -42,14 +42,14 @@ class Handler(Struct, frozen=True):
 
 
 class _Call(Struct):
-    handler: Handler
+    handler: CallHandler
     queued: deque[Iterator[bytes | Status]]
     received: bytearray
     unsent: bytearray
     status: Status | None = None
     has_headers: bool = False
 
-    def fill(self, wanted_bytes: int) -> None:
+    def fill_send_buffer(self, wanted_bytes: int) -> None:
         while self.queued and self.status is None and len(self.unsent) < wanted_bytes:
             reply = next(self.queued[0], None)
             if reply is None:
@@ -69,10 +69,10 @@ class _Call(Struct):
 class GrpcServer:
     """The server side of one gRPC connection.
 
-    `accept` is called with the method and metadata of each call, and returns its `Handler`.
+    `accept` is called with the method and metadata of each call, and returns its `CallHandler`.
     """
 
-    def __init__(self, accept: Callable[[bytes, Metadata], Handler]) -> None:
+    def __init__(self, accept: Callable[[bytes, Metadata], CallHandler]) -> None:
         self._accept = accept
         self._calls: dict[int, _Call] = {}
         # Metadata holds paths, which may end with a space.
@@ -86,17 +86,17 @@ class GrpcServer:
         ProtocolError, and any errors of the handlers.
         """
         for event in self._http.receive_data(data):
-            self._dispatch(event)
+            self._handle_http2_event(event)
         # The newest first, so that a long transfer leaves some of the connection's window to health checks.
         for number, call in reversed(list(self._calls.items())):
             # The client may have cancelled the call already.
             with suppress(StreamClosedError, StreamIDTooLowError):
-                if self._send(number, call):
+                if self._send_pending_output(number, call):
                     continue
             del self._calls[number]
         return self._http.data_to_send()
 
-    def _dispatch(self, event: Event) -> None:
+    def _handle_http2_event(self, event: Event) -> None:
         if isinstance(event, RequestReceived):
             handler = self._accept(dict(event.headers).get(b":path", b""), event.headers)
             self._calls[event.stream_id] = _Call(handler, deque([iter(handler.first)]), bytearray(), bytearray())
@@ -109,10 +109,10 @@ class GrpcServer:
         elif isinstance(event, StreamReset):
             self._calls.pop(event.stream_id, None)
 
-    def _send(self, number: int, call: _Call) -> bool:
+    def _send_pending_output(self, number: int, call: _Call) -> bool:
         """Send as much of a call's output as flow control allows. Returns whether the call continues."""
         room = min(self._http.local_flow_control_window(number), _BATCH_BYTES)
-        call.fill(max(room, 1))
+        call.fill_send_buffer(max(room, 1))
         if call.unsent and not call.has_headers:
             self._http.send_headers(number, _HEAD)
             call.has_headers = True

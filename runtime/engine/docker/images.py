@@ -9,25 +9,25 @@ from contextlib import asynccontextmanager, contextmanager
 import anyio
 from msgspec.structs import replace
 
-from consensus.model.architecture import architecture, runs
-from consensus.model.engine_support import WHOAMI_IMAGE, is_builtin_image
-from consensus.model.image import ImageFound, digest_in, pinned, repository
+from consensus.model.architecture import can_run_architecture, normalize_architecture
+from consensus.model.image import ImageFound, get_digest_from_reference, pinned, repository
+from consensus.model.process_engine_support import WHOAMI_IMAGE, is_builtin_image
 from runtime.engine.base import HOLDER_IMAGE, ImageLayer, ImageRef, PullPolicy, PullProgress, StoredImage
 from runtime.engine.docker.errors import REGISTRY_ERRORS, strip_socket_addresses, translate_docker_errors
-from runtime.engine.docker.holder import build_holder_archive
-from runtime.engine.docker.image_values import (
+from runtime.engine.docker.image_conversion import (
     PresentImage,
     PullProgressTracker,
     choose_default_pull_tag,
     image_layers,
-    list_loaded_ids,
     parse_image_ref,
+    parse_loaded_image_ids,
     parse_present_image,
     parse_registry_lookup,
     parse_stored_image,
 )
-from runtime.engine.docker.registry import fetch_registry_digest
-from runtime.engine.docker.values import parse_engine_info
+from runtime.engine.docker.json_conversion import parse_engine_info
+from runtime.engine.docker.pause_image import build_pause_image_archive
+from runtime.engine.docker.registry_digest import fetch_registry_digest
 from runtime.engine.docker_api import Docker, DockerConnectionError, DockerError
 from runtime.engine.docker_api.multiplexed import Message
 from runtime.engine.docker_api.responses import ContainerSummary, decoded
@@ -81,7 +81,7 @@ class EngineImages:
         if present is not None and policy != "always":
             return present
         if image == HOLDER_IMAGE:
-            return await self._load_holder_image()
+            return await self._load_pause_image()
         if policy == "never":
             raise ImageNotFound(f"image {image} is not on this node, and its pull_policy is never")
         _reject_builtin_image(image)
@@ -90,13 +90,13 @@ class EngineImages:
         except (ImageNotFound, ImagePullFailed) as error:
             if platform or not any(phrase in str(error) for phrase in _NO_PLATFORM):
                 raise
-            await self._pull(image, login, on_progress, await self._choose_platform(image, login, error))
+            await self._pull(image, login, on_progress, await self._choose_fallback_platform(image, login, error))
         pulled = await self._inspect_if_present(image)
         if pulled is None:
             raise ImageNotFound(f"image {image} was removed after it was pulled")
         return replace(pulled, pulled=present is None or present.image_id != pulled.image_id)
 
-    async def _choose_platform(self, image: str, login: RegistryLogin | None, failure: EngineError) -> str:
+    async def _choose_fallback_platform(self, image: str, login: RegistryLogin | None, failure: EngineError) -> str:
         """Choose a platform that this machine can run, for an image that is not available for its native platform.
 
         Raises ForeignImage if there is none, or re-raises `failure` if the architecture was not the cause.
@@ -104,10 +104,10 @@ class EngineImages:
         offered = (await self._look_up_in_registry(image, login)).architectures
         with translate_docker_errors({}):
             machine = parse_engine_info(await self._docker.system.info(), podman=self._docker.is_podman).architecture
-        if not offered or architecture(machine) in offered:
+        if not offered or normalize_architecture(machine) in offered:
             raise failure
         emulated = emulated_architectures() if self._docker.docker_host.startswith("unix:") else []
-        usable = [each for others in ((), emulated) for each in offered if runs(machine, others, each)]
+        usable = [each for others in ((), emulated) for each in offered if can_run_architecture(machine, others, each)]
         if not usable:
             raise ForeignImage(image, offered[0], machine) from failure
         return f"linux/{usable[0]}"
@@ -123,10 +123,10 @@ class EngineImages:
                 raise (InvalidSpec if error.status == 400 else EngineBusy)(error.message) from error
         return None
 
-    async def _load_holder_image(self) -> ImageRef:
+    async def _load_pause_image(self) -> ImageRef:
         with translate_docker_errors({404: ImageNotFound}):
             machine = parse_engine_info(await self._docker.system.info(), podman=self._docker.is_podman).architecture
-            async with self._docker.images.import_image(build_holder_archive(machine)) as documents:
+            async with self._docker.images.import_image(build_pause_image_archive(machine)) as documents:
                 async for _ in documents:
                     continue
             return parse_image_ref(await self._docker.images.inspect(HOLDER_IMAGE))
@@ -150,7 +150,7 @@ class EngineImages:
 
     async def check_login(self, login: RegistryLogin) -> None:
         """Test registry credentials by logging in once. See `Engine.check_login`."""
-        with _translate_refusals(), translate_docker_errors(REGISTRY_ERRORS):
+        with _translate_access_denied(), translate_docker_errors(REGISTRY_ERRORS):
             await self._docker.auth(**(_make_auth_config(login) or {}))
 
     async def in_registry(self, image: str, login: RegistryLogin | None) -> bool:
@@ -158,13 +158,13 @@ class EngineImages:
         if await fetch_registry_digest(image, login) is not None:
             return True
         try:
-            with _translate_refusals(), translate_docker_errors(REGISTRY_ERRORS):
+            with _translate_access_denied(), translate_docker_errors(REGISTRY_ERRORS):
                 await self._docker.images.distribution(image, auth=_make_auth_config(login))
         except EngineError:
             return False
         return True
 
-    async def all(self) -> Sequence[StoredImage]:
+    async def list_all(self) -> Sequence[StoredImage]:
         """Return all images on the engine."""
         with translate_docker_errors({}):
             # Containers first: an image that gets its first container in between then counts as unused, but the engine
@@ -173,7 +173,7 @@ class EngineImages:
             used = Counter(decoded(ContainerSummary, container.attrs).image_id for container in containers)
             return [parse_stored_image(image, used) for image in await self._docker.images.list()]
 
-    async def layers(self, image_id: str) -> Sequence[ImageLayer]:
+    async def list_layers(self, image_id: str) -> Sequence[ImageLayer]:
         """Return an image's layers, lowest first. Raises ImageNotFound."""
         with translate_docker_errors({404: ImageNotFound}):
             document = await self._docker.images.inspect(image_id)
@@ -195,7 +195,7 @@ class EngineImages:
         repo, _, tag = name.rpartition(":")
         with translate_docker_errors({404: ImageNotFound}):
             async with self._docker.images.import_image(archive) as documents:
-                loaded = [each async for document in documents for each in list_loaded_ids(document)]
+                loaded = [each async for document in documents for each in parse_loaded_image_ids(document)]
             # The message with the loaded id is not a documented part of the API.
             await self._docker.images.tag(loaded[0] if loaded else image_id, repo, tag=tag)
 
@@ -227,9 +227,12 @@ class EngineImages:
         key = (image, "" if login is None else login.source)
         known = self._registry_images.get(key)
         # Asking the engine counts as a pull, so first check whether the tag still has the known digest.
-        if known is not None and known.digest in (digest_in(image), await fetch_registry_digest(image, login)):
+        if known is not None and known.digest in (
+            get_digest_from_reference(image),
+            await fetch_registry_digest(image, login),
+        ):
             return known
-        with _translate_refusals(), translate_docker_errors(REGISTRY_ERRORS):
+        with _translate_access_denied(), translate_docker_errors(REGISTRY_ERRORS):
             document = await self._docker.images.distribution(image, auth=_make_auth_config(login))
             current = self._registry_images[key] = parse_registry_lookup(document)
         return current
@@ -243,9 +246,9 @@ class EngineImages:
                 image, tag=choose_default_pull_tag(image), platform=platform or None, auth=_make_auth_config(login)
             )
             async with pull as documents:
-                while steps := await documents.get_all():
+                while steps := await documents.get_available():
                     for step in steps:
-                        progress = meter.add(step)
+                        progress = meter.add_progress_message(step)
                         if on_progress is not None:
                             on_progress(progress)
                     if progress.status in _TRANSFER_STATUSES:
@@ -253,7 +256,7 @@ class EngineImages:
         except DockerConnectionError as error:
             raise EngineUnavailable(error.message) from error
         except DockerError as error:
-            if _is_refusal(error.message):
+            if _is_access_denied(error.message):
                 raise RegistryRefused(error.message) from error
             message = f"cannot pull {image}: {strip_socket_addresses(error.message)}"
             if error.status == 400:
@@ -277,17 +280,17 @@ def _reject_builtin_image(image: str) -> None:
 
 
 @contextmanager
-def _translate_refusals() -> Iterator[None]:
+def _translate_access_denied() -> Iterator[None]:
     """Raise RegistryRefused for denied access, even if the engine reports it as an internal failure."""
     try:
         yield
     except EngineError as error:
-        if not isinstance(error, RegistryRefused) and _is_refusal(str(error)):
+        if not isinstance(error, RegistryRefused) and _is_access_denied(str(error)):
             raise RegistryRefused(str(error)) from error
         raise
 
 
-def _is_refusal(message: str) -> bool:
+def _is_access_denied(message: str) -> bool:
     return any(phrase in message.lower() for phrase in _REFUSED)
 
 

@@ -14,7 +14,7 @@ from runtime.engine.docker.errors import LOG_ERRORS, translate_docker_errors
 from runtime.engine.docker_api.errors import DockerAnswerError
 from runtime.engine.docker_api.multiplexed import Message
 from runtime.engine.docker_api.streams import ResponseStream
-from runtime.engine.docker_api.times import parse_unix_seconds
+from runtime.engine.docker_api.timestamps import parse_unix_seconds
 
 _MAX_CHUNKS_PER_LINE = LINE_LIMIT_BYTES // (16 * 1024)
 _SECOND = len("2026-01-02T15:04:05.")
@@ -28,7 +28,7 @@ class LineJoiner:
         self._unfinished: dict[int, tuple[float, bytearray]] = {}
         self._second, self._second_s = b"", 0.0
 
-    def take(self, messages: Sequence[Message]) -> LogLines:
+    def join_messages(self, messages: Sequence[Message]) -> LogLines:
         """Consume `messages` and return the lines that they complete."""
         lines: LogLines = []
         for message in messages:
@@ -36,7 +36,7 @@ class LineJoiner:
             # The fast path: a message is nearly always one whole line.
             if text.endswith(b"\n") and not self._unfinished:
                 line = text[:-2] if text.endswith(b"\r\n") else text[:-1]
-                lines.append(LogLine(_stream(message), self._parse_timestamp_s(stamp), line))
+                lines.append(LogLine(_get_stream_name(message), self._parse_timestamp_s(stamp), line))
             else:
                 self._add_chunk(message, stamp, text, lines)
         return lines
@@ -53,10 +53,10 @@ class LineJoiner:
         if ended:
             line = line.removesuffix(b"\n").removesuffix(b"\r")
         while len(line) > LINE_LIMIT_BYTES:
-            lines.append(LogLine(_stream(message), time_s, bytes(line[:LINE_LIMIT_BYTES])))
+            lines.append(LogLine(_get_stream_name(message), time_s, bytes(line[:LINE_LIMIT_BYTES])))
             del line[:LINE_LIMIT_BYTES]
         if ended:
-            lines.append(LogLine(_stream(message), time_s, bytes(line)))
+            lines.append(LogLine(_get_stream_name(message), time_s, bytes(line)))
         else:
             self._unfinished[message.stream] = time_s, line
 
@@ -79,7 +79,7 @@ async def count_tail_chunks(lines: int, opened: Callable[[int], ResponseStream[M
     while True:
         ends: list[bool] = []
         async with opened(requested) as messages:
-            while batch := await messages.get_all():
+            while batch := await messages.get_available():
                 ends += [message.data.endswith(b"\n") for message in batch]
         passed = 0
         for number, is_end in enumerate(reversed(ends)):
@@ -92,7 +92,7 @@ async def count_tail_chunks(lines: int, opened: Callable[[int], ResponseStream[M
         requested *= 8
 
 
-class DockerLog(AsyncIterator[LogLines]):
+class LogLineIterator(AsyncIterator[LogLines]):
     """The lines of a log stream, as `Engine.logs` returns them."""
 
     def __init__(self, messages: ResponseStream[Message]) -> None:
@@ -101,9 +101,9 @@ class DockerLog(AsyncIterator[LogLines]):
 
     async def __anext__(self) -> LogLines:
         with translate_docker_errors(LOG_ERRORS):
-            while messages := await self._messages.get_all():
+            while messages := await self._messages.get_available():
                 try:
-                    lines = self._lines.take(messages)
+                    lines = self._lines.join_messages(messages)
                 except ValueError as error:
                     raise DockerAnswerError(f"a line of the log: {error}") from error
                 if lines:
@@ -116,5 +116,5 @@ class DockerLog(AsyncIterator[LogLines]):
 _NAMES: dict[int, LogStreamName] = {0: "stdout", 1: "stdout", 2: "stderr"}
 
 
-def _stream(message: Message) -> LogStreamName:
+def _get_stream_name(message: Message) -> LogStreamName:
     return _NAMES[message.stream]

@@ -63,7 +63,7 @@ class DockerEngineNetworks:
                 if error.status == 404:
                     return None
                 raise
-        return NetworkState(_spec(network), tuple(network.containers or {}))
+        return NetworkState(_parse_network_spec(network), tuple(network.containers or {}))
 
     async def create(self, spec: NetworkSpec) -> None:
         with translate_docker_errors({}):
@@ -119,7 +119,7 @@ def _build_network_config(spec: NetworkSpec, *, closed: bool) -> dict[str, Any]:
     }
 
 
-def _spec(network: Network) -> NetworkSpec:
+def _parse_network_spec(network: Network) -> NetworkSpec:
     options = network.options or {}
     subnets = (network.ipam.config if network.ipam else None) or []
     ipv4 = next((subnet for subnet in subnets if ":" not in subnet.subnet), Subnet())

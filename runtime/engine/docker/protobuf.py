@@ -50,13 +50,13 @@ def _varint(message: bytes, position: int) -> tuple[int, int]:
     raise MessageInvalid("the message is truncated")
 
 
-def get_bytes(fields: Mapping[int, Value], number: int) -> bytes:
+def get_bytes_field(fields: Mapping[int, Value], number: int) -> bytes:
     value = fields.get(number, b"")
     return value if isinstance(value, bytes) else b""
 
 
-def get_text(fields: Mapping[int, Value], number: int) -> str:
-    return get_bytes(fields, number).decode(errors="replace")
+def get_text_field(fields: Mapping[int, Value], number: int) -> str:
+    return get_bytes_field(fields, number).decode(errors="replace")
 
 
 def encode_message(fields: Mapping[int, Value]) -> bytes:

@@ -12,7 +12,7 @@ from runtime.engine.errors import EngineUnavailable, ImageNotFound, ImagePullFai
 from runtime.engine.registry_login import RegistryLogin
 
 
-class DockerPushes:
+class ImagePusher:
     """Tags and pushes the images of an engine."""
 
     def __init__(self, docker: Docker) -> None:

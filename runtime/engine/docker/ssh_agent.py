@@ -22,7 +22,7 @@ _MAX_RSA_BITS = 8192
 """The maximum size of an RSA key. Validating a larger key takes many seconds."""
 
 
-def load_key(data: bytes) -> PrivateKey:
+def parse_private_key(data: bytes) -> PrivateKey:
     """Parse a private key in OpenSSH or PEM format. Raises ValueError, whose message never includes the key."""
     try:
         load = serialization.load_ssh_private_key if b"OPENSSH" in data[:100] else serialization.load_pem_private_key
@@ -40,7 +40,7 @@ class SshAgent:
     """Serves one client connection to the SSH agent."""
 
     def __init__(self, keys: Sequence[PrivateKey]) -> None:
-        self._keys = {_encode_public(key): key for key in keys}
+        self._keys = {_encode_public_key(key): key for key in keys}
         self._received = b""
 
     def handle(self, data: bytes) -> Iterator[bytes]:
@@ -52,24 +52,24 @@ class SshAgent:
                 raise ValueError("the request to the SSH agent is too large")
             if len(self._received) < 4 + size:
                 return
-            request, self._received = _split_string(self._received)
+            request, self._received = _split_length_prefixed_string(self._received)
             yield _encode_string(self._respond(request))
 
     def _respond(self, request: bytes) -> bytes:
         if request[:1] == _LIST:
             listed = (_encode_string(public) + _encode_string(b"") for public in self._keys)
             return _LISTED + len(self._keys).to_bytes(4) + b"".join(listed)
-        public, rest = _split_string(request[1:])
+        public, rest = _split_length_prefixed_string(request[1:])
         if request[:1] != _SIGN or public not in self._keys:
             return _FAILURE
-        data, flags = _split_string(rest)
+        data, flags = _split_length_prefixed_string(rest)
         name, signature = _sign(self._keys[public], data, int.from_bytes(flags[:4]))
         return _SIGNED + _encode_string(_encode_string(name) + _encode_string(signature))
 
 
 def _sign(key: PrivateKey, data: bytes, flags: int) -> tuple[bytes, bytes]:
     """Return the name of the algorithm, and the signature."""
-    name = _split_string(_encode_public(key))[0]
+    name = _split_length_prefixed_string(_encode_public_key(key))[0]
     if isinstance(key, ed25519.Ed25519PrivateKey):
         return name, key.sign(data)
     if isinstance(key, ec.EllipticCurvePrivateKey):
@@ -82,7 +82,7 @@ def _sign(key: PrivateKey, data: bytes, flags: int) -> tuple[bytes, bytes]:
     return name, key.sign(data, padding.PKCS1v15(), hashes.SHA1())
 
 
-def _encode_public(key: PrivateKey) -> bytes:
+def _encode_public_key(key: PrivateKey) -> bytes:
     line = key.public_key().public_bytes(serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH)
     return base64.b64decode(line.split()[1])
 
@@ -91,6 +91,6 @@ def _encode_string(data: bytes) -> bytes:
     return len(data).to_bytes(4) + data
 
 
-def _split_string(data: bytes) -> tuple[bytes, bytes]:
+def _split_length_prefixed_string(data: bytes) -> tuple[bytes, bytes]:
     end = 4 + int.from_bytes(data[:4])
     return data[4:end], data[end:]

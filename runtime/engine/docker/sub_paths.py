@@ -16,8 +16,8 @@ import anyio.to_thread
 from msgspec.structs import replace
 
 from runtime.engine.base import Mount, VolumeState
-from runtime.engine.docker.values import parse_volume_state
-from runtime.engine.docker.volume_access import is_reachable, make_from_archive
+from runtime.engine.docker.json_conversion import parse_volume_state
+from runtime.engine.docker.volume_permissions import is_reachable, make_directory_via_archive
 from runtime.engine.docker_api import Docker
 from runtime.engine.docker_api.responses import Volume, decoded
 from runtime.engine.errors import InvalidSpec
@@ -50,7 +50,7 @@ async def make_directory(docker: Docker, volume: VolumeState, path: str, image: 
     if is_reachable(volume):
         await anyio.to_thread.run_sync(make_sub_directory, Path(volume.path), path)
     elif supports_sub_paths(docker):
-        await make_from_archive(docker, volume, path, image)
+        await make_directory_via_archive(docker, volume, path, image)
     else:
         raise _make_unsupported_error(docker, path)
 

@@ -15,11 +15,11 @@ network_stream
               the raw byte stream of one connection
 streams       streaming responses: JSON documents, log frames and bytes
 multiplexed   parses the frames of stdout and stderr, and splits them into lines
-raw_body      reads chunked bodies faster than h11 does
+chunked_body  reads chunked bodies faster than h11 does
 responses     the types of the API's responses, and their validation
-times         parses the API's timestamps
+timestamps    parses the API's timestamps
 errors        the client's errors
-local_host    finds the engine that is installed on this machine, and its socket
+local_engine  finds the engine that is installed on this machine, and its socket
 podman_errors maps Podman's error responses to Docker's statuses
 """
 

@@ -11,7 +11,7 @@ from runtime.engine.docker_api.connection import PING, EngineConnection
 from runtime.engine.docker_api.containers import DockerContainers
 from runtime.engine.docker_api.events import DockerEvents
 from runtime.engine.docker_api.images import DockerImages
-from runtime.engine.docker_api.local_host import find_local_socket_url
+from runtime.engine.docker_api.local_engine import find_local_socket_url
 from runtime.engine.docker_api.networks import DockerNetworks
 from runtime.engine.docker_api.volumes import DockerVolumes
 

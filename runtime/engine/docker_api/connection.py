@@ -64,7 +64,7 @@ class EngineConnection:
         answer = await self.open(
             method, path, params=params, json=json, content=content, headers=headers, timeout_s=timeout_s
         )
-        await self._read(answer)
+        await self._read_body(answer)
         return answer
 
     async def json(self, kind: type[T], method: str, path: str, **options: Any) -> T:
@@ -112,7 +112,7 @@ class EngineConnection:
             self._update_api_version(answer)
             if answer.status < 400:
                 return answer
-            await self._read(answer)
+            await self._read_body(answer)
             # A 400 that changed the negotiated version means that the engine rejected the old one: send again.
             if answer.status != 400 or api == self.api or not repeatable:
                 raise _make_error(answer)
@@ -143,7 +143,7 @@ class EngineConnection:
         if major.isdecimal() and minor.isdecimal():
             self.api, self._negotiated = min(NEWEST_API, (int(major), int(minor))), True
 
-    async def _read(self, answer: EngineResponse) -> None:
+    async def _read_body(self, answer: EngineResponse) -> None:
         try:
             await answer.read()
         except BrokenConnection as error:

@@ -12,8 +12,8 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 
 import h11
 
+from runtime.engine.docker_api.chunked_body import ChunkedBodyReader
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream
-from runtime.engine.docker_api.raw_body import ChunkedBodyReader
 
 MAX_IDLE_CONNECTIONS, MAX_IDLE_S = 16, 30.0
 _READ_BYTES = 64 * 1024
@@ -48,11 +48,11 @@ class EngineResponse:
     def chunks(self, *, raw: bool = False) -> AsyncIterator[bytes]:
         """Return an iterator over the body's chunks as they arrive. Can be called only once.
 
-        `raw` selects a faster parser for bodies with many small chunks; see `raw_body`. The connection then cannot be
-        reused.
+        `raw` selects a faster parser for bodies with many small chunks; see `chunked_body`. The connection then cannot
+        be reused.
         """
         if raw and self.header("Transfer-Encoding") == "chunked":
-            return ChunkedBodyReader(self._exchange.detach())
+            return ChunkedBodyReader(self._exchange.detach_raw_stream())
         return self._exchange
 
     async def read(self) -> None:
@@ -70,7 +70,7 @@ class EngineResponse:
 
     def take_stream(self) -> NetworkStream:
         """Return the raw connection after a 101 (Switching Protocols) response. Can be called only once."""
-        return self._exchange.detach()
+        return self._exchange.detach_raw_stream()
 
 
 class _HttpExchange(AsyncIterator[bytes]):
@@ -140,7 +140,7 @@ class _HttpExchange(AsyncIterator[bytes]):
             raise BrokenConnection(str(error)) from error
         return event
 
-    def detach(self) -> NetworkStream:
+    def detach_raw_stream(self) -> NetworkStream:
         """Return the raw connection, positioned at the first byte after the response's headers."""
         self.stream.unread(self._http.trailing_data[0])
         return self.stream
@@ -182,17 +182,17 @@ class ConnectionPool:
             timeout_s: the longest pause between two reads.
             own_connection: use a new connection, and close it afterwards.
         """
-        stream = (None if own_connection else await self._take_idle()) or await self._connect()
+        stream = (None if own_connection else await self._take_idle_connection()) or await self._connect()
         self._busy.add(stream)
         exchange = _HttpExchange(stream, timeout_s, keep=not own_connection)
         try:
             await exchange.send(method, target, headers, content)
-            return EngineResponse(await exchange.receive_head(), exchange, self._release)
+            return EngineResponse(await exchange.receive_head(), exchange, self._release_connection)
         except BaseException:
-            await self._release(exchange)
+            await self._release_connection(exchange)
             raise
 
-    async def _take_idle(self) -> NetworkStream | None:
+    async def _take_idle_connection(self) -> NetworkStream | None:
         while self._idle and self._now_s() - self._idle[0][0] > MAX_IDLE_S:
             await self._idle.popleft()[1].aclose()
         while self._idle:
@@ -203,7 +203,7 @@ class ConnectionPool:
             await stream.aclose()
         return None
 
-    async def _release(self, exchange: _HttpExchange) -> None:
+    async def _release_connection(self, exchange: _HttpExchange) -> None:
         stream = exchange.stream
         if stream not in self._busy:
             return  # `aclose` has closed it.

@@ -53,7 +53,7 @@ class FrameParser:
         return messages
 
     @property
-    def pending(self) -> bool:
+    def has_partial_frame(self) -> bool:
         """Whether a frame is incomplete. If the stream ends now, it was cut off."""
         return bool(self._buffer)
 

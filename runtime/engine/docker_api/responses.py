@@ -53,7 +53,7 @@ class RegistryConfig(Struct, rename="pascal"):
     insecure_cidrs: list[str] | None = field(name="InsecureRegistryCIDRs", default=None)
 
 
-class Info(Struct, rename="pascal"):
+class SystemInfo(Struct, rename="pascal"):
     """The response of GET /info."""
 
     server_version: str
@@ -208,7 +208,7 @@ class BlockStats(Struct):
     io_service_bytes_recursive: list[BlockEntry] | None = None
 
 
-class Stats(Struct):
+class ContainerStatsSample(Struct):
     """The response of GET /containers/{id}/stats.
 
     For a container that is not running, Docker sends an empty sample and Podman sends an error.
@@ -312,7 +312,7 @@ class Platform(Struct):
     os: str = ""
 
 
-class Distribution(Struct, rename="pascal"):
+class RegistryLookup(Struct, rename="pascal"):
     """The response of GET /distribution/{name}/json."""
 
     descriptor: Descriptor
@@ -330,7 +330,7 @@ class Volume(Struct, rename="pascal"):
     options: dict[str, str] | None = None
 
 
-class Volumes(Struct, rename="pascal"):
+class VolumeList(Struct, rename="pascal"):
     """The response of GET /volumes."""
 
     volumes: list[Volume] | None = None

@@ -54,13 +54,13 @@ class ResponseStream(Generic[Item]):
         while not self._ready:
             if self._ended:
                 raise StopAsyncIteration
-            await self._read()
+            await self._read_next_chunk()
         return self._ready.popleft()
 
-    async def get_all(self) -> list[Item]:
+    async def get_available(self) -> list[Item]:
         """Wait for an item, and return all that have arrived; empty at the end."""
         while not self._ready and not self._ended:
-            await self._read()
+            await self._read_next_chunk()
         items = list(self._ready)
         self._ready.clear()
         return items
@@ -81,7 +81,7 @@ class ResponseStream(Generic[Item]):
             self._answer = await self._opener()
         return self._answer
 
-    async def _read(self) -> None:
+    async def _read_next_chunk(self) -> None:
         answer = await self._open()
         if self._chunks is None:
             self._chunks = answer.chunks(raw=self._raw)
@@ -113,14 +113,14 @@ def json_stream(opener: Opener, *, raw: bool = False) -> ResponseStream[dict[str
     def decode(chunk: bytes) -> list[dict[str, Any]]:
         documents = [msgspec.json.decode(line, type=dict[str, Any]) for line in lines.feed(chunk) if line.strip()]
         for document in documents:
-            if (message := _find_error(document)) is not None:
+            if (message := _find_error_message(document)) is not None:
                 raise DockerError(500, message)
         return documents
 
     return ResponseStream(opener, decode, lambda: False, raw=raw)
 
 
-def _find_error(document: dict[str, Any]) -> str | None:
+def _find_error_message(document: dict[str, Any]) -> str | None:
     """Return a document's error message, or None. Since API 1.48, `error` is deprecated for `errorDetail`."""
     detail, error = document.get("errorDetail"), document.get("error")
     if isinstance(error, str):
@@ -133,7 +133,7 @@ def _find_error(document: dict[str, Any]) -> str | None:
 def frame_stream(opener: Opener, *, raw: bool = False) -> ResponseStream[Message]:
     """Return a stream of multiplexed stdout and stderr frames."""
     frames = FrameParser()
-    return ResponseStream(opener, frames.feed, lambda: frames.pending, raw=raw)
+    return ResponseStream(opener, frames.feed, lambda: frames.has_partial_frame, raw=raw)
 
 
 def raw_stream(opener: Opener, *, raw: bool = False) -> ResponseStream[Message]:

@@ -24,13 +24,13 @@ task's output and exit code. So tasks survive a restart of the daemon, which the
 engine       `ProcessEngine`, the implementation of the engine interface
 shim         the program that supervises one task
 task_files   reads and writes a task's directory, and derives the task's state from it
-identity     identifies processes across restarts and reused pids, and waits for their exit
-files        copies files into and out of a task's directory
-command      the argv, environment and user of a task
+process_identity  identifies processes across restarts and reused pids, and waits for their exit
+file_transfer  copies files into and out of a task's directory
+task_command  the argv, environment and user of a task
 ports        finds free ports at the node's address
 volumes      named volumes and mounts
-task_groups  the cgroups that cap all tasks together, to leave memory and pids for the daemon and the system
-cpu_groups   CPU limits by control groups
+task_cgroups  the cgroups that cap all tasks together, to leave memory and pids for the daemon and the system
+cpu_cgroups  CPU limits by control groups
 logs         reads the output that the shim recorded
 events       the event stream
 metrics      CPU, memory and disk use of a task

@@ -24,7 +24,6 @@ from msgspec.structs import replace
 from consensus.model.image import ImageFound
 from runtime import oom_scores
 from runtime.container_access import ContainerStats, LogLines
-from runtime.engine.access import Access, apply_access
 from runtime.engine.base import (
     ContainerSpec,
     ContainerState,
@@ -53,28 +52,29 @@ from runtime.engine.errors import (
     NameConflict,
     VolumeInUse,
 )
-from runtime.engine.process import files
-from runtime.engine.process.command import (
+from runtime.engine.process import file_transfer
+from runtime.engine.process.cpu_cgroups import CpuLimitCgroups
+from runtime.engine.process.events import EventSubscription
+from runtime.engine.process.exec import ProcessExec, run_command_in_task
+from runtime.engine.process.logs import LogIterator
+from runtime.engine.process.metrics import UsageMeter, measure_tree_usage
+from runtime.engine.process.ports import MANY_PORTS, free_ports, machine_has_ip_address
+from runtime.engine.process.process_identity import wait_for_exit
+from runtime.engine.process.task_cgroups import TaskCgroups
+from runtime.engine.process.task_command import (
     build_task_argv,
     build_task_env,
-    inside,
+    list_unsupported_settings,
     resolve_group_ids,
+    resolve_task_path,
     resolve_user_ids,
-    unsupported,
 )
-from runtime.engine.process.cpu_groups import CpuGroups
-from runtime.engine.process.events import EventSubscription
-from runtime.engine.process.exec import ProcessExec, run_command
-from runtime.engine.process.identity import wait_for_exit
-from runtime.engine.process.logs import LogIterator
-from runtime.engine.process.metrics import UsageMeter, tree_usage
-from runtime.engine.process.ports import MANY_PORTS, free_ports, has_address
-from runtime.engine.process.task_files import TaskEnd, TaskFiles, TaskRun, TaskStart
-from runtime.engine.process.task_groups import TaskCgroups
+from runtime.engine.process.task_files import TaskExitRecord, TaskFiles, TaskProcesses, TaskRunConfig
 from runtime.engine.process.volumes import Volumes
 from runtime.engine.registry_login import RegistryLogin
-from runtime.engine.reserve import CombinedLimits, Reserve
 from runtime.engine.sub_directories import make_sub_directory
+from runtime.engine.system_reserve import CombinedLimits, NodeReserveLimiter
+from runtime.engine.volume_permissions import DirectoryPermissions, apply_directory_permissions
 
 _MANY_MOUNTS = 32
 """A task with at least this many mounts has them linked in a worker thread. Each mount takes several file system
@@ -93,9 +93,9 @@ class ProcessEngine:
     use at a time. With `reserve`, the combined resources of all tasks are capped.
     """
 
-    def __init__(self, data_dir: Path, *, address: str, reserve: Reserve | None = None) -> None:
+    def __init__(self, data_dir: Path, *, address: str, reserve: NodeReserveLimiter | None = None) -> None:
         self._address = address
-        self._had_address = has_address(address)
+        self._had_address = machine_has_ip_address(address)
         self._tasks_folder = data_dir / "tasks"
         self._tasks_folder.mkdir(parents=True, exist_ok=True)
         self._volumes = Volumes(data_dir / "volumes")
@@ -104,7 +104,7 @@ class ProcessEngine:
         self._choosing_ports = anyio.Lock()
         self._subscriptions: set[EventSubscription] = set()
         self._meter = UsageMeter()
-        self._cpu_groups = CpuGroups()
+        self._cpu_groups = CpuLimitCgroups()
         self._task_groups = TaskCgroups(reserve)
 
     @property
@@ -123,7 +123,7 @@ class ProcessEngine:
             data_root=str(self._tasks_folder.parent),
         )
 
-    async def adopt(self) -> None:
+    async def stop_tasks_with_lost_address(self) -> None:
         """Stop tasks that listen on an IP address that this machine no longer has.
 
         The agent restarts them on the new address.
@@ -136,13 +136,13 @@ class ProcessEngine:
 
     async def ping(self) -> None:
         """Raise EngineUnavailable if the machine no longer has the IP address that tasks listen on."""
-        if self._had_address and not has_address(self._address):
+        if self._had_address and not machine_has_ip_address(self._address):
             raise EngineUnavailable(
                 f"this machine has lost the address {self._address}, at which its tasks listen: restart the daemon"
             )
 
-    def has_ended(self, running: ContainerState) -> bool:
-        return not has_address(self._address)
+    def has_container_ended(self, running: ContainerState) -> bool:
+        return not machine_has_ip_address(self._address)
 
     async def ensure_image(
         self,
@@ -183,7 +183,7 @@ class ProcessEngine:
     async def create(self, spec: ContainerSpec) -> str:
         build_task_argv(spec)
         _parse_signal(spec.stop_signal or _STOP_SIGNAL)
-        if lacking := unsupported(spec):
+        if lacking := list_unsupported_settings(spec):
             raise InvalidSpec(f"{spec.name}: the process engine has no {', '.join(lacking)}")
         if spec.user:
             resolve_user_ids(spec.user)
@@ -192,13 +192,13 @@ class ProcessEngine:
             wanted = f"as another user ({spec.user})" if spec.user else "with more groups"
             raise InvalidSpec(f"{spec.name}: only root can run a task {wanted}")
         for mount in spec.mounts:
-            inside(Path("/"), mount.target)
+            resolve_task_path(Path("/"), mount.target)
         if any(task.spec.name == spec.name for task in self._tasks.values()):
             raise NameConflict(f"the name {spec.name} is taken by another task")
         with _translate_disk_errors():
             task = TaskFiles.create(self._tasks_folder, spec, time.time())
         self._tasks[task.engine_id] = task
-        self._publish(task, "create")
+        self._publish_event(task, "create")
         return task.engine_id
 
     async def start(self, engine_id: str) -> None:
@@ -207,11 +207,13 @@ class ProcessEngine:
                 return
             limits = await self._task_groups.ensure_limits()
             if len(task.spec.ports) < MANY_PORTS and len(task.spec.mounts) < _MANY_MOUNTS:
-                self._prepare(task, self._map_ports(task, ()), limits)
+                self._prepare_task_run(task, self._assign_listening_ports(task, ()), limits)
             else:
                 async with self._choosing_ports:
                     others = [other for other in self._tasks.values() if other is not task]
-                    await anyio.to_thread.run_sync(lambda: self._prepare(task, self._map_ports(task, others), limits))
+                    await anyio.to_thread.run_sync(
+                        lambda: self._prepare_task_run(task, self._assign_listening_ports(task, others), limits)
+                    )
             # `-S -I` skip site-packages and the environment, so that the shim starts in about 15 ms.
             launch = await anyio.run_process(
                 [sys.executable, "-S", "-I", _SHIM_PROGRAM, str(task.folder)],
@@ -222,15 +224,17 @@ class ProcessEngine:
             )
             if launch.returncode != 0:
                 reason = launch.stderr.decode(errors="replace").strip() or "its supervisor could not be started"
-                task.fail(TaskEnd(exit_code=_CANNOT_START_EXIT_CODE, finished_at_s=time.time(), error=reason))
+                task.record_start_failure(
+                    TaskExitRecord(exit_code=_CANNOT_START_EXIT_CODE, finished_at_s=time.time(), error=reason)
+                )
                 raise InvalidSpec(f"cannot start {task.spec.name}: {reason}")
-        self._publish(task, "start")
+        self._publish_event(task, "start")
         started = task.start
         if started is not None:
             for subscription in self._subscriptions:
-                subscription.watch(task.engine_id, started.shim)
+                subscription.watch_for_exit(task.engine_id, started.shim)
 
-    def _map_ports(self, task: TaskFiles, others: Sequence[TaskFiles]) -> dict[int, int]:
+    def _assign_listening_ports(self, task: TaskFiles, others: Sequence[TaskFiles]) -> dict[int, int]:
         """Choose the actual listening port for each container port, avoiding the ports of the tasks in `others`.
 
         Raises EngineBusy.
@@ -239,15 +243,15 @@ class ProcessEngine:
         if spec.network == "host":
             return {port.container_port: port.container_port for port in spec.ports}
         if spec.network_of is not None:
-            return self._current_run(spec.network_of).port_map
+            return self._get_run_config(spec.network_of).port_map
         given = [port for other in others if (run := other.run) is not None for port in run.port_map.values()]
         return free_ports(self._address, spec.ports, previous.port_map if previous else {}, given)
 
-    def _prepare(self, task: TaskFiles, port_map: dict[int, int], limits: CombinedLimits) -> None:
+    def _prepare_task_run(self, task: TaskFiles, port_map: dict[int, int], limits: CombinedLimits) -> None:
         spec = task.spec
         owner = resolve_user_ids(spec.user) if spec.user else None
         volumes = self._volumes.link(task.root, spec.mounts, time.time(), owner)
-        workdir = inside(task.root, spec.workdir) if spec.workdir and spec.workdir != "/" else task.root
+        workdir = resolve_task_path(task.root, spec.workdir) if spec.workdir and spec.workdir != "/" else task.root
         workdir.mkdir(parents=True, exist_ok=True)
         if owner is not None:
             os.chown(task.root, owner.uid, owner.gid)
@@ -256,10 +260,10 @@ class ProcessEngine:
         )
         env = build_task_env(named, address=self._address, port_map=port_map, root=task.root, volumes=volumes)
         cores = spec.cpu_limit_cores
-        cpu_group = self._cpu_groups.limit(task.engine_id, cores) if cores is not None else None
+        cpu_group = self._cpu_groups.create_limited_group(task.engine_id, cores) if cores is not None else None
         group = self._task_groups.create(task.engine_id, limits, has_pids_limit=spec.pids_limit is not None)
         task.begin(
-            TaskRun(
+            TaskRunConfig(
                 argv=build_task_argv(spec),
                 env=env,
                 cwd=str(workdir),
@@ -270,7 +274,7 @@ class ProcessEngine:
                 cgroup_procs=cpu_group,
                 entrances=group.entrances,
                 oom_events=group.oom_events,
-                oom_score=oom_scores.task_score(),
+                oom_score=oom_scores.choose_task_process_oom_score(),
                 log_max_bytes=spec.log_rotation.max_bytes,
                 log_max_files=spec.log_rotation.max_files,
                 port_map=port_map,
@@ -284,15 +288,15 @@ class ProcessEngine:
         async with self._lock_task(engine_id) as task:
             number = _parse_signal(signal or task.spec.stop_signal or _STOP_SIGNAL)
             if started := task.running():
-                _signal_group(started, number)
+                _signal_process_group(started, number)
                 with anyio.move_on_after(task.spec.stop_grace_s if grace_s is None else grace_s):
                     await wait_for_exit(started.shim)
                 await self._kill_and_wait(started)
 
     async def kill(self, engine_id: str, *, signal: str = "SIGKILL") -> None:
-        task, started = self._require_running(engine_id)
-        _signal_group(started, _parse_signal(signal))
-        self._publish(task, "kill")
+        task, started = self._get_running_task(engine_id)
+        _signal_process_group(started, _parse_signal(signal))
+        self._publish_event(task, "kill")
 
     async def remove(self, engine_id: str, *, force: bool = False, volumes: bool = False) -> None:
         async with self._lock_task(engine_id) as task:
@@ -304,10 +308,10 @@ class ProcessEngine:
             await anyio.to_thread.run_sync(task.delete)
             # The order matters: with cgroup v2 the task has a single cgroup, and the shared parent must keep its
             # limits.
-            self._task_groups.forget(task.engine_id)
-            self._cpu_groups.forget(task.engine_id)
+            self._task_groups.remove_cgroup(task.engine_id)
+            self._cpu_groups.remove_group(task.engine_id)
         self._locks.pop(task.engine_id, None)
-        self._publish(task, "destroy")
+        self._publish_event(task, "destroy")
 
     async def inspect(self, engine_id: str) -> ContainerState:
         return self._get_task(engine_id).state(self._address)
@@ -331,11 +335,11 @@ class ProcessEngine:
 
     @asynccontextmanager
     async def events(self, labels: Mapping[str, str]) -> AsyncIterator[AsyncIterator[EngineEvent]]:
-        subscription = EventSubscription(labels, self._ended_state)
+        subscription = EventSubscription(labels, self._find_task_state)
         try:
             for task in self._tasks.values():
                 if started := task.running():
-                    subscription.watch(task.engine_id, started.shim)
+                    subscription.watch_for_exit(task.engine_id, started.shim)
             self._subscriptions.add(subscription)
             yield subscription
         finally:
@@ -367,22 +371,22 @@ class ProcessEngine:
         return LogFiles([] if task is None else sorted(task.log_folder.glob("*.log")), "records")
 
     async def stats(self, engine_id: str) -> ContainerStats:
-        task, started = self._require_running(engine_id)
+        task, started = self._get_running_task(engine_id)
         return await self._meter.sample(started.shim.pid, task.spec.memory_limit_bytes)
 
     async def usage(self, engine_id: str) -> ContainerUsage:
-        _, started = self._require_running(engine_id)
-        used = await anyio.to_thread.run_sync(tree_usage, started.shim.pid)
+        _, started = self._get_running_task(engine_id)
+        used = await anyio.to_thread.run_sync(measure_tree_usage, started.shim.pid)
         return ContainerUsage(cpu_s=used.cpu_s, memory_bytes=used.memory_bytes)
 
     async def cpu_time(self, engine_id: str) -> CpuTime:
-        _, started = self._require_running(engine_id)
+        _, started = self._get_running_task(engine_id)
         return await self._meter.cpu_time(started.shim.pid)
 
     async def exec(
         self, engine_id: str, command: Sequence[str], *, timeout_s: float, env: Mapping[str, str] | None = None
     ) -> ExecResult:
-        return await run_command(self._current_run(engine_id), command, timeout_s=timeout_s, env=env)
+        return await run_command_in_task(self._get_run_config(engine_id), command, timeout_s=timeout_s, env=env)
 
     @asynccontextmanager
     async def exec_stream(
@@ -397,10 +401,10 @@ class ProcessEngine:
         kill_at_end: bool = False,
     ) -> AsyncIterator[ProcessExec]:
         """Run a command in the task with streaming I/O. It is always killed on exit, regardless of `kill_at_end`."""
-        run = self._current_run(engine_id)
+        run = self._get_run_config(engine_id)
         if workdir:
             root = self._get_task(engine_id).root
-            run = replace(run, cwd=str(root if workdir == "/" else inside(root, workdir)))
+            run = replace(run, cwd=str(root if workdir == "/" else resolve_task_path(root, workdir)))
         if user:
             ids = resolve_user_ids(user)
             if os.geteuid() == 0:
@@ -418,7 +422,9 @@ class ProcessEngine:
 
     @asynccontextmanager
     async def read_files(self, engine_id: str, path: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        async with files.open_tar_stream(self._current_run(engine_id), self._get_task(engine_id).root, path) as pieces:
+        async with file_transfer.open_tar_stream(
+            self._get_run_config(engine_id), self._get_task(engine_id).root, path
+        ) as pieces:
             yield pieces
 
     async def list_changes(self, engine_id: str) -> Mapping[str, bool]:
@@ -427,7 +433,7 @@ class ProcessEngine:
         return {}
 
     async def write_files(self, engine_id: str, path: str, pieces: AsyncIterator[bytes]) -> None:
-        await files.unpack(self._current_run(engine_id), self._get_task(engine_id).root, path, pieces)
+        await file_transfer.unpack(self._get_run_config(engine_id), self._get_task(engine_id).root, path, pieces)
 
     async def create_volume(
         self,
@@ -440,9 +446,9 @@ class ProcessEngine:
         with _translate_disk_errors():
             return self._volumes.create(name, labels, driver, time.time(), options or {})
 
-    async def set_access(self, volume: VolumeState, access: Access, *, image: str) -> None:
+    async def set_access(self, volume: VolumeState, access: DirectoryPermissions, *, image: str) -> None:
         try:
-            await anyio.to_thread.run_sync(apply_access, Path(volume.path), access)
+            await anyio.to_thread.run_sync(apply_directory_permissions, Path(volume.path), access)
         except PermissionError as error:
             raise InvalidSpec(f"{error.filename}: only root can give files to group {access.gid}") from error
 
@@ -486,28 +492,28 @@ class ProcessEngine:
             with _translate_disk_errors():
                 yield task
 
-    def _require_running(self, engine_id: str) -> tuple[TaskFiles, TaskStart]:
+    def _get_running_task(self, engine_id: str) -> tuple[TaskFiles, TaskProcesses]:
         task = self._get_task(engine_id)
         started = task.running()
         if started is None:
             raise ContainerNotRunning(f"{task.spec.name} is not running")
         return task, started
 
-    def _current_run(self, engine_id: str) -> TaskRun:
-        run = self._require_running(engine_id)[0].run
+    def _get_run_config(self, engine_id: str) -> TaskRunConfig:
+        run = self._get_running_task(engine_id)[0].run
         if run is None:
             raise ContainerNotRunning(f"task {engine_id} is not running")
         return run
 
-    async def _kill_and_wait(self, started: TaskStart) -> None:
-        _signal_group(started, signals.SIGKILL)
+    async def _kill_and_wait(self, started: TaskProcesses) -> None:
+        _signal_process_group(started, signals.SIGKILL)
         await wait_for_exit(started.shim)
 
-    def _ended_state(self, engine_id: str) -> ContainerState | None:
+    def _find_task_state(self, engine_id: str) -> ContainerState | None:
         task = self._tasks.get(engine_id)
         return task.state(self._address) if task else None
 
-    def _publish(self, task: TaskFiles, action: str) -> None:
+    def _publish_event(self, task: TaskFiles, action: str) -> None:
         event = EngineEvent(engine_id=task.engine_id, action=action, labels=task.spec.labels, timestamp_s=time.time())
         for subscription in self._subscriptions:
             subscription.publish(event)
@@ -542,7 +548,7 @@ def _parse_signal(name: str) -> signals.Signals:
         raise InvalidSpec(f"not a signal: {name!r}") from None
 
 
-def _signal_group(started: TaskStart, number: int) -> None:
+def _signal_process_group(started: TaskProcesses, number: int) -> None:
     # The shim reaps the main process, the leader of the group, only when it records the end. Until then, no other
     # process can have its pid.
     if started.main.alive():

@@ -11,7 +11,7 @@ import anyio
 
 from runtime.engine.base import ContainerState, EngineEvent
 from runtime.engine.errors import EngineUnavailable
-from runtime.engine.process.identity import ProcessIdentity
+from runtime.engine.process.process_identity import ProcessIdentity
 
 _MAX_WAITING = 10_000
 
@@ -44,7 +44,7 @@ class EventSubscription(AsyncIterator[EngineEvent]):
             self._waiting.append(event)
         os.eventfd_write(self._wake_fd, 1)
 
-    def watch(self, engine_id: str, shim: ProcessIdentity) -> None:
+    def watch_for_exit(self, engine_id: str, shim: ProcessIdentity) -> None:
         """Publish an event when this task exits, or now if it has exited already."""
         fd = shim.open()
         if fd is None:

@@ -20,7 +20,7 @@ import anyio
 from runtime import oom_scores
 from runtime.container_access import LogStreamName
 from runtime.engine.base import EXEC_OUTPUT_LIMIT_BYTES, ExecResult
-from runtime.engine.process.task_files import TaskRun
+from runtime.engine.process.task_files import TaskRunConfig
 from runtime.system_calls import open_pidfd
 
 _READ_BYTES = 64 * 1024
@@ -45,12 +45,12 @@ process with threads.
 """
 
 
-def _wrap_in_launcher(run: TaskRun, command: Sequence[str], env: Mapping[str, str], *, tty: bool) -> list[str]:
+def _wrap_in_launcher(run: TaskRunConfig, command: Sequence[str], env: Mapping[str, str], *, tty: bool) -> list[str]:
     """Wrap `command` in a launcher that gives it the same OOM score as tasks.
 
     Without a tty, raises FileNotFoundError if the program is missing.
     """
-    score = oom_scores.task_score()
+    score = oom_scores.choose_task_process_oom_score()
     with_python = [sys.executable, "-S", "-I", "-c", _LAUNCHER, str(score), "tty" if tty else "", *command]
     if tty:
         return with_python
@@ -74,11 +74,13 @@ class ProcessExec:
         os.set_blocking(stdin_fd, False)
 
     @classmethod
-    def start(cls, run: TaskRun, command: Sequence[str], *, tty: bool, env: Mapping[str, str] | None) -> ProcessExec:
+    def start(
+        cls, run: TaskRunConfig, command: Sequence[str], *, tty: bool, env: Mapping[str, str] | None
+    ) -> ProcessExec:
         """Start the command. Blocks for 1 to 2 ms. Raises OSError if the command cannot be started."""
         if any("\0" in word for word in command):
             raise OSError(errno.EINVAL, "the command contains NUL")
-        variables = {**run.whole_env, **({"TERM": "xterm"} if tty else {}), **(env or {})}
+        variables = {**run.env_with_secrets, **({"TERM": "xterm"} if tty else {}), **(env or {})}
         argv = _wrap_in_launcher(run, command, variables, tty=tty)
         if tty:
             ours, theirs = pty.openpty()
@@ -190,8 +192,8 @@ class ProcessExec:
             os.close(fd)
 
 
-async def run_command(
-    run: TaskRun, command: Sequence[str], *, timeout_s: float, env: Mapping[str, str] | None
+async def run_command_in_task(
+    run: TaskRunConfig, command: Sequence[str], *, timeout_s: float, env: Mapping[str, str] | None
 ) -> ExecResult:
     """Run a command to its end. After `timeout_s`, kill it and raise TimeoutError."""
     try:

@@ -21,7 +21,7 @@ _FOLLOW_INTERVAL_S = 0.1
 """How often a follower checks for new output: too short for people to notice, and cheap while there is none."""
 
 
-def parse_record(record: bytes) -> LogLine | None:
+def parse_log_record(record: bytes) -> LogLine | None:
     """Parse a log record. Returns None if a crash or a full disk left it incomplete."""
     timestamp, _, rest = record.partition(b" ")
     tag, _, text = rest.partition(b" ")
@@ -34,8 +34,8 @@ def parse_record(record: bytes) -> LogLine | None:
     return LogLine("stdout" if tag == b"o" else "stderr", timestamp_s, text)
 
 
-def encode_record(line: LogLine) -> bytes:
-    """Encode a log line as a record, including the newline. The inverse of `parse_record`."""
+def encode_log_record(line: LogLine) -> bytes:
+    """Encode a log line as a record, including the newline. The inverse of `parse_log_record`."""
     return b"%a %s %s\n" % (line.timestamp_s, b"o" if line.stream == "stdout" else b"e", line.text)
 
 
@@ -84,7 +84,7 @@ class LogReader:
     def _parse_records(self, data: bytes) -> LogLines:
         self._offset += len(data)
         *records, self._rest = (self._rest + data).split(b"\n")
-        lines = [line for record in records if (line := parse_record(record)) is not None]
+        lines = [line for record in records if (line := parse_log_record(record)) is not None]
         if not lines:
             return []
         if self._missed and self._last_s is not None:
@@ -137,16 +137,16 @@ class LogIterator(AsyncIterator[LogLines]):
         """Read more lines into the buffer. Returns False if there were no new lines."""
         if self._tail is None:
             lines = self._reader.read()
-            self._ready += self._wanted(lines)
+            self._ready += self._filter_by_time_range(lines)
             return bool(lines)
         last: deque[LogLine] = deque(maxlen=self._tail)
         while lines := self._reader.read():
-            last.extend(self._wanted(lines))
+            last.extend(self._filter_by_time_range(lines))
         self._tail = None
         self._ready = list(last)
         return bool(last)
 
-    def _wanted(self, lines: LogLines) -> LogLines:
+    def _filter_by_time_range(self, lines: LogLines) -> LogLines:
         if any(line.timestamp_s > self._until_s for line in lines):
             self._past_until = True
         return [line for line in lines if self._since_s <= line.timestamp_s <= self._until_s]

@@ -19,7 +19,7 @@ _FIRST_INTERVAL_S = 0.25
 _MAX_SAMPLE_AGE_S = 60.0
 
 
-class Usage(Struct, frozen=True):
+class ProcessTreeUsage(Struct, frozen=True):
     """The resource usage of a process tree at the monotonic time `at_s`."""
 
     at_s: float
@@ -29,7 +29,7 @@ class Usage(Struct, frozen=True):
     write_bytes: int
 
 
-def tree_usage(shim_pid: int) -> Usage:
+def measure_tree_usage(shim_pid: int) -> ProcessTreeUsage:
     """Sum the usage of all descendants of the task's supervisor (the shim).
 
     Memory that several processes share is counted once for each.
@@ -50,22 +50,22 @@ def tree_usage(shim_pid: int) -> Usage:
             write_bytes += io.write_bytes
         except (psutil.NoSuchProcess, psutil.AccessDenied):
             continue
-    return Usage(time.monotonic(), cpu_s, memory_bytes, read_bytes, write_bytes)
+    return ProcessTreeUsage(time.monotonic(), cpu_s, memory_bytes, read_bytes, write_bytes)
 
 
 class UsageMeter:
     """Measures CPU use since the previous sample of the same run, or over 0.25 s if there is none."""
 
     def __init__(self) -> None:
-        self._last: dict[int, Usage] = {}
+        self._last: dict[int, ProcessTreeUsage] = {}
 
     async def sample(self, shim_pid: int, memory_limit_bytes: int | None) -> ContainerStats:
         """Return one statistics sample. Network usage is unknown, because tasks share the host's network."""
         before = self._last.get(shim_pid)
         if before is None or not _FIRST_INTERVAL_S <= time.monotonic() - before.at_s <= _MAX_SAMPLE_AGE_S:
-            before = await anyio.to_thread.run_sync(tree_usage, shim_pid)
+            before = await anyio.to_thread.run_sync(measure_tree_usage, shim_pid)
             await anyio.sleep(_FIRST_INTERVAL_S)
-        now = await anyio.to_thread.run_sync(tree_usage, shim_pid)
+        now = await anyio.to_thread.run_sync(measure_tree_usage, shim_pid)
         oldest_s = now.at_s - _MAX_SAMPLE_AGE_S
         self._last = {pid: usage for pid, usage in self._last.items() if usage.at_s > oldest_s}
         self._last[shim_pid] = now
@@ -82,5 +82,5 @@ class UsageMeter:
 
     async def cpu_time(self, shim_pid: int) -> CpuTime:
         """Return the CPU time that the task has used so far."""
-        usage = await anyio.to_thread.run_sync(tree_usage, shim_pid)
+        usage = await anyio.to_thread.run_sync(measure_tree_usage, shim_pid)
         return CpuTime(time.time(), usage.cpu_s)

@@ -37,7 +37,7 @@ def free_ports(
     for container_port, protocols in wanted.items():
         earlier = [previous[container_port]] if container_port in previous else []
         for candidate in chain(earlier, many or repeat(0, _ATTEMPTS)):
-            free = None if candidate in used else _probe_port(address, candidate, protocols)
+            free = None if candidate in used else _try_bind_port(address, candidate, protocols)
             if free is not None and free not in used:
                 chosen[container_port] = free
                 used.add(free)
@@ -47,12 +47,12 @@ def free_ports(
     return chosen
 
 
-def has_address(address: str) -> bool:
+def machine_has_ip_address(address: str) -> bool:
     """Return whether this machine currently has the IP address."""
-    return _probe_port(address, 0, ("tcp",)) is not None
+    return _try_bind_port(address, 0, ("tcp",)) is not None
 
 
-def _probe_port(address: str, port: int, protocols: Sequence[PortProtocol]) -> int | None:
+def _try_bind_port(address: str, port: int, protocols: Sequence[PortProtocol]) -> int | None:
     """Return `port` if it can be bound for all `protocols`, otherwise None. For port 0, the kernel chooses one."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     for protocol in protocols:

@@ -46,7 +46,7 @@ LIMIT_NUMBERS = {"locks": 10}
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
-def identity(pid: int) -> dict[str, Any]:
+def read_process_identity(pid: int) -> dict[str, Any]:
     """Return a pid with its start time, which distinguishes it from later processes with the same pid."""
     # Under QEMU's user-mode emulation, a process reads a made-up start time in its own /proc/PID/stat.
     with open(f"/proc/{pid}/task/{pid}/stat", "rb") as file:
@@ -109,7 +109,7 @@ def scan_for_descendants(pid: int) -> list[int]:
     return below
 
 
-def resident_bytes(pids: Iterable[int]) -> int:
+def sum_resident_bytes(pids: Iterable[int]) -> int:
     """Return the total resident memory of the processes, counting shared pages once for each process."""
     total = 0
     for pid in pids:
@@ -126,29 +126,29 @@ def exceeds_memory_limit(pids: Sequence[int], limit_bytes: int) -> bool:
 
     Finding shared pages makes the kernel walk all pages. So the cheap sum, which is never lower, is checked first.
     """
-    return resident_bytes(pids) > limit_bytes and sum(map(proportional_bytes, pids)) > limit_bytes
+    return sum_resident_bytes(pids) > limit_bytes and sum(map(read_proportional_memory_bytes, pids)) > limit_bytes
 
 
-def proportional_bytes(pid: int) -> int:
+def read_proportional_memory_bytes(pid: int) -> int:
     """Return the process's resident memory, counting only its share of shared pages (Pss in proc_pid_smaps(5))."""
     try:
         with open(f"/proc/{pid}/smaps_rollup") as file:
             return next((int(line.split()[1]) * 1024 for line in file if line.startswith("Pss:")), 0)
     except OSError:
         # The process has exited, or belongs to another user.
-        return resident_bytes([pid])
+        return sum_resident_bytes([pid])
 
 
-class Log:
+class RotatingLog:
     """Writes records to numbered files. Rotation begins a file with the next number, and deletes the oldest."""
 
     def __init__(self, folder: str, max_bytes: int, max_files: int) -> None:
         self.folder, self.max_bytes, self.max_files = folder, max_bytes, max(1, max_files)
         os.makedirs(folder, exist_ok=True)
-        self.number = max(self.numbers(), default=1)
+        self.number = max(self.list_file_numbers(), default=1)
         self.open()
 
-    def numbers(self) -> list[int]:
+    def list_file_numbers(self) -> list[int]:
         return [int(name[:-4]) for name in os.listdir(self.folder) if name.endswith(".log")]
 
     def open(self) -> None:
@@ -171,7 +171,7 @@ class Log:
         self.file.close()
         self.number += 1
         self.open()
-        for number in self.numbers():
+        for number in self.list_file_numbers():
             if number <= self.number - self.max_files:
                 os.unlink(os.path.join(self.folder, f"{number:08}.log"))
 
@@ -179,11 +179,11 @@ class Log:
 class OutputPipe:
     """Splits the data of one of the task's output pipes into lines, and logs them."""
 
-    def __init__(self, fd: int, tag: bytes, log: Log) -> None:
+    def __init__(self, fd: int, tag: bytes, log: RotatingLog) -> None:
         self.fd, self.tag, self.log, self.rest = fd, tag, log, b""
         os.set_blocking(fd, False)
 
-    def read(self) -> bool:
+    def read_and_log(self) -> bool:
         """Read and log the available data. Returns False at the end of the stream."""
         try:
             data = os.read(self.fd, READ_BYTES)
@@ -208,7 +208,7 @@ class OutputPipe:
             self.log.write(self.tag, line[start : start + MAX_RECORD_BYTES])
 
 
-def set_limit(name: str, soft: int, hard: int) -> None:
+def set_rlimit(name: str, soft: int, hard: int) -> None:
     """Set a resource limit (rlimit) of this process. Raises OSError."""
     try:
         resource.setrlimit(LIMIT_NUMBERS.get(name) or getattr(resource, f"RLIMIT_{name.upper()}"), (soft, hard))
@@ -217,7 +217,7 @@ def set_limit(name: str, soft: int, hard: int) -> None:
         raise OSError(errno.EPERM, str(error)) from error
 
 
-def try_to_write(path: str, text: str) -> None:
+def try_write_kernel_file(path: str, text: str) -> None:
     """Write to a kernel file, ignoring errors so that a task still runs if the kernel lacks the setting."""
     try:
         with open(path, "w") as file:
@@ -249,15 +249,15 @@ def start_task(run: Mapping[str, Any], libc: ctypes.CDLL) -> tuple[int, int, int
             os.dup2(err_write, 2)
             os.chdir(run["cwd"])
             # The shim keeps the daemon's protection from the OOM killer, since the task would die with it.
-            try_to_write("/proc/self/oom_score_adj", str(run.get("oom_score", 0)))
+            try_write_kernel_file("/proc/self/oom_score_adj", str(run.get("oom_score", 0)))
             for entrance in run.get("entrances", ()):
-                try_to_write(entrance, "0")
+                try_write_kernel_file(entrance, "0")
             if run["cgroup_procs"]:
                 with open(run["cgroup_procs"], "w") as procs:
                     procs.write("0")
             for name, (soft, hard) in run["ulimits"].items():
                 what = f"ulimit {name}"
-                set_limit(name, soft, hard)
+                set_rlimit(name, soft, hard)
             what = run["argv"][0]
             if run["uid"] is not None:
                 os.setgroups(run["groups"])
@@ -284,7 +284,7 @@ def start_task(run: Mapping[str, Any], libc: ctypes.CDLL) -> tuple[int, int, int
     return pid, out_read, err_read
 
 
-def supervise(run: Mapping[str, Any], pid: int, outputs: Sequence[OutputPipe], wake_fd: int) -> tuple[int, str]:
+def supervise_task(run: Mapping[str, Any], pid: int, outputs: Sequence[OutputPipe], wake_fd: int) -> tuple[int, str]:
     """Log the output and check the limits until the task exits.
 
     Returns its wait status, and the limit for which it was killed: "memory", "pids" or "".
@@ -301,7 +301,7 @@ def supervise(run: Mapping[str, Any], pid: int, outputs: Sequence[OutputPipe], w
         for fd, _ in poll.poll(max(0.0, next_check_s - time.monotonic()) * 1000 if is_limited else None):
             if fd == wake_fd:
                 os.read(wake_fd, 512)
-            elif not by_fd[fd].read():
+            elif not by_fd[fd].read_and_log():
                 poll.unregister(fd)
         while True:
             try:
@@ -334,7 +334,7 @@ def kill_all(pids: Iterable[int]) -> None:
             continue
 
 
-def kill_leftovers() -> None:
+def kill_leftover_processes() -> None:
     """Kill the processes that the task left behind. As in a container, none outlives the main process."""
     while tree := list_descendants(os.getpid()):
         kill_all(tree)
@@ -353,14 +353,14 @@ def drain_output(outputs: Sequence[OutputPipe]) -> None:
     deadline = time.monotonic() + DRAIN_S
     while open_outputs and (left := deadline - time.monotonic()) > 0:
         for fd, _ in poll.poll(left * 1000):
-            if not open_outputs[fd].read():
+            if not open_outputs[fd].read_and_log():
                 poll.unregister(fd)
                 del open_outputs[fd]
     for output in outputs:
         output.close()
 
 
-def detach(ready_fd: int) -> None:
+def detach_from_daemon(ready_fd: int) -> None:
     """Become independent of the daemon: a new session, no inherited streams, and no signals that end sessions."""
     os.setsid()
     null = os.open(os.devnull, os.O_RDWR)
@@ -378,7 +378,7 @@ def noop_signal_handler(number: int, frame: FrameType | None) -> None:
 
 def shim(folder: str, ready_fd: int) -> None:
     """Run the task to its end, in the detached process."""
-    detach(ready_fd)
+    detach_from_daemon(ready_fd)
     with open(os.path.join(folder, "run.json")) as file:
         run = json.load(file)
     if run.get("env_file"):
@@ -390,17 +390,21 @@ def shim(folder: str, ready_fd: int) -> None:
     wake_read, wake_write = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
     signal.signal(signal.SIGCHLD, noop_signal_handler)
     signal.set_wakeup_fd(wake_write, warn_on_full_buffer=False)
-    log = Log(os.path.join(folder, "log"), run["log_max_bytes"], run["log_max_files"])
+    log = RotatingLog(os.path.join(folder, "log"), run["log_max_bytes"], run["log_max_files"])
     started_at_s, kills_before = time.time(), oom_kills(run.get("oom_events", ""))
     pid, out_read, err_read = start_task(run, libc)
-    started = {"shim": identity(os.getpid()), "main": identity(pid), "started_at_s": started_at_s}
+    started = {
+        "shim": read_process_identity(os.getpid()),
+        "main": read_process_identity(pid),
+        "started_at_s": started_at_s,
+    }
     write_json(os.path.join(folder, "shim.json"), started)
     os.close(ready_fd)
 
     outputs = [OutputPipe(out_read, b"o", log), OutputPipe(err_read, b"e", log)]
-    status, killed = supervise(run, pid, outputs, wake_read)
+    status, killed = supervise_task(run, pid, outputs, wake_read)
     finished_at_s = time.time()
-    kill_leftovers()
+    kill_leftover_processes()
     drain_output(outputs)
     code = os.waitstatus_to_exitcode(status)
     end = {

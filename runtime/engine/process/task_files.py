@@ -18,8 +18,8 @@ from msgspec import Struct
 
 from runtime.engine.base import ContainerSpec, ContainerState, ContainerStatus
 from runtime.engine.env_file import merge_env, read_env_file
-from runtime.engine.process.identity import ProcessIdentity
-from runtime.engine.process.ports import has_address
+from runtime.engine.process.ports import machine_has_ip_address
+from runtime.engine.process.process_identity import ProcessIdentity
 
 Document = TypeVar("Document")
 
@@ -37,7 +37,7 @@ class TaskSpec(Struct, frozen=True, kw_only=True):
     spec: ContainerSpec
 
 
-class TaskRun(Struct, frozen=True, kw_only=True):
+class TaskRunConfig(Struct, frozen=True, kw_only=True):
     """The contents of run.json: the process that the shim starts, and its limits.
 
     `env_file` names a file with additional variables, whose secret values must not be stored here. `groups` are
@@ -65,7 +65,7 @@ class TaskRun(Struct, frozen=True, kw_only=True):
     oom_score: int = 0
 
     @property
-    def whole_env(self) -> dict[str, str]:
+    def env_with_secrets(self) -> dict[str, str]:
         """The process's complete environment, including the secret variables. Raises OSError."""
         return merge_env(self.env, read_env_file(self.env_file))
 
@@ -75,7 +75,7 @@ class TaskRun(Struct, frozen=True, kw_only=True):
         return self.env.get("HIVEMIND_ADDRESS")
 
 
-class TaskStart(Struct, frozen=True, kw_only=True):
+class TaskProcesses(Struct, frozen=True, kw_only=True):
     """The contents of shim.json: the running processes."""
 
     shim: ProcessIdentity
@@ -83,7 +83,7 @@ class TaskStart(Struct, frozen=True, kw_only=True):
     started_at_s: float
 
 
-class TaskEnd(Struct, frozen=True, kw_only=True):
+class TaskExitRecord(Struct, frozen=True, kw_only=True):
     """The contents of exit.json: how the task ended."""
 
     exit_code: int
@@ -110,7 +110,7 @@ class TaskFiles:
         new = tasks / f".{task.engine_id}"
         (new / "root").mkdir(parents=True)
         (new / "log").mkdir(mode=_PRIVATE_FOLDER)
-        _write(new / "spec.json", task)
+        _write_json_file(new / "spec.json", task)
         folder = tasks / task.engine_id
         new.rename(folder)
         return cls(folder, task)
@@ -121,28 +121,28 @@ class TaskFiles:
         return cls(folder, msgspec.json.decode((folder / "spec.json").read_bytes(), type=TaskSpec))
 
     @property
-    def run(self) -> TaskRun | None:
-        return _read(self.folder / "run.json", TaskRun)
+    def run(self) -> TaskRunConfig | None:
+        return _read_json_file(self.folder / "run.json", TaskRunConfig)
 
     @property
-    def start(self) -> TaskStart | None:
-        return _read(self.folder / "shim.json", TaskStart)
+    def start(self) -> TaskProcesses | None:
+        return _read_json_file(self.folder / "shim.json", TaskProcesses)
 
     @property
-    def end(self) -> TaskEnd | None:
-        return _read(self.folder / "exit.json", TaskEnd)
+    def exit_record(self) -> TaskExitRecord | None:
+        return _read_json_file(self.folder / "exit.json", TaskExitRecord)
 
-    def begin(self, run: TaskRun) -> None:
+    def begin(self, run: TaskRunConfig) -> None:
         """Delete the files of the previous run, and write run.json for the next."""
         for name in ("exit.json", "shim.json"):
             (self.folder / name).unlink(missing_ok=True)
-        _write(self.folder / "run.json", run)
+        _write_json_file(self.folder / "run.json", run)
 
-    def fail(self, end: TaskEnd) -> None:
+    def record_start_failure(self, end: TaskExitRecord) -> None:
         """Record that the task could not be started."""
-        _write(self.folder / "exit.json", end)
+        _write_json_file(self.folder / "exit.json", end)
 
-    def running(self) -> TaskStart | None:
+    def running(self) -> TaskProcesses | None:
         """Return the task's running processes, or None if the task is not running."""
         start = self.start
         return start if start is not None and start.shim.alive() else None
@@ -151,14 +151,14 @@ class TaskFiles:
     def has_lost_address(self) -> bool:
         """Whether the machine no longer has the IP address that the task was told to listen on."""
         run = self.run
-        return run is not None and run.address is not None and not has_address(run.address)
+        return run is not None and run.address is not None and not machine_has_ip_address(run.address)
 
     def state(self, address: str) -> ContainerState:
         """Derive the task's state from its files and from which processes are alive."""
         start, run = self.start, self.run
         alive = start is not None and start.shim.alive()
         # The shim writes exit.json before it exits, so read the file only after the shim is dead.
-        end = None if alive else self.end
+        end = None if alive else self.exit_record
         common = ContainerState(
             engine_id=self.engine_id,
             name=self.spec.name,
@@ -198,14 +198,14 @@ class TaskFiles:
         shutil.rmtree(hidden, ignore_errors=True)
 
 
-def _read(path: Path, kind: type[Document]) -> Document | None:
+def _read_json_file(path: Path, kind: type[Document]) -> Document | None:
     try:
         return msgspec.json.decode(path.read_bytes(), type=kind)
     except FileNotFoundError:
         return None
 
 
-def _write(path: Path, document: Struct) -> None:
+def _write_json_file(path: Path, document: Struct) -> None:
     new = path.with_suffix(".new")
     # The file can contain secrets, in the task's environment.
     new.touch(mode=_PRIVATE_FILE)

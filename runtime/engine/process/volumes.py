@@ -19,10 +19,10 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from runtime.engine.base import Mount, VolumeState, find_bound_path
+from runtime.directory_listing import read_entries
+from runtime.engine.base import Mount, VolumeState, find_bind_volume_path
 from runtime.engine.errors import InvalidSpec, PathNotFound, VolumeNotFound
-from runtime.engine.process.command import UserIds, inside
-from runtime.folders import read_entries
+from runtime.engine.process.task_command import UserIds, resolve_task_path
 from runtime.trees import remove_tree
 
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,127}")
@@ -34,7 +34,7 @@ A volume being created is named with one leading dot. No volume name begins with
 """
 
 
-class VolumeFile(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class VolumeMetadata(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The contents of volume.json. For a bind-mounted volume, `bound` is the directory that `data` links to."""
 
     name: str
@@ -58,7 +58,7 @@ class Volumes:
             raise InvalidSpec(f"volume {name}: the process engine has no volume driver {driver!r}, only 'local'")
         if "size" in options:
             raise InvalidSpec(f"volume {name}: the process engine has no quota for directories")
-        bound = find_bound_path(options)
+        bound = find_bind_volume_path(options)
         if options and not bound:
             raise InvalidSpec(f"volume {name}: the process engine mounts no file systems ({options.get('type')})")
         folder = self._path(name)
@@ -70,15 +70,19 @@ class Volumes:
                 (new / "data").symlink_to(bound)
             else:
                 (new / "data").mkdir()
-            document = VolumeFile(name=name, labels=labels, created_at_s=now_s, bound=bound)
+            document = VolumeMetadata(name=name, labels=labels, created_at_s=now_s, bound=bound)
             (new / "volume.json").write_bytes(msgspec.json.encode(document))
             new.rename(folder)
-        return self._state(folder)
+        return self._read_volume_state(folder)
 
     def list(self, labels: Mapping[str, str]) -> Sequence[VolumeState]:
         """Return the volumes that have all of `labels`."""
         folders = (path for path in sorted(self._folder.iterdir()) if not path.name.startswith("."))
-        return [state for _, state in read_entries(folders, self._state) if labels.items() <= state.labels.items()]
+        return [
+            state
+            for _, state in read_entries(folders, self._read_volume_state)
+            if labels.items() <= state.labels.items()
+        ]
 
     def discard(self, name: str) -> None:
         """Remove a volume instantly by renaming it; `purge` deletes the data later. Raises VolumeNotFound."""
@@ -103,13 +107,13 @@ class Volumes:
         paths: dict[str, Path] = {}
         linked: set[Path] = set()
         # Outer mounts first, as in Docker.
-        for mount in sorted(mounts, key=lambda mount: len(inside(root, mount.target).parts)):
-            target = inside(root, mount.target)
-            _remove_links_before(target, root, linked)
+        for mount in sorted(mounts, key=lambda mount: len(resolve_task_path(root, mount.target).parts)):
+            target = resolve_task_path(root, mount.target)
+            _remove_parent_symlinks(target, root, linked)
             if not linked.isdisjoint(target.parents):
                 if self._is_exposed_by_outer_mount(mount, target):
                     continue
-                _refuse_covering_data(mount, target)
+                _refuse_mount_over_existing_files(mount, target)
             if mount.kind == "volume":
                 volume = self.create(mount.source, {}, "local", now_s)
                 source = Path(volume.path)
@@ -152,8 +156,8 @@ class Volumes:
             raise InvalidSpec(f"not a volume name: {name!r}; use letters, digits, _ . -, first a letter or digit")
         return self._folder / name
 
-    def _state(self, folder: Path) -> VolumeState:
-        document = msgspec.json.decode((folder / "volume.json").read_bytes(), type=VolumeFile)
+    def _read_volume_state(self, folder: Path) -> VolumeState:
+        document = msgspec.json.decode((folder / "volume.json").read_bytes(), type=VolumeMetadata)
         return VolumeState(
             name=document.name,
             driver="local",
@@ -164,7 +168,7 @@ class Volumes:
         )
 
 
-def _refuse_covering_data(mount: Mount, target: Path) -> None:
+def _refuse_mount_over_existing_files(mount: Mount, target: Path) -> None:
     """Raise InvalidSpec if `target`, which is inside another mount, has files that `mount` would delete.
 
     Links, empty files and empty directories have no data. A directory with the mode `_TMPFS_MODE` is the tmpfs of an
@@ -182,7 +186,7 @@ def _refuse_covering_data(mount: Mount, target: Path) -> None:
         raise InvalidSpec(f"mount {mount.target}: the process engine cannot hide {target.resolve()}; move it away")
 
 
-def _remove_links_before(target: Path, root: Path, linked: set[Path]) -> None:
+def _remove_parent_symlinks(target: Path, root: Path, linked: set[Path]) -> None:
     """Remove the symbolic links among the parents of `target`, except the mount links in `linked`.
 
     The task's user may have planted them in an earlier run, to trick the daemon into changing other files on the

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from runtime.network.dns.ttl import lower_ttls, ttls
+from runtime.network.dns.ttl import find_ttls, lower_ttls
 
 MAX_CLUSTER_ANSWERS = 8192
 MAX_FORWARDED_ANSWERS = 4096
@@ -23,7 +23,7 @@ _OPT_BYTES = 9
 """The size of an OPT record up to, but not including, the length of its options."""
 
 
-def question_key(query: bytes) -> bytes:
+def make_query_cache_key(query: bytes) -> bytes:
     """Return the cache key of a query: everything except its id and the data of its EDNS options (RFC 6891).
 
     The resolver ignores those options. Clients send a new cookie option (RFC 7873) with each query, which would
@@ -90,7 +90,7 @@ class ForwardedResponseCache:
     def put(self, key: bytes, wire: bytes, now_s: float) -> None:
         """Cache a complete DNS message, unless it is malformed, truncated, or has no TTL above 0."""
         try:
-            found = ttls(wire)
+            found = find_ttls(wire)
         except ValueError:
             return
         limit_s = _MAX_TTL_S if wire[3] & _RCODE == 0 and wire[6:8] != b"\0\0" else _MAX_NEGATIVE_TTL_S

@@ -1,4 +1,4 @@
-"""Read and parse the machine's resolv.conf(5). Only `read` does I/O."""
+"""Read and parse the machine's resolv.conf(5). Only `read_resolv_conf` does I/O."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def _is_address(text: str) -> bool:
     return True
 
 
-def read(is_own: Callable[[str], bool]) -> ResolvConf:
+def read_resolv_conf(is_own: Callable[[str], bool]) -> ResolvConf:
     """Read the machine's resolver configuration, or return an empty one if the file cannot be read.
 
     Servers for which `is_own` is true are omitted: they are the cluster's own resolvers, so queries forwarded to them

@@ -22,12 +22,12 @@ import trio
 from msgspec import Struct, field
 
 from consensus.store.state import State
-from runtime.network.dns import records
-from runtime.network.dns.addresses import find_task_by_address, in_overlay
-from runtime.network.dns.cache import ClusterResponseCache, ForwardedResponseCache, question_key
+from runtime.network.dns import responses
+from runtime.network.dns.address_lookup import find_task_by_address, in_overlay
+from runtime.network.dns.cache import ClusterResponseCache, ForwardedResponseCache, make_query_cache_key
 from runtime.network.dns.clients import DEFAULT_CLIENT, Client, ClientIdentifier
 from runtime.network.dns.framing import receive_message, send_message
-from runtime.network.dns.records import Answer, ForwardUpstream
+from runtime.network.dns.responses import EncodedResponse, ForwardUpstream
 from runtime.network.dns.sockets import Address, PendingQueries, ResolverSockets
 from runtime.network.dns.upstream import DENIALS, NoAnswer, NoResolver, UpstreamResolvers
 from runtime.supervision.error_boundary import catch_and_report, report_error
@@ -90,14 +90,14 @@ class DnsCounters(Struct):
 
 
 class PacketFilter(Protocol):
-    """This node's nftables rules. Implemented by `runtime.network.nft.driver.PacketRules`."""
+    """This node's nftables rules. Implemented by `runtime.network.nft.driver.NftablesController`."""
 
     @property
     def enforced(self) -> State | None:
         """The cluster state that the kernel's current rules were built from, or None if there are no rules."""
         ...
 
-    async def enforced_changed(self) -> None: ...
+    async def wait_for_enforced_change(self) -> None: ...
 
 
 class StateSource(Protocol):
@@ -192,7 +192,7 @@ class Resolver:
                         scope.deadline = self._finish_by_s
 
     @contextmanager
-    def _shield_query(self) -> Iterator[None]:
+    def _shield_query_from_cancellation(self) -> Iterator[None]:
         """Shield one query's work from the cancellation of `serve`.
 
         Its errors are also kept from affecting other queries.
@@ -216,10 +216,10 @@ class Resolver:
             counters.refused += 1
             return
         asking = self._identify_client(client[0])
-        answer = None if asking is None else self._answer(query, asking, tcp=False)
+        answer = None if asking is None else self._answer_locally(query, asking, tcp=False)
         if isinstance(answer, bytes):
             counters.answers[answer[1] & _RCODE] += 1
-            _send(datagrams, query[:2] + answer, client)
+            _send_datagram(datagrams, query[:2] + answer, client)
         elif answer is not None or asking is None:
             slot = pending.add(query, client)
             if slot is None:
@@ -232,11 +232,11 @@ class Resolver:
     async def _answer_pending_datagram(
         self, datagrams: socket.socket, query: bytes, client: Address, asking: Client | None, done: Callable[[], None]
     ) -> None:
-        with self._shield_query(), catch_and_report(_QUERY):
+        with self._shield_query_from_cancellation(), catch_and_report(_QUERY):
             answer = await self._answer_or_forward(query, client[0], asking, tcp=False)
             if answer is not None:
                 self.counters.answers[answer[1] & _RCODE] += 1
-                _send(datagrams, query[:2] + answer, client)
+                _send_datagram(datagrams, query[:2] + answer, client)
         done()
 
     # -- streams
@@ -245,7 +245,11 @@ class Resolver:
         goes_on = True
         while goes_on:
             goes_on = False
-            with self._shield_query(), catch_and_report(_QUERY), suppress(OSError, trio.BrokenResourceError, EOFError):
+            with (
+                self._shield_query_from_cancellation(),
+                catch_and_report(_QUERY),
+                suppress(OSError, trio.BrokenResourceError, EOFError),
+            ):
                 goes_on = await self._answer_on_stream(stream)
             if goes_on:
                 # A resolver that stops does not wait for a further query.
@@ -278,16 +282,20 @@ class Resolver:
         identified, or forward the query upstream.
         """
         if client is None and self._refuses_unknown:
-            return records.make_servfail_if_query(query)
+            return responses.make_servfail_if_query(query)
         if client is None:
             client = await self._wait_for_new_client(address)
             if self._may_be_starting_container(query, address):
                 client = await self._wait_for_new_client(address, _STARTING_CLIENT_S)
-        answer = self._answer(query, client, tcp=tcp)
+        answer = self._answer_locally(query, client, tcp=tcp)
         if not isinstance(answer, ForwardUpstream):
             return answer
         # For a container on an internal network, upstream DNS would be a way to communicate outside the cluster.
-        return records.make_nxdomain(query) if client.is_internal else await self._forward(query, client, tcp=tcp)
+        return (
+            responses.make_nxdomain(query)
+            if client.is_in_internal_network
+            else await self._forward(query, client, tcp=tcp)
+        )
 
     def _may_be_starting_container(self, query: bytes, address: str) -> bool:
         """Return whether the client is still unknown, but may be a starting container that can see the queried name.
@@ -298,9 +306,11 @@ class Resolver:
         state = self._fsm.state
 
         def is_known(client: Client) -> bool:
-            return isinstance(records.answer_query(state, self._dead(), query, tcp=True, client=client), Answer)
+            return isinstance(
+                responses.answer_query(state, self._dead(), query, tcp=True, client=client), EncodedResponse
+            )
 
-        return self._clients.at(state, address) is None and any(
+        return self._clients.find_by_address(state, address) is None and any(
             map(is_known, self._clients.list_starting_clients(state, address))
         )
 
@@ -321,14 +331,14 @@ class Resolver:
             with trio.move_on_after(timeout_s):
                 while (client := self._identify_client(address)) is None:
                     if self._filter is not None and self._is_missing_from_nft_rules(address):
-                        await self._filter.enforced_changed()
+                        await self._filter.wait_for_enforced_change()
                     else:
                         await changed.wait()
                         changed = trio.Event()
                 return client
         finally:
             self._fsm.remove_app_change_listener(touch)
-        return self._clients.at(self._fsm.state, address) or DEFAULT_CLIENT
+        return self._clients.find_by_address(self._fsm.state, address) or DEFAULT_CLIENT
 
     def _is_missing_from_nft_rules(self, address: str) -> bool:
         """Return whether the container at `address` is in the cluster state, but not yet in the nftables rules."""
@@ -352,27 +362,27 @@ class Resolver:
         if client is None:
             if len(self._known_clients) >= _MAX_CACHED_CLIENTS:
                 self._known_clients.clear()
-            client = self._clients.at(self._fsm.state, address)
+            client = self._clients.find_by_address(self._fsm.state, address)
             if client is None or self._is_missing_from_nft_rules(address):
                 return None
             self._known_clients[address] = client
         return client
 
-    def _answer(self, query: bytes, client: Client, *, tcp: bool) -> bytes | ForwardUpstream | None:
+    def _answer_locally(self, query: bytes, client: Client, *, tcp: bool) -> bytes | ForwardUpstream | None:
         """Return the cached or cluster answer without its id.
 
         Returns `ForwardUpstream` for other names, and None for a non-query.
         """
-        prefix = _cache_prefix(client, tcp=tcp)
-        key = client.task_id.encode() + b"/" + prefix + question_key(query)
+        prefix = _make_cache_key_prefix(client, tcp=tcp)
+        key = client.task_id.encode() + b"/" + prefix + make_query_cache_key(query)
         cached = self._cluster_answers.get(key)
         if cached is None:
             cached = self._forwarded_answers.get(prefix + query[2:], trio.current_time())
         if cached is not None:
             self.counters.hits += 1
             return cached
-        answer = records.answer_query(self._fsm.state, self._dead(), query, tcp=tcp, client=client)
-        if not isinstance(answer, Answer):
+        answer = responses.answer_query(self._fsm.state, self._dead(), query, tcp=tcp, client=client)
+        if not isinstance(answer, EncodedResponse):
             return answer
         if answer.variants[0][1] & _RCODE not in _CACHED_CODES:
             # The error may be due to the EDNS options, which are not part of the key.
@@ -403,15 +413,15 @@ class Resolver:
             answer = await self._upstream.ask(query, tcp=tcp)
         except NoAnswer as error:
             self.counters.unanswered += 1
-            return (isinstance(error, NoResolver) and records.make_nxdomain_if_cluster_name(query)) or records.failure(
-                query
-            )
-        if answer[3] & _RCODE in DENIALS and (denial := records.make_nxdomain_if_cluster_name(query)) is not None:
+            return (
+                isinstance(error, NoResolver) and responses.make_nxdomain_if_cluster_name(query)
+            ) or responses.make_servfail(query)
+        if answer[3] & _RCODE in DENIALS and (denial := responses.make_nxdomain_if_cluster_name(query)) is not None:
             answer = query[:2] + denial
         elif answer[3] & _RCODE == _NXDOMAIN:
             # Otherwise Docker 20.10 would also ask the resolver of another node, and wait 4 s if that node is down.
             answer = answer[:2] + bytes([answer[2] | _AUTHORITATIVE]) + answer[3:]
-        self._forwarded_answers.put(_cache_prefix(client, tcp=tcp) + query[2:], answer, trio.current_time())
+        self._forwarded_answers.put(_make_cache_key_prefix(client, tcp=tcp) + query[2:], answer, trio.current_time())
         return answer[2:]
 
     def _is_client_address_allowed(self, client: str) -> bool:
@@ -428,7 +438,7 @@ class Resolver:
         return allowed
 
 
-def _cache_prefix(client: Client, *, tcp: bool) -> bytes:
+def _make_cache_key_prefix(client: Client, *, tcp: bool) -> bytes:
     """Return the part of the cache key that does not come from the query: the transport and the client."""
     return (_TCP if tcp else _UDP) + client.key.encode() + b"/"
 
@@ -452,7 +462,7 @@ async def _read_datagrams(datagrams: socket.socket, handle: Callable[[bytes, Add
                 handle(*received)
 
 
-def _send(datagrams: socket.socket, answer: bytes, client: Address) -> None:
+def _send_datagram(datagrams: socket.socket, answer: bytes, client: Address) -> None:
     try:
         datagrams.sendto(answer, client)
     except OSError as error:

@@ -31,18 +31,18 @@ _RETURN_S = 15.0
 class OverlayPlanSource(Protocol):
     """Provides this node's current overlay plan, whose gateway is the bridge address.
 
-    Implemented by `runtime.network.overlay.driver.Overlay`.
+    Implemented by `runtime.network.overlay.driver.OverlayController`.
     """
 
     @property
     def plan(self) -> OverlayPlan | None: ...
 
-    async def next_report(self) -> None:
+    async def wait_for_next_report(self) -> None:
         """Wait until `plan` may have changed."""
         ...
 
 
-class NameService:
+class DnsService:
     """Runs the DNS server for this node's containers.
 
     Args:
@@ -69,7 +69,7 @@ class NameService:
         self._is_removed = False
         self.problem: str | None = None
 
-    def resolvers(self, plan: OverlayPlan) -> tuple[str, ...]:
+    def list_resolver_addresses(self, plan: OverlayPlan) -> tuple[str, ...]:
         """Return the resolver addresses for a new container: this node's, and another node's as a fallback.
 
         This node's resolver is listed even shortly before it serves, because a container keeps its list for life.
@@ -110,9 +110,9 @@ class NameService:
         Returns when the address has changed, or cannot be bound.
         """
         if predecessor is not None:
-            await wait_first(partial(self._wait_until_ready_to_serve, predecessor), predecessor.wait_ended)
+            await wait_first(partial(self._wait_until_ready_to_serve, predecessor), predecessor.wait_until_disconnected)
         while (plan := overlay.plan) is None:
-            await overlay.next_report()
+            await overlay.wait_for_next_report()
         if predecessor is None:
             try:
                 sockets = ResolverSockets.bind(plan.gateway, self._port)
@@ -129,7 +129,7 @@ class NameService:
     async def _wait_until_ready_to_serve(self, predecessor: PreviousStandby) -> None:
         """Wait until this daemon's answers would be at least as good as the standby's."""
         # A replica that is still behind would deny names that exist. The log of a restored cluster may be shorter.
-        await wait_first(partial(self._standby.wait_up_to_date, predecessor), self._caught_up)
+        await wait_first(partial(self._standby.wait_until_as_current_as_standby, predecessor), self._caught_up)
         # The cluster may have marked this node as lost. Until that is corrected, no name resolves to the node's
         # replicas.
         with trio.move_on_after(_RETURN_S):
@@ -146,10 +146,10 @@ class NameService:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._resolver.serve, sockets, pending)
                 nursery.start_soon(
-                    run_with_restarts, "standby", partial(self._standby.keep, sockets, pending, predecessor)
+                    run_with_restarts, "standby", partial(self._standby.maintain_standby, sockets, pending, predecessor)
                 )
                 while overlay.plan is not None and overlay.plan.gateway == address:
-                    await overlay.next_report()
+                    await overlay.wait_for_next_report()
                 nursery.cancel_scope.cancel()
 
     def _record_failure(self, address: str, error: OSError) -> None:

@@ -59,7 +59,7 @@ class ResolverSockets:
         return cls(datagrams, listening)
 
     @classmethod
-    def adopt(cls, datagrams_fd: int, listening_fd: int) -> Self:
+    def from_fds(cls, datagrams_fd: int, listening_fd: int) -> Self:
         """Take ownership of socket descriptors that another process has passed."""
         for fd in (datagrams_fd, listening_fd):
             os.set_inheritable(fd, False)
@@ -67,7 +67,7 @@ class ResolverSockets:
 
     @property
     def fds(self) -> tuple[int, int]:
-        """The two file descriptors, in the order that `adopt` takes them."""
+        """The two file descriptors, in the order that `from_fds` takes them."""
         return self.datagrams.fileno(), self.listening.fileno()
 
     def close(self) -> None:
@@ -112,7 +112,7 @@ class PendingQueries:
         _SLOT_HEAD.pack_into(self._memory, slot, 0, b"", 0)
         self._free.append(slot)
 
-    def read(self) -> Iterator[tuple[bytes, Address]]:
+    def iterate_pending(self) -> Iterator[tuple[bytes, Address]]:
         """Yield each pending query with its client's address."""
         for slot in range(0, len(self._memory), _SLOT_BYTES):
             length, address, port = _SLOT_HEAD.unpack_from(self._memory, slot)

@@ -28,13 +28,13 @@ from msgspec import Struct
 
 from consensus.store.state import State
 from runtime.network.dns import resolv_conf, standby_link
-from runtime.network.dns.addresses import is_resolver_address
+from runtime.network.dns.address_lookup import is_resolver_address
 from runtime.network.dns.server import Resolver
 from runtime.network.dns.sockets import PendingQueries, ResolverSockets
 from runtime.network.dns.standby_link import Greeting
-from runtime.network.dns.state_copy import StateCopy
+from runtime.network.dns.standby_state import StateCopy
 from runtime.network.dns.upstream import UpstreamResolvers
-from runtime.network.overlay.claim import is_held_by_old_daemon
+from runtime.network.overlay.setup_lock import is_held_by_old_daemon
 from runtime.supervision.error_boundary import current_component
 from runtime.supervision.restarts import run_with_restarts
 
@@ -101,7 +101,7 @@ class Standby:
         self._identity = identity
         self._path = Path(config.path)
         self._inode = 0
-        self._sockets = ResolverSockets.adopt(*config.socket_fds)
+        self._sockets = ResolverSockets.from_fds(*config.socket_fds)
         self._copy = StateCopy()
         self._pausing: set[trio.SocketStream] = set()
         self._answering = trio.CancelScope()
@@ -122,18 +122,18 @@ class Standby:
 
     async def _apply_daemon_updates(self, nursery: trio.Nursery) -> None:
         """Apply the daemon's state updates until the daemon exits."""
-        async with standby_link.as_stream(socket.socket(fileno=self._config.link_fd)) as link:
+        async with standby_link.wrap_in_trio_stream(socket.socket(fileno=self._config.link_fd)) as link:
             while (received := await standby_link.receive_command(link)) is not None:
                 _, body = received
                 if not self._copy.apply(body):
                     continue
                 if not self._inode:
-                    nursery.start_soon(self._accept_daemons, self._publish(), nursery)
+                    nursery.start_soon(self._accept_daemon_connections, self._replace_control_socket(), nursery)
                 # The daemon may have ended, with further changes in the connection's buffer.
                 with suppress(trio.BrokenResourceError):
                     await link.send_all(standby_link.CONFIRMATION)
 
-    def _publish(self) -> socket.socket:
+    def _replace_control_socket(self) -> socket.socket:
         """Atomically replace the previous standby's Unix socket with a new one, and return the listening socket."""
         listening, new = socket.socket(socket.AF_UNIX), self._path.with_suffix(f".{os.getpid()}")
         new.unlink(missing_ok=True)
@@ -150,7 +150,7 @@ class Standby:
         except FileNotFoundError:
             return False
 
-    async def _accept_daemons(self, listening: socket.socket, nursery: trio.Nursery) -> None:
+    async def _accept_daemon_connections(self, listening: socket.socket, nursery: trio.Nursery) -> None:
         with listening:
             while True:
                 await trio.lowlevel.wait_readable(listening)
@@ -166,7 +166,7 @@ class Standby:
                 )
             except ConnectionError:
                 return
-            link = standby_link.as_stream(connection)
+            link = standby_link.wrap_in_trio_stream(connection)
             while (received := await standby_link.receive_command(link)) is not None:
                 if received[0] == standby_link.PAUSE:
                     self._pausing.add(link)
@@ -178,13 +178,15 @@ class Standby:
 
     async def _answer_while_daemon_is_down(self, dead: Set[str]) -> None:
         with PendingQueries(self._config.pending_fd) as of_daemon:
-            unanswered = list(of_daemon.read())
+            unanswered = list(of_daemon.iterate_pending())
         # Queries are waiting meanwhile, and garbage collection would more than double the decoding time.
         gc.disable()
         state = self._copy.decode()
         gc.freeze()
         gc.enable()
-        upstream = UpstreamResolvers(lambda: resolv_conf.read(lambda address: is_resolver_address(state, address)))
+        upstream = UpstreamResolvers(
+            lambda: resolv_conf.read_resolv_conf(lambda address: is_resolver_address(state, address))
+        )
         resolver = Resolver(_FrozenState(state), dead=lambda: dead, upstream=upstream, refuses_unknown=True)
 
         async def answer() -> None:

@@ -22,12 +22,12 @@ import trio
 
 from consensus.replica.state_machine import StateMachine, WrittenRows
 from runtime.data_mounts.memory_folder import default_path
-from runtime.network.dns import standby_link, state_copy
-from runtime.network.dns.own_container import leave_own_container
+from runtime.network.dns import standby_link, standby_state
+from runtime.network.dns.cgroup_detach import move_process_to_host_cgroups
 from runtime.network.dns.sockets import PendingQueries, ResolverSockets
 from runtime.network.dns.standby import StandbyConfig
 from runtime.network.dns.standby_link import Greeting
-from runtime.network.dns.state_copy import RowKey
+from runtime.network.dns.standby_state import RowKey
 
 log = structlog.get_logger()
 
@@ -48,7 +48,7 @@ class StandbyError(Exception):
     """The standby has exited or is hung."""
 
 
-def socket_path() -> Path:
+def get_standby_socket_path() -> Path:
     """Return the socket path of this network namespace's standby. Only one standby can hold the DNS port there."""
     return default_path(f"dns-{os.stat('/proc/self/ns/net').st_ino}.sock")
 
@@ -62,7 +62,7 @@ class PreviousStandby:
     def __init__(
         self, link: socket.socket, process: psutil.Process, greeting: Greeting, sockets: ResolverSockets
     ) -> None:
-        self._link = standby_link.as_stream(link)
+        self._link = standby_link.wrap_in_trio_stream(link)
         self._process = process
         self.greeting = greeting
         self.sockets = sockets
@@ -71,11 +71,11 @@ class PreviousStandby:
         with suppress(trio.BrokenResourceError):
             await standby_link.send_command(self._link, standby_link.PAUSE)
 
-    async def wait_ended(self) -> None:
+    async def wait_until_disconnected(self) -> None:
         with suppress(trio.BrokenResourceError):
             await self._link.receive_some()
 
-    async def end(self) -> None:
+    async def terminate(self) -> None:
         """Terminate the standby after it finishes its pending answers, and wait until it has exited."""
         with trio.move_on_after(_END_TIMEOUT_S):
             with suppress(trio.BrokenResourceError, trio.ClosedResourceError):
@@ -112,19 +112,19 @@ async def connect_to_standby(path: Path, *, kill_hanging: bool = True) -> Previo
     return None
 
 
-async def end_standby(path: Path, *, owner: str | None = None) -> None:
+async def terminate_standby(path: Path, *, owner: str | None = None) -> None:
     """Terminate the standby at `path` and remove its files. If `owner` is given, only if it serves that node."""
     found = await connect_to_standby(path, kill_hanging=owner is None)
     if found is not None:
         try:
             if owner not in (None, found.greeting.owner):
                 return
-            await found.end()
+            await found.terminate()
         finally:
             found.close()
     elif owner is not None:
         return
-    for file in (path, _log_path(path)):
+    for file in (path, _get_standby_log_path(path)):
         file.unlink(missing_ok=True)
 
 
@@ -166,22 +166,22 @@ class StandbyController:
         if found is None or found.greeting.owner == self._owner:
             return found
         try:
-            await found.end()
+            await found.terminate()
         finally:
             found.close()
         return None
 
-    async def wait_up_to_date(self, predecessor: PreviousStandby) -> None:
+    async def wait_until_as_current_as_standby(self, predecessor: PreviousStandby) -> None:
         """Wait until this node's Raft replica is as up to date as the previous standby's state."""
         await self._fsm.watch.wait_for(predecessor.greeting.index)
 
     async def wait_until_node_is_alive(self) -> None:
         """Wait until the cluster no longer considers this node lost."""
         index = self._fsm.watch.index
-        while (node := self._fsm.state.nodes.get(self._node_id)) is None or not node.has_live_tasks:
-            index = await self._fsm.watch.wait_past(index)
+        while (node := self._fsm.state.nodes.get(self._node_id)) is None or not node.tasks_count_as_alive:
+            index = await self._fsm.watch.wait_past_index(index)
 
-    async def keep(
+    async def maintain_standby(
         self, sockets: ResolverSockets, pending: PendingQueries, predecessor: PreviousStandby | None
     ) -> None:
         """Start a standby once the node has a task, and keep its copy of the state up to date.
@@ -198,8 +198,8 @@ class StandbyController:
         with own_end:
             try:
                 with other_end:
-                    await self._start(other_end, sockets, pending)
-                await self._stream_state_changes(standby_link.as_stream(own_end), predecessor)
+                    await self._start_standby_process(other_end, sockets, pending)
+                await self._stream_state_changes(standby_link.wrap_in_trio_stream(own_end), predecessor)
             except Exception:
                 # Otherwise the standby would mistake the closed connection for the daemon's exit.
                 with trio.CancelScope(shield=True):
@@ -207,15 +207,17 @@ class StandbyController:
                 raise
 
     async def remove(self) -> None:
-        """Terminate all of this node's standbys. Call this after `keep` has been cancelled."""
+        """Terminate all of this node's standbys. Call this after `maintain_standby` has been cancelled."""
         await self._kill_own_standby()
-        await end_standby(self._path)
+        await terminate_standby(self._path)
 
     async def _kill_own_standby(self) -> None:
         if self._process is not None:
             await _kill(self._process)
 
-    async def _start(self, link: socket.socket, sockets: ResolverSockets, pending: PendingQueries) -> None:
+    async def _start_standby_process(
+        self, link: socket.socket, sockets: ResolverSockets, pending: PendingQueries
+    ) -> None:
         config = StandbyConfig(
             owner=self._owner,
             path=str(self._path),
@@ -225,9 +227,9 @@ class StandbyController:
         )
         arguments = [str(Path(__file__).parents[3]), msgspec.json.encode(config).decode(), str(self._identity)]
         self._path.parent.mkdir(mode=0o711, parents=True, exist_ok=True)
-        _log_path(self._path).unlink(missing_ok=True)
+        _get_standby_log_path(self._path).unlink(missing_ok=True)
         # Shielded, because `remove` must learn the process id.
-        with _log_path(self._path).open("xb") as messages, trio.CancelScope(shield=True):
+        with _get_standby_log_path(self._path).open("xb") as messages, trio.CancelScope(shield=True):
             started = await trio.run_process(
                 ["/bin/sh", "-c", _DETACH, "sh", sys.executable, "-I", "-c", _PROGRAM, *arguments],
                 stdin=subprocess.DEVNULL,
@@ -244,7 +246,7 @@ class StandbyController:
             except psutil.NoSuchProcess as error:
                 raise StandbyError(self._describe_standby_exit()) from error
             try:
-                await trio.to_thread.run_sync(leave_own_container, self._process.pid)
+                await trio.to_thread.run_sync(move_process_to_host_cgroups, self._process.pid)
             except OSError as error:
                 log.warning("dns_standby_ends_with_container", reason=str(error))
 
@@ -256,28 +258,28 @@ class StandbyController:
 
         def note(written: WrittenRows | None) -> None:
             if written is None:
-                changed.update(state_copy.list_keys(sent), state_copy.list_keys(self._fsm.state))
+                changed.update(standby_state.list_keys(sent), standby_state.list_keys(self._fsm.state))
             else:
-                changed.update(key for key in written if key[0] in state_copy.ROW_TYPES)
+                changed.update(key for key in written if key[0] in standby_state.ROW_TYPES)
             if changed:
                 due.set()
 
         self._fsm.add_write_listener(note)
         try:
-            await self._send(link, state_copy.list_keys(sent))
+            await self._send_rows(link, standby_state.list_keys(sent))
             log.info("dns_standby_ready", pid=self._process and self._process.pid)
             async with trio.open_nursery() as nursery:
                 if predecessor is not None:
-                    nursery.start_soon(predecessor.end)
+                    nursery.start_soon(predecessor.terminate)
                 while True:
-                    await self._wait_for(due, link)
+                    await self._wait_for_change_or_exit(due, link)
                     keys, changed, due, sent = changed, set(), trio.Event(), self._fsm.state
-                    await self._send(link, keys)
+                    await self._send_rows(link, keys)
                     await trio.sleep(_BATCH_S)
         finally:
             self._fsm.remove_write_listener(note)
 
-    async def _wait_for(self, due: trio.Event, link: trio.SocketStream) -> None:
+    async def _wait_for_change_or_exit(self, due: trio.Event, link: trio.SocketStream) -> None:
         """Wait until a change or a liveness check is due, or the standby has exited."""
         with trio.move_on_after(_CHECK_S):
             async with trio.open_nursery() as nursery:
@@ -290,9 +292,9 @@ class StandbyController:
                 await due.wait()
                 nursery.cancel_scope.cancel()
 
-    async def _send(self, link: trio.SocketStream, keys: Iterable[RowKey]) -> None:
+    async def _send_rows(self, link: trio.SocketStream, keys: Iterable[RowKey]) -> None:
         """Send rows of the current state, and wait for the standby to confirm them. Raises StandbyError."""
-        updates = state_copy.encode_updates(self._fsm.state, keys, self._fsm.index, self._dead())
+        updates = standby_state.encode_updates(self._fsm.state, keys, self._fsm.index, self._dead())
         try:
             with trio.fail_after(_CONFIRMATION_TIMEOUT_S):
                 for update in updates:
@@ -307,13 +309,13 @@ class StandbyController:
 
     def _describe_standby_exit(self) -> str:
         try:
-            lines = _log_path(self._path).read_text(errors="replace").splitlines()
+            lines = _get_standby_log_path(self._path).read_text(errors="replace").splitlines()
         except FileNotFoundError:
             lines = []
         return ": ".join(["the DNS standby has exited", *lines[-1:]])
 
 
-def _log_path(path: Path) -> Path:
+def _get_standby_log_path(path: Path) -> Path:
     return path.with_suffix(".log")
 
 

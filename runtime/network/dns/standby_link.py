@@ -19,7 +19,7 @@ PAUSE = b"p"
 """The command to stop answering queries until this connection ends, because the daemon is taking over."""
 END = b"e"
 UPDATE = b"u"
-"""The command that carries a state update from `state_copy.encode_updates`."""
+"""The command that carries a state update from `standby_state.encode_updates`."""
 CONFIRMATION = b"c"
 """The standby's acknowledgement of each commit."""
 _HEAD = struct.Struct(">cI")
@@ -74,10 +74,10 @@ async def receive_greeting(link: socket.socket) -> tuple[Greeting, ResolverSocke
     text, fds, _, _ = socket.recv_fds(link, _GREETING_BYTES, 2)
     if not text:
         raise EOFError
-    return msgspec.json.decode(text, type=Greeting), ResolverSockets.adopt(*fds)
+    return msgspec.json.decode(text, type=Greeting), ResolverSockets.from_fds(*fds)
 
 
-def as_stream(link: socket.socket) -> trio.SocketStream:
+def wrap_in_trio_stream(link: socket.socket) -> trio.SocketStream:
     """Wrap `link` in a trio stream, which takes ownership of it."""
     return trio.SocketStream(trio.socket.from_stdlib_socket(link))
 

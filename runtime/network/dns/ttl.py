@@ -15,7 +15,7 @@ _OPT = 41
 _POINTER = 0xC0
 
 
-def ttls(wire: bytes) -> list[tuple[int, int]]:
+def find_ttls(wire: bytes) -> list[tuple[int, int]]:
     """Return the offset and the value in seconds of each record's TTL.
 
     Raises:

@@ -11,7 +11,7 @@ import dns.name
 import trio
 from msgspec import Struct
 
-from runtime.network.dns import records, search
+from runtime.network.dns import responses, search_domains
 from runtime.network.dns.framing import receive_message, send_message
 from runtime.network.dns.resolv_conf import ResolvConf
 
@@ -75,15 +75,17 @@ class UpstreamResolvers:
         message = dns.message.from_wire(query)
         asked = message.question[0].name
         answers: dict[dns.name.Name, bytes] = {}
-        for name in search.list_search_names(message, conf):
-            answer = answers[name] = await self._ask(conf.servers, search.with_name(query, asked, name), tcp=tcp)
+        for name in search_domains.list_search_names(message, conf):
+            answer = answers[name] = await self._ask(
+                conf.servers, search_domains.replace_query_name(query, asked, name), tcp=tcp
+            )
             if answer[3] & _RCODE == _NOERROR:
                 return answer if name == asked else _encode_cname_answer(message, query, answer, tcp=tcp)
         if all(answer[3] & _RCODE in DENIALS for answer in answers.values()) or len(answers) == 1:
             return answers[asked]
         # The name may exist in a domain that could not be searched. As in glibc, the result is then an error, not
         # NXDOMAIN.
-        return query[:2] + records.failure(query)
+        return query[:2] + responses.make_servfail(query)
 
     async def _ask(self, servers: Sequence[str], query: bytes, *, tcp: bool) -> bytes:
         """Ask the servers and return the first conclusive answer.
@@ -124,8 +126,8 @@ class UpstreamResolvers:
                     if server not in inconclusive:
                         ended = trio.Event()
                         nursery.start_soon(ask, server, ended)
-                        if number >= len(servers) - 1 or not self._is_silent(server):
-                            await self._wait_for(server, ended)
+                        if number >= len(servers) - 1 or not self._is_marked_unresponsive(server):
+                            await self._wait_before_next_server(server, ended)
         if conclusive:
             return conclusive[0]
         if len(inconclusive) < len(set(servers)):
@@ -138,10 +140,10 @@ class UpstreamResolvers:
         at_s = self._answered_at_s.get(server)
         return at_s is not None and trio.current_time() - at_s < self._timeouts.silent_s
 
-    def _is_silent(self, server: str) -> bool:
+    def _is_marked_unresponsive(self, server: str) -> bool:
         return self._silent_until_s.get(server, 0.0) > trio.current_time()
 
-    async def _wait_for(self, server: str, ended: trio.Event) -> None:
+    async def _wait_before_next_server(self, server: str, ended: trio.Event) -> None:
         """Wait until the server's query has ended, or until it is time to also ask the next server."""
         with trio.move_on_after(self._timeouts.server_s) as timeout:
             await ended.wait()
@@ -170,14 +172,15 @@ class UpstreamResolvers:
 
 def _encode_cname_answer(message: dns.message.Message, query: bytes, answer: bytes, *, tcp: bool) -> bytes:
     """Convert the answer for an expanded name into an answer to `query`. `message` is the same query, parsed."""
-    limit = records.TCP_BYTES if tcp else records.get_max_udp_size(message)
+    limit = responses.TCP_BYTES if tcp else responses.get_max_udp_size(message)
     try:
         return (
-            query[:2] + records.encode_answer_variants(search.wrap_answer_in_cname(message, answer), limit).variants[0]
+            query[:2]
+            + responses.encode_answer_variants(search_domains.wrap_answer_in_cname(message, answer), limit).variants[0]
         )
     except dns.exception.DNSException:
         # The answer cannot be parsed.
-        return query[:2] + records.failure(query)
+        return query[:2] + responses.make_servfail(query)
 
 
 def _is_conclusive(answer: bytes) -> bool:

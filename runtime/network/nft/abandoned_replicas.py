@@ -33,21 +33,21 @@ class AbandonedReplicas:
         self._own = fsm.state.task_ids_by_node.get(node_id)
         self._kept: dict[str, tuple[Task, AppSpec]] = {}
         self._new: list[Task] = []
-        fsm.add_app_change_listener(self._follow)
+        fsm.add_app_change_listener(self._on_state_change)
 
     @property
     def apps(self) -> set[str]:
         return {task.app for task, _ in self._kept.values()}
 
     def take_newly_abandoned(self) -> list[Task]:
-        """Return the replicas that were abandoned since the last call. The caller must `release` each."""
+        """Return the replicas that were abandoned since the last call. The caller must `stop_tracking_replica` each."""
         new, self._new = self._new, []
         return new
 
-    def release(self, task_id: str) -> None:
+    def stop_tracking_replica(self, task_id: str) -> None:
         self._kept.pop(task_id, None)
 
-    def add_to(self, state: State, unreported: Mapping[str, TaskReport]) -> State:
+    def add_to_state(self, state: State, unreported: Mapping[str, TaskReport]) -> State:
         """Return `state` with the abandoned replicas added back as members of their networks, but not as service
         endpoints.
         """
@@ -60,11 +60,11 @@ class AbandonedReplicas:
         for task, spec in self._kept.values():
             if task.id not in state.tasks and task.addresses[0] not in used:
                 status = replace(task.status, state=TaskState.STOPPING)
-                draft.change_spec(task.revision, spec)
+                draft.replace_stored_spec(task.revision, spec)
                 draft.put_task(replace(task, desired_state=DesiredState.REMOVED, status=status, serving_since_s=None))
         return draft.state
 
-    def _follow(self, _: Set[str]) -> None:
+    def _on_state_change(self, _: Set[str]) -> None:
         state = self._fsm.state
         own, node = state.task_ids_by_node.get(self._node_id), state.nodes.get(self._node_id)
         if self._own and own is not self._own and node is not None and node.filters_packets:

@@ -15,9 +15,9 @@ from runtime.network.netlink_messages import (
     ACKNOWLEDGE,
     ERROR,
     encode_attribute,
-    encode_nested,
-    error_code,
-    message,
+    encode_message,
+    encode_nested_attribute,
+    parse_errno,
     parse_messages,
 )
 from runtime.network.nft import bridge_probe
@@ -49,12 +49,12 @@ def enable_hairpin(port: str) -> None:
         index = socket.if_nametoindex(port)
     except OSError:
         return
-    settings = encode_nested(_PORT_SETTINGS, encode_attribute(_HAIRPIN, b"\1"))
+    settings = encode_nested_attribute(_PORT_SETTINGS, encode_attribute(_HAIRPIN, b"\1"))
     body = rtnetlink.LINK.pack(rtnetlink.BRIDGE_FAMILY, 0, index, 0, 0) + settings
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, rtnetlink.PROTOCOL) as kernel:
-        kernel.send(message(_SET_LINK, body, ACKNOWLEDGE))
+        kernel.send(encode_message(_SET_LINK, body, ACKNOWLEDGE))
         for kind, answer in parse_messages(kernel.recv(_READ_BYTES)):
-            code = error_code(answer) if kind == ERROR else 0
+            code = parse_errno(answer) if kind == ERROR else 0
             if code and code not in _NO_BRIDGE_PORT:
                 raise OSError(code, os.strerror(code), port)
 
@@ -68,7 +68,7 @@ class BridgeVerifier:
         self._next_probe_s = 0.0
         self._problem: str | None = None
 
-    async def check(self, *, has_ipv6: bool) -> str | None:
+    async def explain_rules_not_applied(self, *, has_ipv6: bool) -> str | None:
         """Return why rules do not apply between the bridge's ports, or None if a probe has shown that they do."""
         families = (IPV4, IPV6) if has_ipv6 else (IPV4,)
         if self._read_settings(families) != self._probed or trio.current_time() >= self._next_probe_s:
@@ -96,7 +96,7 @@ class BridgeVerifier:
         return tuple(values)
 
 
-class BridgeFilter:
+class BridgeConfigurator:
     """Configures a bridge so that traffic between its containers passes through the nftables rules.
 
     It also enables hairpin mode, which lets a container reach itself through a virtual address. That is a per-port
@@ -113,11 +113,11 @@ class BridgeFilter:
         self._index: str | None = None
 
     @property
-    def exists(self) -> bool:
-        """Whether the last `refresh` has found the bridge."""
+    def bridge_exists(self) -> bool:
+        """Whether the last `detect_bridge_change` has found the bridge."""
         return self._index is not None
 
-    def refresh(self) -> bool:
+    def detect_bridge_change(self) -> bool:
         """Check for the bridge, and return whether it was created, removed or replaced since the last call."""
         try:
             index = (self._folder / "ifindex").read_text()
@@ -129,7 +129,7 @@ class BridgeFilter:
         self._index, self._known_ports = index, None
         return True
 
-    async def ensure(self, *, check_all: bool) -> str | None:
+    async def ensure_configured(self, *, check_all: bool) -> str | None:
         """Configure the bridge's new ports. Returns an error message, or None on success.
 
         With `check_all`, all ports and the bridge itself are checked, since other programs may have changed them.
@@ -140,7 +140,7 @@ class BridgeFilter:
             if check_all or self._known_ports is None:
                 await trio.to_thread.run_sync(self._configure_bridge, ports)
             elif new := ports - self._known_ports:
-                await trio.to_thread.run_sync(self._configure_ports, new)
+                await trio.to_thread.run_sync(self._enable_hairpin_on_ports, new)
         except FileNotFoundError:
             self._known_ports = None
             return f"there is no bridge {self._bridge} yet"
@@ -155,9 +155,9 @@ class BridgeFilter:
             switch = self._folder / "bridge" / name
             if switch.read_text().strip() != "1":
                 switch.write_text("1")
-        self._configure_ports(ports)
+        self._enable_hairpin_on_ports(ports)
 
-    def _configure_ports(self, ports: Iterable[str]) -> None:
+    def _enable_hairpin_on_ports(self, ports: Iterable[str]) -> None:
         for port in ports:
             try:
                 is_enabled = (self._folder / "brif" / port / "hairpin_mode").read_text().strip() == "1"

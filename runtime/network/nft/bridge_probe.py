@@ -28,13 +28,23 @@ from runtime.network.netlink_messages import (
     ACKNOWLEDGE,
     ERROR,
     encode_attribute,
-    encode_nested,
-    error_code,
-    message,
+    encode_message,
+    encode_nested_attribute,
+    parse_errno,
     parse_messages,
 )
-from runtime.network.nft import match
-from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Command, Family, Hook, Ruleset, remove_table, replace_table
+from runtime.network.nft import expressions
+from runtime.network.nft.ruleset import (
+    IPV4,
+    IPV6,
+    Chain,
+    Command,
+    Family,
+    Hook,
+    Ruleset,
+    make_remove_table_commands,
+    make_replace_table_commands,
+)
 
 T = TypeVar("T")
 MODULE = "br_netfilter"
@@ -99,15 +109,15 @@ def _send_test_packets(bridge: str, family: Family) -> set[int]:
         # Raw sockets see the first packet of a connection, whatever its port and whether or not it is answered.
         kinds = [(socket.SOCK_RAW, socket.IPPROTO_UDP), (socket.SOCK_RAW, socket.IPPROTO_TCP)]
         udp, tcp = _create_probe_namespace(bridge, server, kinds, cleanup)
-        to_server = match.equal(match.target(family), server)
+        to_server = expressions.equal(expressions.destination_address(family), server)
         # Chains of type nat see packets only while connections are tracked, which a rule about their state turns on.
-        tracking = (to_server, match.ESTABLISHED, match.DROP)
+        tracking = (to_server, expressions.ESTABLISHED, expressions.DROP)
         chains = {
-            hook.name: Chain((tracking, (to_server, match.equal(match.PORT, port), match.DROP)), hook)
+            hook.name: Chain((tracking, (to_server, expressions.equal(expressions.PORT, port), expressions.DROP)), hook)
             for port, hook in _DROPPING.items()
         }
-        _apply(replace_table(Ruleset(chains=chains, family=family)))
-        cleanup.callback(_apply, remove_table(family))
+        _apply(make_replace_table_commands(Ruleset(chains=chains, family=family)))
+        cleanup.callback(_apply, make_remove_table_commands(family))
         end_s = time.monotonic() + _TIMEOUT_S
 
         def send_datagrams(*ports: int) -> None:
@@ -177,13 +187,15 @@ def _create_probe_namespace(
 
         def set_up() -> list[socket.socket]:
             with _open_netlink() as inside:
-                peer = encode_nested(
+                peer = encode_nested_attribute(
                     _PEER,
                     _encode_link_header(name),
                     mtu,
                     encode_attribute(_NAMESPACE, _encode_native_u32(home.fileno())),
                 )
-                veth = encode_nested(_LINK_INFO, encode_attribute(_KIND, b"veth"), encode_nested(_DATA, peer))
+                veth = encode_nested_attribute(
+                    _LINK_INFO, encode_attribute(_KIND, b"veth"), encode_nested_attribute(_DATA, peer)
+                )
                 _request(inside, _NEW_LINK, _encode_link_header("probe", is_up=True) + mtu + veth, _CREATE)
                 cleanup.callback(_request, outside, _DELETE_LINK, _encode_link_header(name))
                 flags = _WITHOUT_DUPLICATE_CHECK if family == socket.AF_INET6 else 0
@@ -231,7 +243,7 @@ def _open_netlink() -> socket.socket:
 
 
 def _request(kernel: socket.socket, kind: int, body: bytes, flags: int = 0) -> None:
-    kernel.send(message(kind, body, ACKNOWLEDGE | flags))
+    kernel.send(encode_message(kind, body, ACKNOWLEDGE | flags))
     for answer_kind, answer in parse_messages(kernel.recv(8192)):
-        if answer_kind == ERROR and (code := error_code(answer)):
+        if answer_kind == ERROR and (code := parse_errno(answer)):
             raise OSError(code, os.strerror(code))

@@ -10,24 +10,24 @@ from collections.abc import Collection, Iterable, Mapping, Set
 from msgspec.structs import replace
 
 from consensus.commands import TaskReport
-from consensus.model.network import IPV6 as IPV6_CAPABILITY
-from consensus.model.network import Network, OverlayMode
+from consensus.cooperative_steps import Steps, run_steps_to_completion, split_work
+from consensus.model.overlay_network import IPV6 as IPV6_CAPABILITY
+from consensus.model.overlay_network import Network, OverlayMode
 from consensus.model.published_port import PublishedPort
 from consensus.model.task import Task
-from consensus.steps import Steps, run_steps, split_work
 from consensus.store.state import State
-from runtime.network.address_table import SAME_PORT, AddressTable
-from runtime.network.frontends import PortGroup, ServiceAddress
-from runtime.network.nft import balance
-from runtime.network.nft.balance import ADDRESSES, ALL_PORTS, HAIRPINS, PORTS, LocalOverlay
-from runtime.network.nft.balance6 import Ipv6HostPortRules
-from runtime.network.nft.filter import ContainerAddresses, LocalSubnet, compile_policy_rules
-from runtime.network.nft.isolation import IsolationMembers
-from runtime.network.nft.isolation import Network as CheckedNetwork
+from runtime.network.all_ports_routes import SAME_PORT, AllPortsRouteTable
+from runtime.network.frontends import PortGroup, VirtualAddressPort
+from runtime.network.nft import load_balancing
+from runtime.network.nft.ipv6_host_ports import Ipv6HostPortRules
+from runtime.network.nft.isolation import IsolationRuleBuilder
+from runtime.network.nft.isolation import OverlayAddressRanges as CheckedNetwork
+from runtime.network.nft.load_balancing import ADDRESSES, ALL_PORTS, HAIRPINS, PORTS, LocalOverlayConfig
+from runtime.network.nft.policy_rules import ContainerAddresses, LocalSubnet, compile_policy_rules
 from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Expression, Family, Key, NamedSet, Ruleset
-from runtime.network.nft.udp_backends import Endpoint, UdpBackends
-from runtime.network.overlay.plan import gateway, gateway6, node_addresses
-from runtime.network.overlay.ranges import OwnNetwork, list_networks_within
+from runtime.network.nft.udp_backends import Endpoint, UdpBackendChangeTracker
+from runtime.network.overlay.address_ranges import HostNetwork, list_networks_within
+from runtime.network.overlay.plan import derive_node_own_addresses, gateway, gateway6
 from runtime.network.route_table import RouteTable
 from runtime.network.routes import Frontend, Route
 
@@ -40,24 +40,24 @@ _MAP_TYPES = {
 }
 
 
-def local_overlay(state: State, node_id: str) -> LocalOverlay | None:
+def find_local_overlay_config(state: State, node_id: str) -> LocalOverlayConfig | None:
     """Return the overlay network as this node sees it, or None if the node is not in the overlay."""
     node = state.nodes.get(node_id)
     if node is None or node.subnet is None or node.facts.overlay is OverlayMode.OFF:
         return None
     subnets = [node.subnet for node in state.nodes.values() if node.subnet is not None]
     network = Network() if state.cluster is None else state.cluster.network
-    return LocalOverlay(
+    return LocalOverlayConfig(
         node_id=node_id,
         subnet=node.subnet,
         gateway=gateway(node.subnet),
         ranges=network.ranges,
         service_range=network.service_range,
-        node_addresses=frozenset(address for subnet in subnets for address in node_addresses(subnet)),
+        node_addresses=frozenset(address for subnet in subnets for address in derive_node_own_addresses(subnet)),
     )
 
 
-def _own_subnet6(state: State, node_id: str) -> str | None:
+def _find_ipv6_subnet_cidr(state: State, node_id: str) -> str | None:
     """Return the node's IPv6 subnet, or None if it has no IPv6 in the overlay."""
     own = state.nodes.get(node_id)
     if own is None:
@@ -66,9 +66,9 @@ def _own_subnet6(state: State, node_id: str) -> str | None:
     return None if capability is None or not capability.available else own.subnet6
 
 
-def local_subnet6(state: State, node_id: str) -> LocalSubnet | None:
+def find_local_ipv6_subnet(state: State, node_id: str) -> LocalSubnet | None:
     """Return the node's IPv6 `LocalSubnet`, or None if it has no IPv6 in the overlay."""
-    own = _own_subnet6(state, node_id)
+    own = _find_ipv6_subnet_cidr(state, node_id)
     if own is None:
         return None
     gateways = frozenset(gateway6(node.subnet6) for node in state.nodes.values() if node.subnet6 is not None)
@@ -104,14 +104,14 @@ class RulesetCompiler:
         self._publishes_ipv6 = publishes_ipv6
         self.is_bridge_filtered = True
         self._node_id = node_id
-        self._begin()
+        self._reset()
 
-    def _begin(self) -> None:
+    def _reset(self) -> None:
         """Reset all cached state, so that the next `update` considers all apps."""
         self._table = RouteTable(self._node_id)
-        self._addresses = AddressTable()
+        self._addresses = AllPortsRouteTable()
         self._state = State()
-        self._overlay: LocalOverlay | None = None
+        self._overlay: LocalOverlayConfig | None = None
         self._proxied: Mapping[Frontend, int] = {}
         self._taken: frozenset[PublishedPort] = frozenset()
         self._base_chains: dict[str, Chain] = {}
@@ -120,13 +120,13 @@ class RulesetCompiler:
         self._chain_by_key: dict[str, dict[Key, str]] = {name: {} for name in _MAP_TYPES}
         self._maps: dict[str, NamedSet] = {}
         self._local_addresses: dict[str, frozenset[str]] = {}
-        self._hairpins = balance.make_hairpin_set(())
+        self._hairpins = load_balancing.make_hairpin_set(())
         self._policy_rules, self._policy_rules6 = Ruleset(), _NO_IPV6
         self._observed: dict[str, Task] = {}
-        self._members = IsolationMembers()
+        self._members = IsolationRuleBuilder()
         self._checked_networks: list[CheckedNetwork] = []
         self._network_rules: dict[Family, Ruleset] = {}
-        self._udp_backends = UdpBackends()
+        self._udp_backends = UdpBackendChangeTracker()
         self._local_routes: dict[Frontend, Route] = {}
         self._local_ports6 = Ipv6HostPortRules()
         self.ruleset: Ruleset | None = None
@@ -138,11 +138,13 @@ class RulesetCompiler:
         touched_apps: Iterable[str],
         proxied: Mapping[Frontend, int],
         taken: Set[PublishedPort] = frozenset(),
-        own_networks: Iterable[OwnNetwork] = (),
+        own_networks: Iterable[HostNetwork] = (),
         unreported: Mapping[str, TaskReport] | None = None,
     ) -> Ruleset | None:
         """Update the rulesets without yielding, and return `ruleset`. See `update_in_steps`."""
-        return run_steps(self.update_in_steps(state, touched_apps, proxied, taken, own_networks, unreported))
+        return run_steps_to_completion(
+            self.update_in_steps(state, touched_apps, proxied, taken, own_networks, unreported)
+        )
 
     def update_in_steps(
         self,
@@ -150,7 +152,7 @@ class RulesetCompiler:
         touched_apps: Iterable[str],
         proxied: Mapping[Frontend, int],
         taken: Set[PublishedPort] = frozenset(),
-        own_networks: Iterable[OwnNetwork] = (),
+        own_networks: Iterable[HostNetwork] = (),
         unreported: Mapping[str, TaskReport] | None = None,
     ) -> Steps[Ruleset | None]:
         """Bring the rulesets up to date and return `ruleset`.
@@ -163,10 +165,10 @@ class RulesetCompiler:
             unreported: by task id, this node's task status reports that are not in `state` yet. Network isolation and
                 policy rules already use their addresses, so that a new container does not wait for a leader.
         """
-        overlay = local_overlay(state, self._node_id)
+        overlay = find_local_overlay_config(state, self._node_id)
         if overlay is None:
             # Apps may end before this node joins again.
-            self._begin()
+            self._reset()
             return None
         previous_state, self._state = self._state, state
         touched = written = set(state.task_owners if self._overlay is None else touched_apps)
@@ -195,10 +197,13 @@ class RulesetCompiler:
                 self._update_all_ports_chain(address, overlay)
             yield
         if overlay_changed or group_rules != self._group_rules:
-            rules = [self._group_rules[group] for group in sorted(self._group_rules, key=balance.chain_name)]
-            self._base_chains = balance.make_base_chains(overlay, rules)
+            rules = [
+                self._group_rules[group]
+                for group in sorted(self._group_rules, key=load_balancing.make_frontend_chain_name)
+            ]
+            self._base_chains = load_balancing.make_base_chains(overlay, rules)
         self._update_hairpins(state, overlay, touched)
-        self._update_local_ports6(state, overlay, changed)
+        self._update_ipv6_host_port_rules(state, overlay, changed)
         previously_observed, self._observed = self._observed, _apply_unreported_addresses(state, unreported or {})
         self._update_isolation_rules(state, overlay, written | state.task_owners if overlay_changed else written)
         has_new_rows = any(getattr(state, name) is not getattr(previous_state, name) for name in _POLICY_INPUTS)
@@ -208,23 +213,25 @@ class RulesetCompiler:
         return self.ruleset
 
     @property
-    def restricts(self) -> bool:
+    def enforces_restrictions(self) -> bool:
         """Whether the rules enforce any network isolation or network policy."""
         return bool(self._policy_rules.chains) or any(rules.chains for rules in self._network_rules.values())
 
-    def take_changed_udp(self) -> tuple[LocalOverlay | None, dict[Frontend, Set[Endpoint]]]:
+    def take_changed_udp_backends(self) -> tuple[LocalOverlayConfig | None, dict[Frontend, Set[Endpoint]]]:
         """Return the overlay, and the UDP frontends that lost a backend since the last call, with their backends."""
         return self._overlay, self._udp_backends.take_changed()
 
-    def take_opened_udp(self) -> list[Frontend]:
+    def take_newly_served_udp_ports(self) -> list[Frontend]:
         """Return the `host`-mode UDP ports that got their first backend since the last call."""
         return self._udp_backends.take_newly_served()
 
-    def take_changed_udp6(self) -> dict[Frontend, Set[Endpoint]]:
+    def take_changed_udp6_backends(self) -> dict[Frontend, Set[Endpoint]]:
         """Return the IPv6 UDP ports whose backends have changed since the last call, with their current backends."""
-        return self._local_ports6.take_changed_udp()
+        return self._local_ports6.take_changed_udp_backends()
 
-    def _update_local_ports6(self, state: State, overlay: LocalOverlay, changed: Iterable[Frontend]) -> None:
+    def _update_ipv6_host_port_rules(
+        self, state: State, overlay: LocalOverlayConfig, changed: Iterable[Frontend]
+    ) -> None:
         if not self._publishes_ipv6:
             return
         for frontend in changed:
@@ -232,75 +239,77 @@ class RulesetCompiler:
                 self._local_routes[frontend] = route
             else:
                 self._local_routes.pop(frontend, None)
-        has_subnet = _own_subnet6(state, self._node_id) is not None
+        has_subnet = _find_ipv6_subnet_cidr(state, self._node_id) is not None
         ranges = state.cluster.network.ranges6 if has_subnet and state.cluster is not None else ()
         self._local_ports6.update(state, self._local_routes if ranges else {}, overlay, ranges, self._taken)
 
-    def _update_frontends(self, frontends: Collection[Frontend], overlay: LocalOverlay) -> Steps[None]:
+    def _update_frontends(self, frontends: Collection[Frontend], overlay: LocalOverlayConfig) -> Steps[None]:
         # Removed frontends come first: a group and its successor may have the same chain.
         routes = self._table.routes
         for exists in (False, True):
             for piece in split_work(frontends, weight=20):
                 for frontend in piece:
-                    if (frontend in routes) is exists and balance.kernel_can_redirect(frontend):
+                    if (frontend in routes) is exists and load_balancing.kernel_can_redirect(frontend):
                         self._update_frontend(frontend, overlay)
                         if isinstance(frontend, PortGroup):
                             yield
                 yield
 
-    def _update_frontend(self, frontend: Frontend, overlay: LocalOverlay) -> None:
+    def _update_frontend(self, frontend: Frontend, overlay: LocalOverlayConfig) -> None:
         route = self._table.routes.get(frontend)
         if frontend.protocol == "udp":
             self._update_udp_backends(frontend, route, overlay)
-        chain_name = balance.chain_name(frontend)
+        chain_name = load_balancing.make_frontend_chain_name(frontend)
         chain = None if route is None else self._make_frontend_chain(frontend, route, overlay)
         if chain is None:
             self._frontend_chains.pop(chain_name, None)
         else:
             self._frontend_chains[chain_name] = chain
         if isinstance(frontend, PortGroup):
-            self._update_group_rule(frontend, has_chain=chain is not None)
+            self._update_port_group_rule(frontend, has_chain=chain is not None)
         elif chain is None:
-            self._chain_by_key[balance.get_verdict_map_name(frontend)].pop(balance.get_verdict_map_key(frontend), None)
-        else:
-            self._chain_by_key[balance.get_verdict_map_name(frontend)][balance.get_verdict_map_key(frontend)] = (
-                chain_name
+            self._chain_by_key[load_balancing.get_verdict_map_name(frontend)].pop(
+                load_balancing.get_verdict_map_key(frontend), None
             )
+        else:
+            self._chain_by_key[load_balancing.get_verdict_map_name(frontend)][
+                load_balancing.get_verdict_map_key(frontend)
+            ] = chain_name
 
-    def _update_all_ports_chain(self, address: str, overlay: LocalOverlay) -> None:
+    def _update_all_ports_chain(self, address: str, overlay: LocalOverlayConfig) -> None:
         """Update a virtual address's catch-all chain, which handles the ports that have no chain of their own."""
-        route, name = self._addresses.routes.get(address), balance.address_chain_name(address)
-        all_udp = ServiceAddress(address, SAME_PORT, "udp")
+        route, name = self._addresses.routes.get(address), load_balancing.make_all_ports_chain_name(address)
+        all_udp = VirtualAddressPort(address, SAME_PORT, "udp")
         if route is None:
             self._udp_backends.remove(all_udp)
         else:
             self._udp_backends.set(all_udp, {(backend.address, SAME_PORT) for backend in route.backends})
-        chain = None if route is None else balance.make_all_ports_chain(route, overlay)
+        chain = None if route is None else load_balancing.make_all_ports_chain(route, overlay)
         if chain is None:
             self._frontend_chains.pop(name, None)
             self._chain_by_key[ALL_PORTS].pop(address, None)
         else:
             self._frontend_chains[name], self._chain_by_key[ALL_PORTS][address] = chain, name
 
-    def _update_group_rule(self, group: PortGroup, *, has_chain: bool) -> None:
+    def _update_port_group_rule(self, group: PortGroup, *, has_chain: bool) -> None:
         """Update the rule that matches a port group, leaving out the ports that other programs hold."""
         taken = {port.host_port for port in self._taken if group.port(port.host_port) == port}
         if has_chain and (numbers := group.numbers - taken):
-            self._group_rules[group] = balance.make_port_group_rule(group, numbers)
+            self._group_rules[group] = load_balancing.make_port_group_rule(group, numbers)
         else:
             self._group_rules.pop(group, None)
 
-    def _make_frontend_chain(self, frontend: Frontend, route: Route, overlay: LocalOverlay) -> Chain | None:
+    def _make_frontend_chain(self, frontend: Frontend, route: Route, overlay: LocalOverlayConfig) -> Chain | None:
         if frontend in self._taken:
             return None
-        if balance.kernel_can_balance(route, overlay):
-            return balance.make_backend_chain(frontend, route, overlay)
+        if load_balancing.kernel_can_balance(route, overlay):
+            return load_balancing.make_backend_chain(frontend, route, overlay)
         # Virtual addresses need this rule to reach the proxy. Published ports are open on this node anyway, but a
-        # firewall may drop packets to them; redirected to the gateway address they pass (overlay/firewall.py).
+        # firewall may drop packets to them; redirected to the gateway address they pass (overlay/iptables_rules.py).
         port = self._proxied.get(frontend)
-        return None if port is None else balance.make_proxy_redirect_chain(frontend, overlay, port)
+        return None if port is None else load_balancing.make_proxy_redirect_chain(frontend, overlay, port)
 
-    def _update_udp_backends(self, frontend: Frontend, route: Route | None, overlay: LocalOverlay) -> None:
+    def _update_udp_backends(self, frontend: Frontend, route: Route | None, overlay: LocalOverlayConfig) -> None:
         if route is None:
             self._udp_backends.remove(frontend)
             return
@@ -311,7 +320,7 @@ class RulesetCompiler:
                 backends.add((overlay.gateway, port))
         self._udp_backends.set(frontend, backends, is_local=route.exposure.is_local)
 
-    def _update_hairpins(self, state: State, overlay: LocalOverlay, apps: Iterable[str]) -> None:
+    def _update_hairpins(self, state: State, overlay: LocalOverlayConfig, apps: Iterable[str]) -> None:
         """Update the hairpin set from the addresses of this node's containers, for the given apps only."""
         has_changed = False
         for app in apps:
@@ -323,30 +332,30 @@ class RulesetCompiler:
             if not addresses:
                 self._local_addresses.pop(app, None)
         if has_changed:
-            self._hairpins = balance.make_hairpin_set(sorted(frozenset().union(*self._local_addresses.values())))
+            self._hairpins = load_balancing.make_hairpin_set(sorted(frozenset().union(*self._local_addresses.values())))
 
-    def _update_policies(self, state: State, overlay: LocalOverlay) -> None:
-        policies = [state.network_policies[name].everywhere for name in sorted(state.network_policies)]
+    def _update_policies(self, state: State, overlay: LocalOverlayConfig) -> None:
+        policies = [state.network_policies[name].as_cluster_wide for name in sorted(state.network_policies)]
         # Without policies no addresses are needed, and collecting them visits all tasks.
         tasks = state if policies else State()
         subnet = LocalSubnet(IPV4, overlay.subnet, overlay.node_addresses)
         self._policy_rules = compile_policy_rules(policies, ContainerAddresses(tasks, IPV4, self._observed), subnet)
-        subnet6 = local_subnet6(state, overlay.node_id)
+        subnet6 = find_local_ipv6_subnet(state, overlay.node_id)
         self._policy_rules6 = (
             _NO_IPV6
             if subnet6 is None
             else compile_policy_rules(policies, ContainerAddresses(tasks, IPV6, self._observed), subnet6)
         )
 
-    def _update_isolation_rules(self, state: State, overlay: LocalOverlay, touched: Collection[str]) -> None:
-        cluster, own6 = state.cluster, local_subnet6(state, overlay.node_id)
+    def _update_isolation_rules(self, state: State, overlay: LocalOverlayConfig, touched: Collection[str]) -> None:
+        cluster, own6 = state.cluster, find_local_ipv6_subnet(state, overlay.node_id)
         checked = [CheckedNetwork(IPV4, overlay.subnet, overlay.node_addresses, overlay.ranges, overlay.service_range)]
         if own6 is not None and cluster is not None:
             checked.append(CheckedNetwork(IPV6, own6.subnet, own6.node_addresses, cluster.network.ranges6))
         if not self._members.update(state, touched, self._observed) and checked == self._checked_networks:
             return
         self._checked_networks = checked
-        self._network_rules = {network.family: self._members.rules(network) for network in checked}
+        self._network_rules = {network.family: self._members.build_ruleset(network) for network in checked}
 
     def _assemble_ipv4_ruleset(self) -> Ruleset:
         """Assemble the IPv4 ruleset. Unchanged sets and chains keep their identity, which makes comparisons cheap."""

@@ -22,22 +22,22 @@ from itertools import chain
 
 from msgspec import Struct
 
-from runtime.network.address_table import SAME_PORT
+from runtime.network.all_ports_routes import SAME_PORT
 from runtime.network.frontends import Frontend, PortGroup, first_port, port_address, port_number
-from runtime.network.netlink_dump import dump
+from runtime.network.netlink_dump import request_netlink_dump
 from runtime.network.netlink_messages import (
     ACKNOWLEDGE,
     ERROR,
     NESTED,
     encode_attribute,
-    encode_nested,
-    error_code,
-    message,
+    encode_message,
+    encode_nested_attribute,
     parse_attributes,
+    parse_errno,
     parse_messages,
 )
-from runtime.network.nft.balance import LocalOverlay, is_address_in_ranges
 from runtime.network.nft.errors import NftError
+from runtime.network.nft.load_balancing import LocalOverlayConfig, is_address_in_ranges
 from runtime.network.nft.udp_backends import Endpoint
 
 _NETLINK_NETFILTER = 12
@@ -66,7 +66,7 @@ entries is faster.
 
 
 def delete_stale_udp_entries(
-    frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOverlay, opened: Iterable[Frontend] = ()
+    frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOverlayConfig, opened: Iterable[Frontend] = ()
 ) -> int:
     """Delete the entries of UDP frontends that point to none of their current backends, and return the count.
 
@@ -134,8 +134,10 @@ def delete_closed_tcp_flows(backend: str) -> int:
     header, filter_ = _FAMILY_HEADER6, b""
     # The kernel's filter inverts its comparison of IPv6 addresses in some versions.
     if address.version == 4:
-        reply = encode_nested(_REPLY, encode_nested(_ADDRESSES, encode_attribute(_SOURCE, address.packed)))
-        flags = encode_nested(_FILTER, encode_attribute(_REPLY_FLAGS, struct.pack("=I", _BY_SOURCE)))
+        reply = encode_nested_attribute(
+            _REPLY, encode_nested_attribute(_ADDRESSES, encode_attribute(_SOURCE, address.packed))
+        )
+        flags = encode_nested_attribute(_FILTER, encode_attribute(_REPLY_FLAGS, struct.pack("=I", _BY_SOURCE)))
         header, filter_ = _FAMILY_HEADER, reply + flags
     try:
         flows = _list_flows(header, filter_, [address.packed], _CLOSED_STATES)
@@ -148,7 +150,7 @@ def delete_closed_tcp_flows(backend: str) -> int:
 
 def _list_flows(header: bytes, filter_: bytes, mentioning: Collection[bytes], states: Collection[int]) -> list[TcpFlow]:
     flows = []
-    for body in dump(_NETLINK_NETFILTER, _GET, header + filter_):
+    for body in request_netlink_dump(_NETLINK_NETFILTER, _GET, header + filter_):
         if any(part in body for part in mentioning):
             entry = _parse_attributes_by_type(body[len(header) :])
             state = _parse_attributes_by_type(
@@ -173,11 +175,11 @@ def delete_tcp_flows(flows: Collection[TcpFlow]) -> None:
 
 def _encode_reply_tuple(flow: TcpFlow, family: int) -> bytes:
     source, target = (_SOURCE, _TARGET) if family == socket.AF_INET else (_SOURCE6, _TARGET6)
-    return encode_nested(
+    return encode_nested_attribute(
         _ADDRESSES,
         encode_attribute(source, socket.inet_pton(family, flow.backend[0])),
         encode_attribute(target, socket.inet_pton(family, flow.client_at_backend[0])),
-    ) + encode_nested(
+    ) + encode_nested_attribute(
         _PROTOCOL,
         encode_attribute(_NUMBER, bytes([socket.IPPROTO_TCP])),
         encode_attribute(_SOURCE_PORT, flow.backend[1].to_bytes(2)),
@@ -195,20 +197,22 @@ def look_up_original_udp_port(client: Endpoint, proxy: Endpoint) -> int:
         encode_attribute(_TARGET, socket.inet_aton(client[0])),
     )
     ports = encode_attribute(_SOURCE_PORT, proxy[1].to_bytes(2)), encode_attribute(_TARGET_PORT, client[1].to_bytes(2))
-    reply = encode_nested(_REPLY, encode_nested(_ADDRESSES, *addresses), encode_nested(_PROTOCOL, _UDP, *ports))
+    reply = encode_nested_attribute(
+        _REPLY, encode_nested_attribute(_ADDRESSES, *addresses), encode_nested_attribute(_PROTOCOL, _UDP, *ports)
+    )
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, _NETLINK_NETFILTER) as kernel:
-        kernel.send(message(_GET, _FAMILY_HEADER + reply))
+        kernel.send(encode_message(_GET, _FAMILY_HEADER + reply))
         kind, body = next(parse_messages(kernel.recv(_READ_BYTES)))
     if kind == ERROR:
-        raise OSError(error_code(body), os.strerror(error_code(body)))
+        raise OSError(parse_errno(body), os.strerror(parse_errno(body)))
     _, target = _source_and_target(_parse_attributes_by_type(body[len(_FAMILY_HEADER) :])[_ORIGINAL])
     return target[1]
 
 
-def _find_stale_entries(frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOverlay) -> Iterator[bytes]:
+def _find_stale_entries(frontends: Mapping[Frontend, Set[Endpoint]], overlay: LocalOverlayConfig) -> Iterator[bytes]:
     """Yield the original-direction tuple of each stale entry, in the encoding by which the kernel identifies it."""
     frontends_at = _index_frontends_by_endpoint(frontends)
-    for entry in _list_udp_entries_for(frontends_at):
+    for entry in _list_udp_entries_for_targets(frontends_at):
         _, target = _source_and_target(entry[_ORIGINAL])
         backend, _ = _source_and_target(entry[_REPLY])
         if backend == target:
@@ -235,7 +239,7 @@ def _find_stale_entries(frontends: Mapping[Frontend, Set[Endpoint]], overlay: Lo
 def _find_entries_without_nat(frontends: Iterable[Frontend]) -> Iterator[bytes]:
     """Yield the original-direction tuples of the entries for this machine's `frontends` that no NAT rule changed."""
     targets = _index_frontends_by_endpoint(frontends)
-    for entry in _list_udp_entries_for(targets):
+    for entry in _list_udp_entries_for_targets(targets):
         client, target = _source_and_target(entry[_ORIGINAL])
         is_asked = target in targets or ("", target[1]) in targets
         if is_asked and _source_and_target(entry[_REPLY]) == (target, client) and _is_own_address(target[0]):
@@ -284,7 +288,7 @@ def _index_frontends_by_endpoint(frontends: Iterable[Frontend]) -> dict[Endpoint
     return frontends_at
 
 
-def _list_udp_entries_for(targets: Collection[Endpoint]) -> Iterator[dict[int, bytes]]:
+def _list_udp_entries_for_targets(targets: Collection[Endpoint]) -> Iterator[dict[int, bytes]]:
     """Yield the UDP entries for `targets`, and possibly others."""
     filters: Iterable[Endpoint | None] = targets if len(targets) <= _MAX_FILTERED_DUMPS else (None,)
     return (entry for filter_ in filters for entry in _dump_udp_entries(filter_))
@@ -312,10 +316,10 @@ def _dump_udp_entries(target: Endpoint | None, header: bytes = _FAMILY_HEADER) -
         port = encode_attribute(_TARGET_PORT, target[1].to_bytes(2))
     if target is not None and target[0]:
         flags |= _BY_TARGET
-        addresses = encode_nested(_ADDRESSES, encode_attribute(_TARGET, socket.inet_aton(target[0])))
-    original = encode_nested(_ORIGINAL, addresses, encode_nested(_PROTOCOL, _UDP, port))
-    filter_ = encode_nested(_FILTER, encode_attribute(_ORIGINAL_FLAGS, struct.pack("=I", flags)))
-    for body in dump(_NETLINK_NETFILTER, _GET, header + original + filter_):
+        addresses = encode_nested_attribute(_ADDRESSES, encode_attribute(_TARGET, socket.inet_aton(target[0])))
+    original = encode_nested_attribute(_ORIGINAL, addresses, encode_nested_attribute(_PROTOCOL, _UDP, port))
+    filter_ = encode_nested_attribute(_FILTER, encode_attribute(_ORIGINAL_FLAGS, struct.pack("=I", flags)))
+    for body in request_netlink_dump(_NETLINK_NETFILTER, _GET, header + original + filter_):
         entry = _parse_attributes_by_type(body[len(_FAMILY_HEADER) :])
         if (
             _parse_attributes_by_type(_parse_attributes_by_type(entry[_ORIGINAL])[_PROTOCOL])[_NUMBER][0]
@@ -337,8 +341,8 @@ def _source_and_target(encoded: bytes) -> tuple[Endpoint, Endpoint]:
 
 def _delete(kernel: socket.socket, request: bytes) -> bool:
     """Delete an entry. Returns False if it has already expired."""
-    kernel.send(message(_DELETE, request, ACKNOWLEDGE))
-    code = next((error_code(body) for kind, body in parse_messages(kernel.recv(_READ_BYTES)) if kind == ERROR), 0)
+    kernel.send(encode_message(_DELETE, request, ACKNOWLEDGE))
+    code = next((parse_errno(body) for kind, body in parse_messages(kernel.recv(_READ_BYTES)) if kind == ERROR), 0)
     if code not in (0, errno.ENOENT):
         raise OSError(code, os.strerror(code))
     return code == 0

@@ -22,20 +22,27 @@ from consensus.queries.network.isolation_needs import needs_isolation
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.backoff import Backoff
+from runtime.network.cooperative_steps import run_steps_cooperatively
 from runtime.network.mesh import Mesh
 from runtime.network.nft import conntrack, traffic_log
 from runtime.network.nft.abandoned_replicas import AbandonedReplicas
-from runtime.network.nft.bridge_filter import BridgeFilter, BridgeVerifier
-from runtime.network.nft.compiler import RulesetCompiler, local_subnet6
+from runtime.network.nft.bridge_filter import BridgeConfigurator, BridgeVerifier
+from runtime.network.nft.compiler import RulesetCompiler, find_local_ipv6_subnet
 from runtime.network.nft.errors import NftError
-from runtime.network.nft.filter import LOG_GROUP, VERDICTS, PolicyObjectNames
 from runtime.network.nft.nft import Nft
-from runtime.network.nft.ruleset import IPV6, Command, Ruleset, diff_rulesets, remove_table, replace_table
+from runtime.network.nft.policy_rules import LOG_GROUP, VERDICTS, PolicyObjectNames
+from runtime.network.nft.ruleset import (
+    IPV6,
+    Command,
+    Ruleset,
+    diff_rulesets,
+    make_remove_table_commands,
+    make_replace_table_commands,
+)
 from runtime.network.overlay import netlink_reader
+from runtime.network.overlay.address_ranges import HostNetwork
 from runtime.network.overlay.attachment import NetworkNotReady
 from runtime.network.overlay.errors import OverlayError
-from runtime.network.overlay.ranges import OwnNetwork
-from runtime.network.pacing import run_paced
 from runtime.network.route_table import select_route_input_tables
 from runtime.node.conditions import NodeConditions
 
@@ -46,7 +53,7 @@ _MAX_INLINE_CHAINS = 500
 _MAX_LOGGED_FRONTENDS = 20
 
 
-class PacketRulesConfig(Struct, frozen=True, kw_only=True):
+class NftablesControllerConfig(Struct, frozen=True, kw_only=True):
     """The intervals and timeouts of the nftables driver.
 
     Attributes:
@@ -68,7 +75,7 @@ class PacketRulesConfig(Struct, frozen=True, kw_only=True):
     retry_last_s: float = 5.0
 
 
-class PacketRules:
+class NftablesController:
     """The controller that keeps the kernel's nftables rules in line with the replicated state.
 
     Args:
@@ -99,11 +106,11 @@ class PacketRules:
         unreported: Callable[[], Mapping[str, TaskReport]] = dict,
         drained: Callable[[str], Awaitable[None]] | None = None,
         nft: Nft | None = None,
-        config: PacketRulesConfig | None = None,
+        config: NftablesControllerConfig | None = None,
     ) -> None:
         self._fsm = fsm
         self._mesh = mesh
-        self._bridge = BridgeFilter(bridge)
+        self._bridge = BridgeConfigurator(bridge)
         self._proof = BridgeVerifier(bridge)
         self._conditions = conditions or NodeConditions()
         self._next_round = trio.Event()
@@ -113,7 +120,7 @@ class PacketRules:
         self._drained = drained
         self._forgotten = AbandonedReplicas(fsm, node_id)
         self._nft = nft or Nft()
-        self._config = config or PacketRulesConfig()
+        self._config = config or NftablesControllerConfig()
         self._node_id = node_id
         self._compiler = RulesetCompiler(node_id, publishes_ipv6=mesh.has_ipv6)
         self._touched_apps: set[str] = set()
@@ -123,7 +130,7 @@ class PacketRules:
         self._next_table_check_s = 0.0
         self._next_bridge_check_s = 0.0
         self._next_network_check_s = 0.0
-        self._own_networks: tuple[OwnNetwork, ...] = ()
+        self._own_networks: tuple[HostNetwork, ...] = ()
         self._changed = trio.Event()
         self._scope = trio.CancelScope()
         self._is_removed = False
@@ -136,7 +143,7 @@ class PacketRules:
         self._enforced_changed = trio.Event()
         self.counts: dict[tuple[str, str], int] = {}
 
-    async def admit(self, task_id: str) -> None:
+    async def wait_until_task_may_start(self, task_id: str) -> None:
         """Wait until the nftables rules are ready for the task's containers to start.
 
         Returns at once if the task needs no isolation, and otherwise after the rules have been verified.
@@ -148,7 +155,7 @@ class PacketRules:
         task = state.tasks.get(task_id)
         if task is None:
             raise NetworkNotReady("the node's packet rules do not know this container yet")
-        if not needs_isolation(state, task.app, state.resolve_spec(task)):
+        if not needs_isolation(state, task.app, state.resolve_task_spec(task)):
             return
         self._is_awaited = True
         self._changed.set()
@@ -159,7 +166,7 @@ class PacketRules:
         reason = self.problem or "its packet rules are not loaded yet"
         raise NetworkNotReady(f"not started, because node {self._node_id} cannot isolate it: {reason}")
 
-    async def delete_closed_connections(self, task_id: str) -> None:
+    async def delete_closed_conntrack_entries(self, task_id: str) -> None:
         """Delete the conntrack entries of a replica's closed connections.
 
         Call this after draining the replica and before stopping it; otherwise Docker's own cleanup may delete the entry
@@ -176,14 +183,14 @@ class PacketRules:
 
     def on_task_report(self) -> None:
         """Signal that `unreported` has a new report, which may contain the address of a newly started container."""
-        if self._compiler.restricts:
+        if self._compiler.enforces_restrictions:
             self._changed.set()
 
-    async def enforced_changed(self) -> None:
+    async def wait_for_enforced_change(self) -> None:
         """Wait until `enforced` changes."""
         await self._enforced_changed.wait()
 
-    def _set_enforced(self, state: State | None) -> None:
+    def _set_enforced_state(self, state: State | None) -> None:
         self.enforced = state
         self._enforced_changed.set()
         self._enforced_changed = trio.Event()
@@ -196,7 +203,7 @@ class PacketRules:
         self._scope = trio.CancelScope()
         self._compiler = RulesetCompiler(self._node_id, publishes_ipv6=self._mesh.has_ipv6)
         self._in_kernel = self._in_kernel6 = None
-        self._fsm.add_app_change_listener(self._touch)
+        self._fsm.add_app_change_listener(self._on_apps_changed)
         self._touched_apps |= set(self._fsm.state.apps)
         backoff = Backoff(first_s=self._config.retry_first_s, last_s=self._config.retry_last_s)
         try:
@@ -209,7 +216,7 @@ class PacketRules:
                     nursery.start_soon(self._wake_on_mesh_change, self._mesh.taken_changed)
                     await self._reconcile_forever(backoff, nursery)
         finally:
-            self._fsm.remove_app_change_listener(self._touch)
+            self._fsm.remove_app_change_listener(self._on_apps_changed)
 
     async def _wait_before_replacing_old_rules(self) -> None:
         """If an earlier daemon left rules, keep them until the local Raft replica has caught up, or until a timeout.
@@ -230,23 +237,25 @@ class PacketRules:
             self._changed = trio.Event()
             this_round, self._next_round = self._next_round, trio.Event()
             is_awaited, self._is_awaited = self._is_awaited, False
-            self._bridge.refresh()
+            self._bridge.detect_bridge_change()
             try:
                 if is_awaited:
                     await self._check_tables()
-                await self._read_own_networks()
+                await self._refresh_host_networks()
                 for task in self._forgotten.take_newly_abandoned():
                     nursery.start_soon(self._drain_abandoned_replica, task)
                 await self._reconcile()
             except NftError as error:
                 self._in_kernel = self._in_kernel6 = None
-                self._set_enforced(None)
+                self._set_enforced_state(None)
                 self._set_problem(str(error))
                 this_round.set()
-                await trio.sleep(backoff.next_s())
+                await trio.sleep(backoff.next_delay_s())
                 continue
             await self._reassign_udp_clients()
-            self._set_problem(await self._ensure_bridge(check_all=is_awaited and self.problem is not None))
+            self._set_problem(
+                await self._configure_and_verify_bridge(check_all=is_awaited and self.problem is not None)
+            )
             this_round.set()
             backoff.reset()
             with trio.move_on_at(self._next_table_check_s):
@@ -255,7 +264,7 @@ class PacketRules:
                 await self._check_tables()
                 self._next_table_check_s = trio.current_time() + self._config.table_check_s
 
-    async def _read_own_networks(self) -> None:
+    async def _refresh_host_networks(self) -> None:
         """Read the machine's own networks, if a check is due.
 
         This must happen before the first rules are written. They reject unused addresses in the overlay's ranges, and
@@ -264,7 +273,7 @@ class PacketRules:
         if trio.current_time() < self._next_network_check_s:
             return
         try:
-            self._own_networks = await trio.to_thread.run_sync(netlink_reader.own_networks)
+            self._own_networks = await trio.to_thread.run_sync(netlink_reader.read_own_networks)
         except OverlayError as error:
             raise NftError(str(error)) from error
         self._next_network_check_s = trio.current_time() + self._config.host_check_s
@@ -274,14 +283,14 @@ class PacketRules:
 
         This must follow the rule update, because the new rules choose the clients' new backends.
         """
-        overlay, frontends = self._compiler.take_changed_udp()
-        opened, of_ipv6 = self._compiler.take_opened_udp(), self._compiler.take_changed_udp6()
+        overlay, frontends = self._compiler.take_changed_udp_backends()
+        opened, of_ipv6 = self._compiler.take_newly_served_udp_ports(), self._compiler.take_changed_udp6_backends()
         if overlay is None or not (frontends or opened or of_ipv6):
             return
         fronts = sorted(map(str, islice({*frontends, *opened, *of_ipv6}, _MAX_LOGGED_FRONTENDS)))
         try:
             deleted = await trio.to_thread.run_sync(conntrack.delete_stale_udp_entries, frontends, overlay, opened)
-            if of_ipv6 and (own6 := local_subnet6(self._fsm.state, self._node_id)) is not None:
+            if of_ipv6 and (own6 := find_local_ipv6_subnet(self._fsm.state, self._node_id)) is not None:
                 deleted += await trio.to_thread.run_sync(conntrack.delete_stale_udp6_entries, of_ipv6, own6.subnet)
         except NftError as error:
             log.warning("datagrams_not_moved", fronts=fronts, reason=str(error))
@@ -289,17 +298,19 @@ class PacketRules:
         if deleted:
             log.info("datagrams_moved", fronts=fronts, clients=deleted)
 
-    async def _ensure_bridge(self, *, check_all: bool) -> str | None:
+    async def _configure_and_verify_bridge(self, *, check_all: bool) -> str | None:
         check_all = check_all or trio.current_time() >= self._next_bridge_check_s
         if check_all:
             self._next_bridge_check_s = trio.current_time() + self._config.host_check_s
         while True:
-            problem = await self._bridge.ensure(check_all=check_all)
+            problem = await self._bridge.ensure_configured(check_all=check_all)
             is_probed = problem is None and self._in_kernel is not None
             if is_probed:
-                problem = await self._proof.check(has_ipv6=local_subnet6(self._fsm.state, self._node_id) is not None)
+                problem = await self._proof.explain_rules_not_applied(
+                    has_ipv6=find_local_ipv6_subnet(self._fsm.state, self._node_id) is not None
+                )
             # The engine replaces the bridge for a new cluster or subnet. A probe of the old bridge does not count.
-            if not self._bridge.refresh():
+            if not self._bridge.detect_bridge_change():
                 break
         if is_probed and self._compiler.is_bridge_filtered is not (problem is None):
             self._compiler.is_bridge_filtered = problem is None
@@ -310,9 +321,11 @@ class PacketRules:
         """Stop `run` and remove the tables. Raises NftError."""
         self._is_removed = True
         self._scope.cancel()
-        await self._nft.apply([*remove_table(), *(() if self._in_kernel6 is None else remove_table(IPV6))])
+        await self._nft.apply(
+            [*make_remove_table_commands(), *(() if self._in_kernel6 is None else make_remove_table_commands(IPV6))]
+        )
 
-    def _touch(self, apps: Set[str]) -> None:
+    def _on_apps_changed(self, apps: Set[str]) -> None:
         self._touched_apps |= apps
 
     async def _wake_on_state_change(self, inputs: Mapping[str, object]) -> None:
@@ -332,10 +345,10 @@ class PacketRules:
             return
         try:
             await self._read_counters()
-            generation = await self._nft.generation()
+            generation = await self._nft.read_generation()
             if generation == self._seen_generation:
                 return
-            is_complete = await self._has_all_rules() and await self._has_all_elements()
+            is_complete = await self._has_all_rules() and await self._has_all_set_elements()
         except NftError as error:
             self._set_problem(str(error))
             self._in_kernel = self._in_kernel6 = None
@@ -361,10 +374,10 @@ class PacketRules:
         log.warning("packet_rules_were_changed", missing=len(expected.keys() - actual))
         return False
 
-    async def _has_all_elements(self) -> bool:
+    async def _has_all_set_elements(self) -> bool:
         for ruleset in self._list_loaded_rulesets():
             expected = {name: len(each.elements) for name, each in ruleset.sets.items() if each.elements}
-            actual = await self._nft.count_elements(ruleset.family, expected.keys())
+            actual = await self._nft.count_set_elements(ruleset.family, expected.keys())
             # The kernel stores a range as up to two elements.
             if incomplete := [name for name, count in expected.items() if actual[name] < count]:
                 log.warning("packet_rules_were_changed", incomplete_sets=len(incomplete))
@@ -375,9 +388,9 @@ class PacketRules:
         packets: Counter[str] = Counter()
         for ruleset in (self._in_kernel, self._in_kernel6):
             if ruleset is not None and ruleset.counters:
-                packets.update(await self._nft.counters(ruleset.family))
+                packets.update(await self._nft.read_counters(ruleset.family))
         by_counter = {
-            PolicyObjectNames(name).counter(verdict): (name, verdict)
+            PolicyObjectNames(name).counter_name(verdict): (name, verdict)
             for name in self._fsm.state.network_policies
             for verdict in VERDICTS
         }
@@ -390,20 +403,20 @@ class PacketRules:
         unreported = dict(self._unreported())
         touched |= self._forgotten.apps
         try:
-            kept = self._forgotten.add_to(state, unreported)
+            kept = self._forgotten.add_to_state(state, unreported)
             steps = self._compiler.update_in_steps(kept, touched, proxied, taken, self._own_networks, unreported)
-            wanted = await run_paced(steps)
+            wanted = await run_steps_cooperatively(steps)
         except BaseException:
             self._touched_apps |= touched
             raise
         if wanted is None:
             if self._in_kernel is not None:
-                await self._nft.apply(remove_table())
+                await self._nft.apply(make_remove_table_commands())
                 self._in_kernel = None
-            self._set_enforced(None)
+            self._set_enforced_state(None)
             return
         # An empty table replaces the rules of an earlier daemon, too.
-        has_table6 = self._compiler.ruleset6.chains or self._in_kernel6 or local_subnet6(state, self._node_id)
+        has_table6 = self._compiler.ruleset6.chains or self._in_kernel6 or find_local_ipv6_subnet(state, self._node_id)
         wanted6 = self._compiler.ruleset6 if has_table6 else None
         before, before6 = self._in_kernel, self._in_kernel6
 
@@ -415,7 +428,7 @@ class PacketRules:
         if commands:
             await self._nft.apply(commands)
             self._in_kernel, self._in_kernel6 = wanted, wanted6
-        self._set_enforced(state)
+        self._set_enforced_state(state)
 
     async def _drain_abandoned_replica(self, task: Task) -> None:
         """Keep the rules of a replica that the cluster has deleted, until the proxy no longer sends it requests."""
@@ -424,7 +437,7 @@ class PacketRules:
                 if self._drained is not None:
                     await self._drained(task.id)
         finally:
-            self._forgotten.release(task.id)
+            self._forgotten.stop_tracking_replica(task.id)
             self._touched_apps.add(task.app)
             self._changed.set()
 
@@ -434,10 +447,10 @@ class PacketRules:
         self.problem = problem
         if problem is None:
             self._conditions.clear(ConditionKind.NO_ISOLATION)
-        elif self._bridge.exists:
+        elif self._bridge.bridge_exists:
             # Until the engine has made the bridge, no container is on it.
             self._conditions.set(ConditionKind.NO_ISOLATION, f"containers are not isolated: {problem}")
 
 
 def _plan_nft_commands(in_kernel: Ruleset | None, wanted: Ruleset) -> list[Command]:
-    return replace_table(wanted) if in_kernel is None else diff_rulesets(in_kernel, wanted)
+    return make_replace_table_commands(wanted) if in_kernel is None else diff_rulesets(in_kernel, wanted)

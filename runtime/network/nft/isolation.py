@@ -1,4 +1,4 @@
-"""Build the nftables rules that confine containers to their networks (`consensus/model/isolation`).
+"""Build the nftables rules that confine containers to their networks (`consensus/model/network_isolation`).
 
 The client's node checks each connection once its backend is known. The chain is of type nat, which only the first
 packet of a connection traverses. Each isolation group (such as a network) has a set of its members' addresses, and each
@@ -21,11 +21,11 @@ from functools import lru_cache, partial
 from msgspec import Struct
 
 from consensus.model.app import App
-from consensus.model.isolation import Isolation
+from consensus.model.network_isolation import Isolation
 from consensus.model.node import ConditionKind
 from consensus.model.task import Task
 from consensus.store.state import State
-from runtime.network.nft import literals, match
+from runtime.network.nft import expressions, input_sanitizing
 from runtime.network.nft.ruleset import (
     IPV4,
     IPV6,
@@ -38,7 +38,7 @@ from runtime.network.nft.ruleset import (
     Ruleset,
     make_address_set,
 )
-from runtime.supervision.error_boundary import UnitErrorBoundary
+from runtime.supervision.error_boundary import PersistentErrorBoundary
 
 _CHECKS, _MEMBERS, _INTERNAL, _CONFINED = "networks", "isolated", "internal", "confined"
 _NODE_CHECKS, _SEALED = "to_this_node", "sealed"
@@ -53,10 +53,10 @@ _CACHED = 16384
 """The cache size for names and chains, which are cached because all rules are rebuilt whenever a container starts."""
 _BEFORE_MASQUERADE = 80
 """The hook priority of the first chain that runs after a packet's destination container has been decided."""
-_FROM_A_BRIDGE = match.equal({"meta": {"key": "iifkind"}}, "bridge")
+_FROM_A_BRIDGE = expressions.equal({"meta": {"key": "iifkind"}}, "bridge")
 
 
-class Network(Struct, frozen=True):
+class OverlayAddressRanges(Struct, frozen=True):
     """The overlay network in one IP family, as this node sees it.
 
     Attributes:
@@ -74,7 +74,7 @@ class Network(Struct, frozen=True):
     service_range: str = ""
 
 
-class _Member(Struct, frozen=True):
+class _CoveredContainer(Struct, frozen=True):
     """A container that the isolation rules cover, with its addresses by IP family, if it has any yet.
 
     Attributes:
@@ -107,16 +107,16 @@ _CLOSED = Isolation(frozenset(), admits=frozenset(), internal=True, confined=Tru
 
 
 def _has_restricted_network(state: State, app: App) -> bool:
-    isolation = state.find_isolation(app.spec)
-    return isolation is not None and isolation.restricts
+    isolation = state.find_network_isolation(app.spec)
+    return isolation is not None and isolation.is_restrictive
 
 
-class IsolationMembers:
+class IsolationRuleBuilder:
     """Tracks the containers that are in isolated networks or may reach them, and builds their rules."""
 
     def __init__(self) -> None:
-        self._by_app: dict[str, list[_Member]] = {}
-        self._apps = UnitErrorBoundary("app")
+        self._by_app: dict[str, list[_CoveredContainer]] = {}
+        self._apps = PersistentErrorBoundary("app")
         self._admitted: set[str] = set()
         """All isolation groups from which any container has ever accepted connections."""
         self._observed: Mapping[str, Task] = {}
@@ -135,7 +135,9 @@ class IsolationMembers:
         self._observed = observed
         has_changed = self._update_members(state, {*touched_apps, *observed_apps, *self._apps.failed})
         if has_changed:
-            self._starting = {each.starts_on for each in self._all() if each.starts_on and each.isolation.restricts}
+            self._starting = {
+                each.starts_on for each in self._list_all_members() if each.starts_on and each.isolation.is_restrictive
+            }
         before, self._surroundings = self._surroundings, self._collect_node_context(state)
         return has_changed or before != self._surroundings
 
@@ -150,9 +152,9 @@ class IsolationMembers:
             known=frozenset(self._observed.get(task.id, task).addresses for task in tasks),
         )
 
-    def _make_member(self, stored: Task, isolation: Isolation) -> _Member:
+    def _make_member(self, stored: Task, isolation: Isolation) -> _CoveredContainer:
         task = self._observed.get(stored.id, stored)
-        return _Member(
+        return _CoveredContainer(
             {family: address for family, address in zip((IPV4, IPV6), task.addresses, strict=True) if address},
             isolation,
             starts_on=task.node_id if task.awaits_address else None,
@@ -171,7 +173,7 @@ class IsolationMembers:
         if not admitted <= self._admitted:
             # Containers without networks may be in these groups, too.
             self._admitted |= admitted
-            self._recompute_app_members(state, state.workloads)
+            self._recompute_app_members(state, state.workload_names)
         return True
 
     def _recompute_app_members(self, state: State, apps: Iterable[str]) -> bool:
@@ -198,29 +200,29 @@ class IsolationMembers:
             or (name in state.run_ids_by_owner if app is None else _has_restricted_network(state, app))
         )
 
-    def _list_app_members(self, state: State, app: str) -> Iterator[_Member]:
+    def _list_app_members(self, state: State, app: str) -> Iterator[_CoveredContainer]:
         isolations: dict[int, Isolation | None] = {}
         for task in state.list_app_tasks(app):
-            if task.is_ended_attempt and task.addresses[0] is None:
+            if task.is_finished_job_attempt and task.addresses[0] is None:
                 continue
             if task.revision not in isolations:
-                isolations[task.revision] = state.find_isolation(state.specs[task.app, task.revision])
+                isolations[task.revision] = state.find_network_isolation(state.specs[task.app, task.revision])
             isolation = isolations[task.revision]
-            if isolation is None or not (isolation.restricts or isolation.joins & self._admitted):
+            if isolation is None or not (isolation.is_restrictive or isolation.joins & self._admitted):
                 continue
             yield self._make_member(task, isolation)
 
-    def _all(self) -> Iterator[_Member]:
+    def _list_all_members(self) -> Iterator[_CoveredContainer]:
         for members in self._by_app.values():
             yield from members
 
-    def rules(self, network: Network) -> Ruleset:
+    def build_ruleset(self, network: OverlayAddressRanges) -> Ruleset:
         """Return the isolation sets and chains for `network`; empty if no member is restricted."""
-        family, members = network.family, list(self._all())
+        family, members = network.family, list(self._list_all_members())
         combinations = {each.isolation.admits for each in members if each.isolation.admits is not None}
-        if not any(member.isolation.restricts for member in members):
+        if not any(member.isolation.is_restrictive for member in members):
             return Ruleset(family=family)
-        chains = {admits: _name("to", admits) for admits in combinations}
+        chains = {admits: _make_kernel_name("to", admits) for admits in combinations}
         groups: dict[str, dict[str, None]] = {group: {} for admits in combinations for group in admits}
         internal: dict[str, None] = {}
         confined: dict[str, None] = {}
@@ -240,7 +242,7 @@ class IsolationMembers:
         sealed = [each.addresses.get(family) for each in members if each.isolation.sealed]
         checks = {
             _CHECKS: _make_isolation_chain(network),
-            **({_NODE_CHECKS: _make_node_input_chain(network)} if sealed else {}),
+            **({_NODE_CHECKS: _make_node_port_blocking_chain(network)} if sealed else {}),
         }
         return Ruleset(
             sets={
@@ -251,15 +253,17 @@ class IsolationMembers:
                 _SEALED: make_address_set(filter(None, sealed), family),
                 **self._make_exception_sets(network, members),
                 **{
-                    _name("in", frozenset((group,))): make_address_set(addresses, family)
+                    _make_kernel_name("in", frozenset((group,))): make_address_set(addresses, family)
                     for group, addresses in groups.items()
                 },
             },
-            chains={**checks, **{name: _admission_chain(admits, family) for admits, name in chains.items()}},
+            chains={**checks, **{name: _make_admission_chain(admits, family) for admits, name in chains.items()}},
             family=family,
         )
 
-    def _make_exception_sets(self, network: Network, members: Collection[_Member]) -> dict[str, NamedSet]:
+    def _make_exception_sets(
+        self, network: OverlayAddressRanges, members: Collection[_CoveredContainer]
+    ) -> dict[str, NamedSet]:
         """Return the nftables sets for containers that are still starting, and for nodes whose rules do not work."""
         family, around, index = network.family, self._surroundings, int(network.family is not IPV4)
 
@@ -281,83 +285,102 @@ class IsolationMembers:
         }
 
 
-def _match_unknown_address(network: Network, address: Expression, starts: str) -> tuple[Expression, ...]:
+def _match_unknown_address(network: OverlayAddressRanges, address: Expression, starts: str) -> tuple[Expression, ...]:
     """Return conditions that match an address that may belong to a starting container.
 
     Such an address is not known yet, and is in one of the node subnets in the set `starts`.
     """
-    return match.equal(match.mask_to_subnet(address, network.subnet), f"@{starts}"), match.unequal(
+    return expressions.equal(expressions.mask_to_subnet(address, network.subnet), f"@{starts}"), expressions.unequal(
         address, f"@{_KNOWN}"
     )
 
 
-def _match_sealed_sources(network: Network) -> list[tuple[Expression, ...]]:
-    source = match.source(network.family)
-    return [(match.equal(source, f"@{_SEALED}"),), _match_unknown_address(network, source, _STARTS_SEALED)]
+def _match_fully_isolated_sources(network: OverlayAddressRanges) -> list[tuple[Expression, ...]]:
+    source = expressions.source_address(network.family)
+    return [(expressions.equal(source, f"@{_SEALED}"),), _match_unknown_address(network, source, _STARTS_SEALED)]
 
 
-def _make_node_input_chain(network: Network) -> Chain:
+def _make_node_port_blocking_chain(network: OverlayAddressRanges) -> Chain:
     """Return the chain that blocks fully isolated (`sealed`) containers from this node's own ports.
 
     HAProxy serves the production domains on those ports.
     """
-    rules = match.accept_dns_queries(network.family, _NODES)
+    rules = expressions.make_accept_dns_rules(network.family, _NODES)
     if network.service_range:
         # The proxy of virtual addresses checks its clients itself.
-        rules.append((match.equal(match.ORIGINAL_TARGET, match.network(network.service_range)), match.ACCEPT))
-    rules += ((*sealed, match.DROP) for sealed in _match_sealed_sources(network))
+        rules.append(
+            (
+                expressions.equal(expressions.ORIGINAL_TARGET, expressions.network(network.service_range)),
+                expressions.ACCEPT,
+            )
+        )
+    rules += ((*sealed, expressions.DROP) for sealed in _match_fully_isolated_sources(network))
     return Chain(tuple(rules), Hook("nat", "input", _BEFORE_MASQUERADE))
 
 
-def _make_isolation_chain(network: Network) -> Chain:
+def _make_isolation_chain(network: OverlayAddressRanges) -> Chain:
     """Return the main isolation chain.
 
     It checks the connections of this node's containers, and any connections that other nodes could not check.
     """
-    source, target = match.source(network.family), match.target(network.family)
-    outside = [match.unequal(target, match.network(range_)) for range_ in network.ranges]
+    source, target = expressions.source_address(network.family), expressions.destination_address(network.family)
+    outside = [expressions.unequal(target, expressions.network(range_)) for range_ in network.ranges]
     published: list[tuple[Expression, ...]] = []
     if network.service_range:
         # A published port is open to all, also to containers.
-        is_published = match.unequal(match.ORIGINAL_TARGET, match.network(network.service_range))
-        published.append((match.TRANSLATED, is_published))
+        is_published = expressions.unequal(expressions.ORIGINAL_TARGET, expressions.network(network.service_range))
+        published.append((expressions.TRANSLATED, is_published))
     # The engine's other networks have the containers of builds and pipelines, which are in no group.
-    foreign = (_FROM_A_BRIDGE, *(match.unequal(source, match.network(range_)) for range_ in network.ranges))
+    foreign = (_FROM_A_BRIDGE, *(expressions.unequal(source, expressions.network(range_)) for range_ in network.ranges))
     is_unknown = partial(_match_unknown_address, network)
-    from_containers = [match.equal(source, match.network(range_)) for range_ in network.ranges]
-    to_containers = [match.equal(target, match.network(range_)) for range_ in network.ranges]
-    is_remote = match.unequal(source, match.network(network.subnet))
-    is_unreported = match.equal(target, f"@{_UNREPORTED}")
+    from_containers = [expressions.equal(source, expressions.network(range_)) for range_ in network.ranges]
+    to_containers = [expressions.equal(target, expressions.network(range_)) for range_ in network.ranges]
+    is_remote = expressions.unequal(source, expressions.network(network.subnet))
+    is_unreported = expressions.equal(target, f"@{_UNREPORTED}")
     rules: list[tuple[Expression, ...]] = [
-        *match.drop_link_local(network.family),
-        *((*foreign, *conditions, match.ACCEPT) for conditions in published),
-        (*foreign, match.goto_via_verdict_map(target, _MEMBERS)),
-        (*foreign, *is_unknown(target, _STARTS_PROTECTED), match.DROP),
-        (match.equal(source, f"@{_NODES}"), match.ACCEPT),
-        *((each, *is_unknown(target, _STARTS_PROTECTED), match.DROP) for each in from_containers),
-        *((each, is_remote, is_unreported, match.goto_via_verdict_map(target, _MEMBERS)) for each in from_containers),
-        (is_remote, match.unequal(match.mask_to_subnet(source, network.subnet), f"@{_UNFILTERED}"), match.ACCEPT),
-        *match.accept_dns_queries(network.family, _NODES),
-        (match.equal(source, f"@{_INTERNAL}"), *outside, match.DROP),
-        (*is_unknown(source, _STARTS_INTERNAL), *outside, match.DROP),
-        *((*sealed, *conditions, match.DROP) for sealed in _match_sealed_sources(network) for conditions in published),
-        *((*conditions, match.ACCEPT) for conditions in published),
-        (match.goto_via_verdict_map(target, _MEMBERS),),
-        *((match.equal(source, f"@{_CONFINED}"), each, match.DROP) for each in to_containers),
-        *((*is_unknown(source, _STARTS_CONFINED), each, match.DROP) for each in to_containers),
+        *expressions.make_drop_link_local_rules(network.family),
+        *((*foreign, *conditions, expressions.ACCEPT) for conditions in published),
+        (*foreign, expressions.goto_via_verdict_map(target, _MEMBERS)),
+        (*foreign, *is_unknown(target, _STARTS_PROTECTED), expressions.DROP),
+        (expressions.equal(source, f"@{_NODES}"), expressions.ACCEPT),
+        *((each, *is_unknown(target, _STARTS_PROTECTED), expressions.DROP) for each in from_containers),
+        *(
+            (each, is_remote, is_unreported, expressions.goto_via_verdict_map(target, _MEMBERS))
+            for each in from_containers
+        ),
+        (
+            is_remote,
+            expressions.unequal(expressions.mask_to_subnet(source, network.subnet), f"@{_UNFILTERED}"),
+            expressions.ACCEPT,
+        ),
+        *expressions.make_accept_dns_rules(network.family, _NODES),
+        (expressions.equal(source, f"@{_INTERNAL}"), *outside, expressions.DROP),
+        (*is_unknown(source, _STARTS_INTERNAL), *outside, expressions.DROP),
+        *(
+            (*sealed, *conditions, expressions.DROP)
+            for sealed in _match_fully_isolated_sources(network)
+            for conditions in published
+        ),
+        *((*conditions, expressions.ACCEPT) for conditions in published),
+        (expressions.goto_via_verdict_map(target, _MEMBERS),),
+        *((expressions.equal(source, f"@{_CONFINED}"), each, expressions.DROP) for each in to_containers),
+        *((*is_unknown(source, _STARTS_CONFINED), each, expressions.DROP) for each in to_containers),
     ]
     return Chain(tuple(rules), Hook("nat", "postrouting", _BEFORE_MASQUERADE))
 
 
 @lru_cache(_CACHED)
-def _admission_chain(groups: frozenset[str], family: Family) -> Chain:
+def _make_admission_chain(groups: frozenset[str], family: Family) -> Chain:
     """Return the chain that drops connections from containers that are in none of `groups`."""
-    source = match.source(family)
-    allowed = ((match.equal(source, f"@{_name('in', frozenset((group,)))}"), match.ACCEPT) for group in sorted(groups))
-    return Chain((*allowed, (match.DROP,)))
+    source = expressions.source_address(family)
+    allowed = (
+        (expressions.equal(source, f"@{_make_kernel_name('in', frozenset((group,)))}"), expressions.ACCEPT)
+        for group in sorted(groups)
+    )
+    return Chain((*allowed, (expressions.DROP,)))
 
 
 @lru_cache(_CACHED)
-def _name(prefix: str, groups: frozenset[str]) -> str:
+def _make_kernel_name(prefix: str, groups: frozenset[str]) -> str:
     """Return the kernel name for a set or chain. It is a hash, because network names can be too long."""
-    return literals.encode_name(prefix, " ".join(sorted(groups)))
+    return input_sanitizing.make_hashed_object_name(prefix, " ".join(sorted(groups)))

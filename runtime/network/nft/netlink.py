@@ -11,10 +11,17 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 
-from runtime.network.netlink_dump import dump
-from runtime.network.netlink_messages import ERROR, NESTED, error_code, message, parse_attributes, parse_messages
-from runtime.network.nft.encoding import FAMILIES, number, request, text
+from runtime.network.netlink_dump import request_netlink_dump
+from runtime.network.netlink_messages import (
+    ERROR,
+    NESTED,
+    encode_message,
+    parse_attributes,
+    parse_errno,
+    parse_messages,
+)
 from runtime.network.nft.errors import NftError
+from runtime.network.nft.netlink_encoding import FAMILIES, encode_text_attribute, encode_u32_attribute, make_nft_request
 
 _NETLINK_NETFILTER = 12
 _GET_CHAIN, _GET_GENERATION, _GET_OBJECT = 4, 16, 19
@@ -44,7 +51,7 @@ def send_transaction(kernel: socket.socket, transaction: bytes) -> None:
     # The kernel processes the transaction and queues its responses before `send` returns.
     kernel.setblocking(False)
     codes = [
-        error_code(body)
+        parse_errno(body)
         for data in _read_queued_responses(kernel)
         for kind, body in parse_messages(data)
         if kind == ERROR
@@ -54,10 +61,10 @@ def send_transaction(kernel: socket.socket, transaction: bytes) -> None:
         raise NftError(f"the kernel did not change its rules: {reason}")
 
 
-def generation() -> int:
+def read_generation() -> int:
     """Return the ruleset generation, which changes whenever any program changes the kernel's rules."""
     with _open_nft_socket() as kernel:
-        kernel.send(message(*request(_GET_GENERATION)))
+        kernel.send(encode_message(*make_nft_request(_GET_GENERATION)))
         for _, body in parse_messages(kernel.recv(_READ_BYTES)):
             number = dict(parse_attributes(body[_FAMILY_HEADER_BYTES:])).get(_GENERATION)
             if number is not None:
@@ -65,10 +72,10 @@ def generation() -> int:
     raise NftError("the kernel did not return the generation of its rules")
 
 
-def chains(table: str) -> frozenset[tuple[str, str]]:
+def list_chains(table: str) -> frozenset[tuple[str, str]]:
     """Return the family and name of each chain in the tables called `table`."""
     names = set()
-    for body in _dump(*request(_GET_CHAIN)):
+    for body in _dump(*make_nft_request(_GET_CHAIN)):
         chain = dict(parse_attributes(body[_FAMILY_HEADER_BYTES:]))
         if chain.get(_TABLE) == table.encode() + b"\0" and body[0] in _FAMILY_NAMES:
             names.add((_FAMILY_NAMES[body[0]], _text(chain[_CHAIN_NAME])))
@@ -79,17 +86,24 @@ def count_rules(table: str) -> Counter[tuple[str, str]]:
     """Count the rules in the tables called `table`, by family and chain."""
     counts = Counter[tuple[str, str]]()
     for name, family in FAMILIES.items():
-        for body in _dump(*request(_GET_RULE, family, text(_TABLE, table))):
+        for body in _dump(*make_nft_request(_GET_RULE, family, encode_text_attribute(_TABLE, table))):
             rule = dict(parse_attributes(body[_FAMILY_HEADER_BYTES:]))
             counts[name, _text(rule[_CHAIN_OF_RULE])] += 1
     return counts
 
 
-def count_elements(family: str, table: str, sets: Iterable[str]) -> Counter[str]:
+def count_set_elements(family: str, table: str, sets: Iterable[str]) -> Counter[str]:
     """Count the elements of each named set or map."""
     counts = Counter[str]()
     for name in sets:
-        for body in _dump(*request(_GET_ELEMENTS, FAMILIES[family], text(_TABLE, table), text(_SET_NAME, name))):
+        for body in _dump(
+            *make_nft_request(
+                _GET_ELEMENTS,
+                FAMILIES[family],
+                encode_text_attribute(_TABLE, table),
+                encode_text_attribute(_SET_NAME, name),
+            )
+        ):
             lists = (
                 value for kind, value in parse_attributes(body[_FAMILY_HEADER_BYTES:]) if kind & ~NESTED == _ELEMENTS
             )
@@ -97,10 +111,14 @@ def count_elements(family: str, table: str, sets: Iterable[str]) -> Counter[str]
     return counts
 
 
-def counters(family: str, table: str) -> dict[str, int]:
+def read_counters(family: str, table: str) -> dict[str, int]:
     """Return the packet count of each named counter."""
     packets = {}
-    for body in _dump(*request(_GET_OBJECT, FAMILIES[family], text(_TABLE, table), number(_KIND, _COUNTER))):
+    for body in _dump(
+        *make_nft_request(
+            _GET_OBJECT, FAMILIES[family], encode_text_attribute(_TABLE, table), encode_u32_attribute(_KIND, _COUNTER)
+        )
+    ):
         counter = {kind & ~NESTED: value for kind, value in parse_attributes(body[_FAMILY_HEADER_BYTES:])}
         if counter.get(_TABLE) == table.encode() + b"\0":
             packets[_text(counter[_OBJECT_NAME])] = int.from_bytes(dict(parse_attributes(counter[_DATA]))[_PACKETS])
@@ -118,7 +136,7 @@ def _open_nft_socket() -> Iterator[socket.socket]:
 
 def _dump(kind: int, body: bytes) -> list[bytes]:
     try:
-        return dump(_NETLINK_NETFILTER, kind, body)
+        return request_netlink_dump(_NETLINK_NETFILTER, kind, body)
     except OSError as error:
         raise NftError(f"the kernel's rules cannot be read: {error.strerror}") from error
 

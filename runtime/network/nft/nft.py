@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 import trio
 
-from runtime.network.nft import encoding, netlink
+from runtime.network.nft import netlink, netlink_encoding
 from runtime.network.nft.errors import NftError
 from runtime.network.nft.ruleset import TABLE, Command, Family
 
@@ -18,7 +18,7 @@ def apply_or_render_script(commands: Sequence[Command]) -> str | None:
 
     Blocks. Raises NftError.
     """
-    transaction = encoding.encode_transaction(commands)
+    transaction = netlink_encoding.encode_transaction(commands)
     if transaction is not None:
         netlink.apply_transaction(transaction)
         return None
@@ -39,25 +39,25 @@ class Nft:
         """Apply a script in the syntax of nft(8), in one transaction."""
         await self._run(["nft", "-f", "-"], script)
 
-    async def generation(self) -> int:
+    async def read_generation(self) -> int:
         """Return the ruleset generation, which changes whenever any program changes the kernel's rules."""
-        return await trio.to_thread.run_sync(netlink.generation)
+        return await trio.to_thread.run_sync(netlink.read_generation)
 
     async def chains(self) -> frozenset[tuple[str, str]]:
         """Return the family and name of each chain in Hivemind's tables; empty if there is no table."""
-        return await trio.to_thread.run_sync(netlink.chains, TABLE)
+        return await trio.to_thread.run_sync(netlink.list_chains, TABLE)
 
     async def count_rules(self) -> Mapping[tuple[str, str], int]:
         """Count the rules in Hivemind's tables, by family and chain. Empty chains are omitted."""
         return await trio.to_thread.run_sync(netlink.count_rules, TABLE)
 
-    async def count_elements(self, family: Family, sets: Collection[str]) -> Mapping[str, int]:
+    async def count_set_elements(self, family: Family, sets: Collection[str]) -> Mapping[str, int]:
         """Count the elements of each named set or map."""
-        return await trio.to_thread.run_sync(netlink.count_elements, family.table, TABLE, sets)
+        return await trio.to_thread.run_sync(netlink.count_set_elements, family.table, TABLE, sets)
 
-    async def counters(self, family: Family) -> dict[str, int]:
+    async def read_counters(self, family: Family) -> dict[str, int]:
         """Return the packet count of each named counter."""
-        return await trio.to_thread.run_sync(netlink.counters, family.table, TABLE)
+        return await trio.to_thread.run_sync(netlink.read_counters, family.table, TABLE)
 
     async def _run(self, command: Sequence[str], stdin: str = "") -> str:
         if shutil.which(command[0]) is None:

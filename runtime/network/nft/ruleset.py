@@ -68,7 +68,7 @@ class Ruleset(Struct, frozen=True):
     family: Family = IPV4
 
 
-def remove_table(family: Family = IPV4) -> list[Command]:
+def make_remove_table_commands(family: Family = IPV4) -> list[Command]:
     """Return the commands that remove the table if it exists.
 
     They add it first, since deleting a missing table fails.
@@ -77,10 +77,10 @@ def remove_table(family: Family = IPV4) -> list[Command]:
     return [{"add": table}, {"delete": table}]
 
 
-def replace_table(new: Ruleset) -> list[Command]:
+def make_replace_table_commands(new: Ruleset) -> list[Command]:
     """Return the commands that replace the table and all its contents."""
     table = {"table": {"family": new.family.table, "name": TABLE}}
-    return [*remove_table(new.family), {"add": table}, *diff_rulesets(Ruleset(family=new.family), new)]
+    return [*make_remove_table_commands(new.family), {"add": table}, *diff_rulesets(Ruleset(family=new.family), new)]
 
 
 def diff_rulesets(old: Ruleset, new: Ruleset) -> list[Command]:
@@ -89,8 +89,8 @@ def diff_rulesets(old: Ruleset, new: Ruleset) -> list[Command]:
     return [
         *({"add": in_table("counter", name=name)} for name in sorted(new.counters - old.counters)),
         *_plan_set_additions(old, new, in_table),
-        *_chain_changes(old, new, in_table),
-        *_element_changes(old, new, in_table),
+        *_plan_chain_changes(old, new, in_table),
+        *_plan_set_element_changes(old, new, in_table),
         *_plan_removals(old, new, in_table),
     ]
 
@@ -116,7 +116,7 @@ def _plan_set_additions(old: Ruleset, new: Ruleset, in_table: InTable) -> Iterat
         yield {"add": in_table("map" if added.verdicts else "set", name=name, type=type_, **values, **flags)}
 
 
-def _chain_changes(old: Ruleset, new: Ruleset, in_table: InTable) -> Iterator[Command]:
+def _plan_chain_changes(old: Ruleset, new: Ruleset, in_table: InTable) -> Iterator[Command]:
     # Comparing identities first is fast: most chains are the same objects.
     changed = [
         name for name, chain in new.chains.items() if (known := old.chains.get(name)) is not chain and known != chain
@@ -136,7 +136,7 @@ def _hook_fields(hook: Hook) -> dict[str, Any]:
     return {"type": hook.kind, "hook": hook.name, "prio": hook.priority, "policy": "accept"}
 
 
-def _element_changes(old: Ruleset, new: Ruleset, in_table: InTable) -> Iterator[Command]:
+def _plan_set_element_changes(old: Ruleset, new: Ruleset, in_table: InTable) -> Iterator[Command]:
     for name, wanted in new.sets.items():
         existing = old.sets.get(name)
         if existing is wanted:

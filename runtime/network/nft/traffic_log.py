@@ -14,7 +14,7 @@ import structlog
 import trio
 from msgspec import Struct
 
-from runtime.network.netlink_messages import encode_attribute, message, parse_attributes, parse_messages
+from runtime.network.netlink_messages import encode_attribute, encode_message, parse_attributes, parse_messages
 
 log = structlog.get_logger()
 
@@ -78,7 +78,7 @@ def _make_subscribe_messages(group: int) -> Iterator[bytes]:
 
 
 def _encode_config_message(group: int, kind: int, value: bytes) -> bytes:
-    return message(
+    return encode_message(
         _ULOG << 8 | _CONFIG, struct.pack("!BBH", socket.AF_UNSPEC, 0, group) + encode_attribute(kind, value)
     )
 

@@ -14,7 +14,7 @@ Endpoint = tuple[str, int]
 """Address and port."""
 
 
-class UdpBackends:
+class UdpBackendChangeTracker:
     """Tracks the backends of each UDP frontend, and collects the frontends whose backends changed.
 
     The backends from before this daemon's start are unknown, so a frontend also counts as changed when it is new here.

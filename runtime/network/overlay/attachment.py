@@ -29,7 +29,7 @@ Admit = Callable[[str], Awaitable[None]]
 """A function that waits until the containers of the task with this id may start. Raises NetworkNotReady."""
 
 
-async def admit_all(task_id: str) -> None:
+async def allow_every_task_start(task_id: str) -> None:
     """Let every task start at once. This is the `Admit` function for nodes without nftables rules."""
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import trio
 
-from consensus.model.network import IPV6, Capability
+from consensus.model.overlay_network import IPV6, Capability
 from runtime.network.overlay import wireguard
 
 _IPVS = Path("/proc/net/ip_vs")
@@ -17,10 +17,10 @@ _COMMANDS = ("ip6tables-save", "ip6tables-restore")
 _MODULES = Path("/lib/modules")
 
 
-async def detect() -> tuple[Capability, ...]:
+async def detect_capabilities() -> tuple[Capability, ...]:
     """Return whether this machine supports WireGuard, IPv6 and IPVS. Raises OverlayError."""
     return (
-        await wireguard.capability(),
+        await wireguard.detect_capability(),
         await trio.to_thread.run_sync(_detect_ipv6),
         await trio.to_thread.run_sync(_detect_ipvs),
     )

@@ -36,8 +36,8 @@ class RemoteContainer(Struct, frozen=True):
     address: str
 
 
-class LocalOverlay(Protocol):
-    """This node's part of the overlay, implemented by `runtime.network.overlay.driver.Overlay`."""
+class LocalOverlaySource(Protocol):
+    """This node's part of the overlay, implemented by `runtime.network.overlay.driver.OverlayController`."""
 
     @property
     def plan(self) -> OverlayPlan | None: ...
@@ -47,13 +47,13 @@ class LocalOverlay(Protocol):
         """The engine's ids of the containers that run on this node's overlay network."""
         ...
 
-    async def pid(self, engine_id: str) -> int | None:
+    async def fetch_container_pid(self, engine_id: str) -> int | None:
         """Return the pid of a container's main process, or None if it is not running. Raises EngineError."""
         ...
 
 
-async def run(
-    overlay: LocalOverlay,
+async def run_container_probes(
+    overlay: LocalOverlaySource,
     remote_containers: Callable[[OverlayPlan], Sequence[RemoteContainer]],
     on_change: Callable[[tuple[str, ...]], None],
     period_s: float,
@@ -74,7 +74,7 @@ async def run(
         for engine_id in overlay.containers[:1]:
             # If the container ends, the next iteration uses another one.
             with suppress(EngineError, OSError):
-                pid = await overlay.pid(engine_id)
+                pid = await overlay.fetch_container_pid(engine_id)
                 if pid is not None:
                     with (
                         await trio.to_thread.run_sync(ContainerSockets, pid) as sockets,
@@ -89,7 +89,7 @@ async def run(
 async def _probe_from_container(
     sockets: ContainerSockets,
     from_node: ResolverProbe,
-    overlay: LocalOverlay,
+    overlay: LocalOverlaySource,
     engine_id: str,
     remote_containers: Callable[[OverlayPlan], Sequence[RemoteContainer]],
     set_problems: Callable[[tuple[str, ...]], None],

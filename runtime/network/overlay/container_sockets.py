@@ -59,9 +59,12 @@ class ContainerSockets:
 
     def has_ping_reply_from(self, address: str) -> bool:
         """Return whether `address` has replied to an echo request since the last call."""
-        return any(sender == address and self._is_reply(packet) for packet, sender in _read_queued_packets(self._icmp))
+        return any(
+            sender == address and self._is_reply_to_own_ping(packet)
+            for packet, sender in _read_queued_packets(self._icmp)
+        )
 
-    def _is_reply(self, packet: bytes) -> bool:
+    def _is_reply_to_own_ping(self, packet: bytes) -> bool:
         """Return whether an IP packet is a reply to one of our pings.
 
         The socket also receives replies to the container's own pings.

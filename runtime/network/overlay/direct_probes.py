@@ -37,7 +37,7 @@ class DirectProbes:
         """Mark the nodes that had direct routes before this daemon started as initially reachable."""
         self.reachable |= frozenset(node_ids)
 
-    def next_round(self, adjacent: Sequence[Peer], should_answer: Callable[[str], bool]) -> list[Peer]:
+    def start_probe_round(self, adjacent: Sequence[Peer], should_answer: Callable[[str], bool]) -> list[Peer]:
         """Start a probe round, and return the nodes to probe.
 
         Reachable nodes that missed their last probe come first, followed by the nodes probed least recently.
@@ -50,7 +50,9 @@ class DirectProbes:
         names = {peer.node_id for peer in adjacent}
         self._tracker.end_round(names.__contains__)
         self._last_round = {name: number for name, number in self._last_round.items() if name in names}
-        self.reachable = frozenset(name for name in self.reachable & names if self._tracker.missed(name) < MAX_MISSES)
+        self.reachable = frozenset(
+            name for name in self.reachable & names if self._tracker.count_misses(name) < MAX_MISSES
+        )
         candidates = [peer for peer in adjacent if should_answer(peer.node_id)]
         peers = sorted(candidates, key=self._compute_probe_priority)[:PROBES_PER_ROUND]
         probed = [peer.node_id for peer in peers]
@@ -63,5 +65,5 @@ class DirectProbes:
             self.reachable |= {node_id}
 
     def _compute_probe_priority(self, peer: Peer) -> tuple[bool, int, str]:
-        is_doubtful = peer.node_id in self.reachable and self._tracker.missed(peer.node_id) > 0
+        is_doubtful = peer.node_id in self.reachable and self._tracker.count_misses(peer.node_id) > 0
         return not is_doubtful, self._last_round.get(peer.node_id, 0), peer.node_id

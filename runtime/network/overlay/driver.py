@@ -16,7 +16,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.network import IPV6, Capability, OverlayMode, OverlayReport, OverlayStatus
+from consensus.model.overlay_network import IPV6, Capability, OverlayMode, OverlayReport, OverlayStatus
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
 from runtime.engine.docker.networks import DockerEngineNetworks
@@ -24,8 +24,9 @@ from runtime.engine.errors import EngineError
 from runtime.network.overlay import reconciler
 from runtime.network.overlay.attachment import NetworkAttachment, NetworkNotReady
 from runtime.network.overlay.engine_network import EngineNetwork
+from runtime.network.overlay.engine_rule_store import RuleStore
 from runtime.network.overlay.errors import OverlayError
-from runtime.network.overlay.iptables import Iptables
+from runtime.network.overlay.iptables import IptablesMaintainer
 from runtime.network.overlay.kernel import Kernel
 from runtime.network.overlay.kernel_state import KernelState
 from runtime.network.overlay.plan import (
@@ -40,7 +41,6 @@ from runtime.network.overlay.plan import (
     plan,
     without_ipv6,
 )
-from runtime.network.overlay.rule_store import RuleStore
 
 log = structlog.get_logger()
 
@@ -70,10 +70,10 @@ class OverlayConfig(Struct, frozen=True, kw_only=True):
 class ResolverSource(Protocol):
     """Provides the DNS resolvers for containers, and the problems of this node's own resolver.
 
-    Implemented by `runtime.network.dns.service.NameService`.
+    Implemented by `runtime.network.dns.service.DnsService`.
     """
 
-    def resolvers(self, plan: OverlayPlan) -> tuple[str, ...]: ...
+    def list_resolver_addresses(self, plan: OverlayPlan) -> tuple[str, ...]: ...
     def problems(self) -> Sequence[str]: ...
 
 
@@ -88,7 +88,7 @@ class ProbeResultSource(Protocol):
     def assume_reachable(self, node_ids: Iterable[str]) -> None: ...
 
 
-class Overlay:
+class OverlayController:
     """Keeps this node's part of the overlay network in line with the replicated state.
 
     Args:
@@ -120,7 +120,7 @@ class Overlay:
         self._fsm = fsm
         self._network = EngineNetwork(networks, labels)
         self._kernel = kernel
-        self._iptables = Iptables(kernel, rule_store)
+        self._iptables = IptablesMaintainer(kernel, rule_store)
         self._names = names
         self._probes = probes
         self._config = config or OverlayConfig()
@@ -141,7 +141,7 @@ class Overlay:
 
     # -- for other components
 
-    async def attach(self) -> NetworkAttachment | None:
+    async def get_container_network(self) -> NetworkAttachment | None:
         """Return a new container's network configuration, or None if it must use the engine's default network.
 
         Raises:
@@ -153,18 +153,18 @@ class Overlay:
             raise NetworkNotReady("the node's overlay network is not set up yet")
         if self.plan is None or not self._network.is_usable:
             return None
-        return NetworkAttachment(NETWORK, self._names.resolvers(self.plan))
+        return NetworkAttachment(NETWORK, self._names.list_resolver_addresses(self.plan))
 
     async def wait_for_initial_setup(self) -> None:
         """Wait until the initial setup has finished, for at most `first_wait_s`."""
         with trio.move_on_after(self._config.first_wait_s):
             await self._has_reported.wait()
 
-    async def pid(self, engine_id: str) -> int | None:
+    async def fetch_container_pid(self, engine_id: str) -> int | None:
         """Return the pid of a container's main process, or None if it is not running. Raises EngineError."""
         return await self._network.pid(engine_id)
 
-    async def next_report(self) -> None:
+    async def wait_for_next_report(self) -> None:
         """Wait until the next reconciliation has finished and updated the attributes."""
         await self._next_report.wait()
 
@@ -195,10 +195,10 @@ class Overlay:
             self._reconcile_due = trio.Event()
             report = await self._reconcile()
             if report is not None:
-                self._publish(report)
+                self._publish_report(report)
             if report is not None and report.status is OverlayStatus.DEGRADED:
                 # Failed changes cause notifications, too, which must not shorten the pause.
-                await trio.sleep(backoff.next_s())
+                await trio.sleep(backoff.next_delay_s())
                 continue
             backoff.reset()
             with trio.move_on_after(self._config.check_s):
@@ -209,9 +209,9 @@ class Overlay:
         while True:
             if plan(self._fsm.state, self._node_id) != self.plan:
                 self.reconcile_soon()
-            await self._fsm.wait_for_change(**self._fsm.state.select("nodes", "cluster", "settings"))
+            await self._fsm.wait_for_change(**self._fsm.state.select_fields("nodes", "cluster", "settings"))
 
-    def _publish(self, report: OverlayReport) -> None:
+    def _publish_report(self, report: OverlayReport) -> None:
         if report != self.report:
             write = log.info if report.status is OverlayStatus.CONNECTED else log.warning
             write("overlay", status=report.status.value, reason=report.reason or None)
@@ -244,10 +244,10 @@ class Overlay:
             adjacent = await self._list_direct_probe_peers(wanted, actual)
             wanted = replace(wanted, direct_nodes=self._probes.directly_reachable() if adjacent else None)
             # The engine cannot create a network without its own rules, so they are restored first.
-            underlay = reconciler.underlay_link(actual.links, wanted.local_address)
-            problems += await self._iptables.ensure(wanted, underlay.name)
+            underlay = reconciler.get_underlay_link(actual.links, wanted.local_address)
+            problems += await self._iptables.ensure_rules(wanted, underlay.name)
             spec = self._network.spec(wanted, reconciler.planned_mtu(wanted, actual.links))
-            if await self._network.provide(network, spec):
+            if await self._network.ensure_network(network, spec):
                 network, actual = None, await self._kernel.read_state()
             if network is not None and spec.subnet6 and network.spec.subnet6 != spec.subnet6:
                 problems.append(_NO_IPV6_YET)
@@ -273,7 +273,7 @@ class Overlay:
 
         If an interface had that address earlier, the node is not behind NAT: the link is merely down.
         """
-        if reconciler.find_link(actual.links, wanted.address) is not None:
+        if reconciler.find_link_by_address(actual.links, wanted.address) is not None:
             self._own_address = wanted.address
         return wanted if wanted.address == self._own_address else adjust_plan_for_nat(wanted, actual.default_sources)
 
@@ -284,12 +284,12 @@ class Overlay:
             return f"its containers have no IPv6: {capability.detail}"
         if not wanted.subnet6:
             return "its containers have no IPv6: the overlay's IPv6 ranges are exhausted"
-        if wanted.tunnel is None:
+        if wanted.tunnel_interface is None:
             return "its containers have no IPv6: host-gw does not support it, use --overlay vxlan or encryption"
         missing = IPV6_MTU - reconciler.unfragmented_mtu(wanted, actual.links)
-        if missing > 0 and wanted.tunnel == VXLAN and ":" in wanted.address:
+        if missing > 0 and wanted.tunnel_interface == VXLAN and ":" in wanted.address:
             # Linux does not fragment the packets of VXLAN over IPv6.
-            link = reconciler.underlay_link(actual.links, wanted.local_address)
+            link = reconciler.get_underlay_link(actual.links, wanted.local_address)
             return (
                 f"its containers have no IPv6: raise the MTU of {link.name} to {link.mtu + missing}, advertise an IPv4"
                 " address, or use encryption"
@@ -304,7 +304,7 @@ class Overlay:
         """
         if wanted.direct_nodes is None:
             return ()
-        underlay = reconciler.underlay_link(actual.links, wanted.local_address)
+        underlay = reconciler.get_underlay_link(actual.links, wanted.local_address)
         if await self._kernel.has_strict_rp_filter(underlay.name):
             return ()
         if not self._knows_direct_routes:
@@ -327,7 +327,7 @@ class Overlay:
         """Apply changes until the kernel's state matches the plan, and return that state."""
         bridge_was_missing = False
         for _ in range(_MAX_PASSES):
-            changes = reconciler.changes(wanted, actual)
+            changes = reconciler.compute_changes(wanted, actual)
             if not changes:
                 if bridge_was_missing:
                     await self._reattach_containers()
@@ -341,7 +341,7 @@ class Overlay:
 
     async def _reattach_containers(self) -> None:
         """Reconnect running containers to the bridge after it was deleted and restored."""
-        reattached = await self._kernel.reattach_containers(await self._network.pids())
+        reattached = await self._kernel.reattach_containers(await self._network.list_container_pids())
         log.warning("overlay_bridge_put_back", bridge=BRIDGE, containers=reattached)
 
     async def remove(self) -> None:
@@ -357,5 +357,5 @@ class Overlay:
         ipv6 = any(capability.name == IPV6 and capability.available for capability in self._capabilities)
         await self._iptables.remove(ipv6=ipv6)
         await self._network.remove()
-        await self._kernel.apply(reconciler.removal(await self._kernel.read_state()))
+        await self._kernel.apply(reconciler.compute_teardown_changes(await self._kernel.read_state()))
         log.info("overlay_removed")

@@ -38,7 +38,7 @@ class EngineNetwork:
         """Return the pid of a container's main process, or None if it is not running. Raises EngineError."""
         return await self._networks.pid(engine_id)
 
-    async def pids(self) -> list[int]:
+    async def list_container_pids(self) -> list[int]:
         """Return the main pids of the running containers on the network. Raises EngineError."""
         network = await self.find()
         found = []
@@ -63,7 +63,7 @@ class EngineNetwork:
             labels=self._labels,
         )
 
-    async def provide(self, existing: NetworkState | None, spec: NetworkSpec) -> bool:
+    async def ensure_network(self, existing: NetworkState | None, spec: NetworkSpec) -> bool:
         """Create the network, unless `existing` can be used. Returns whether it was created.
 
         Raises:

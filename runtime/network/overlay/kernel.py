@@ -15,13 +15,20 @@ from typing import Protocol
 import trio
 from msgspec.structs import replace
 
-from consensus.model.network import Capability
-from runtime.network.overlay import capabilities, commands, netlink_reader, netlink_writer, notifications, wireguard
-from runtime.network.overlay.changes import AddWireguard, AnyChange, ConfigureWireguard, NetlinkChange
+from consensus.model.overlay_network import Capability
+from runtime.network.overlay import (
+    capabilities,
+    deletion_notifications,
+    external_commands,
+    netlink_reader,
+    netlink_writer,
+    wireguard,
+)
 from runtime.network.overlay.errors import OverlayError
+from runtime.network.overlay.kernel_changes import AddWireguard, AnyChange, ConfigureWireguard, NetlinkChange
 from runtime.network.overlay.kernel_state import KernelState
-from runtime.network.overlay.keys import TunnelKey
 from runtime.network.overlay.plan import WIREGUARD
+from runtime.network.overlay.wireguard_keys import TunnelKey
 
 # linux/netlink.h, linux/rtnetlink.h, linux/netfilter/nfnetlink.h
 _NETLINK_ROUTE, _NETLINK_NETFILTER = 0, 12
@@ -60,7 +67,7 @@ class Kernel(Protocol):
         """Return the output of iptables-save or, with `ipv6`, of ip6tables-save."""
         ...
 
-    async def restore_rules(self, text: str, *, ipv6: bool = False) -> None: ...
+    async def run_iptables_restore(self, text: str, *, ipv6: bool = False) -> None: ...
 
     async def watch(self, on_loss: Callable[[], None]) -> None:
         """Call `on_loss` whenever a link, route or rule of the overlay may have been deleted, until cancelled."""
@@ -75,7 +82,7 @@ class HostKernel:
         self._endpoints: dict[str, str] = {}
 
     async def capabilities(self) -> tuple[Capability, ...]:
-        return await capabilities.detect()
+        return await capabilities.detect_capabilities()
 
     async def read_state(self) -> KernelState:
         state = await trio.to_thread.run_sync(netlink_reader.read_state)
@@ -92,7 +99,7 @@ class HostKernel:
             await trio.to_thread.run_sync(netlink_writer.apply, tuple(batch))
             batch.clear()
             if isinstance(change, AddWireguard):
-                await wireguard.add(change)
+                await wireguard.add_interface(change)
             else:
                 await wireguard.configure(change, self._key)
                 self._endpoints = {peer.public_key: peer.endpoint for peer in change.peers}
@@ -102,28 +109,36 @@ class HostKernel:
         return await trio.to_thread.run_sync(netlink_writer.reattach_containers, tuple(pids))
 
     async def enable_ip_forwarding(self, *, ipv6: bool = False) -> None:
-        await trio.to_thread.run_sync(_forward_packets)
+        await trio.to_thread.run_sync(_enable_ipv4_forwarding)
         if ipv6:
-            await trio.to_thread.run_sync(_forward_packets6)
+            await trio.to_thread.run_sync(_enable_ipv6_forwarding)
 
     async def has_strict_rp_filter(self, link: str) -> bool:
         return await trio.to_thread.run_sync(_has_strict_rp_filter, link)
 
     async def dump_iptables(self, *, ipv6: bool = False) -> str:
-        return await commands.run(["ip6tables-save" if ipv6 else "iptables-save"])
+        return await external_commands.run(["ip6tables-save" if ipv6 else "iptables-save"])
 
-    async def restore_rules(self, text: str, *, ipv6: bool = False) -> None:
+    async def run_iptables_restore(self, text: str, *, ipv6: bool = False) -> None:
         command = "ip6tables-restore" if ipv6 else "iptables-restore"
-        await commands.run([command, "--noflush", "--wait", str(_LOCK_WAIT_S)], text)
+        await external_commands.run([command, "--noflush", "--wait", str(_LOCK_WAIT_S)], text)
 
     async def watch(self, on_loss: Callable[[], None]) -> None:
-        has_link_loss = partial(notifications.has_link_loss, name_of=_link_name)
+        has_link_loss = partial(deletion_notifications.reports_link_or_route_deletion, name_of=_link_name)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(_listen, _NETLINK_ROUTE, tuple(_ROUTE_GROUPS.values()), has_link_loss, on_loss)
-            nursery.start_soon(_listen, _NETLINK_NETFILTER, (_NFTABLES_GROUP,), notifications.has_rule_loss, on_loss)
+            nursery.start_soon(
+                _watch_netlink_groups, _NETLINK_ROUTE, tuple(_ROUTE_GROUPS.values()), has_link_loss, on_loss
+            )
+            nursery.start_soon(
+                _watch_netlink_groups,
+                _NETLINK_NETFILTER,
+                (_NFTABLES_GROUP,),
+                deletion_notifications.reports_rule_deletion,
+                on_loss,
+            )
 
 
-def _forward_packets() -> None:
+def _enable_ipv4_forwarding() -> None:
     try:
         if _FORWARDING.read_text().strip() != "1":
             _FORWARDING.write_text("1")
@@ -142,7 +157,7 @@ def _has_strict_rp_filter(link: str) -> bool:
         raise OverlayError(f"cannot read net.ipv4.conf.{link}.rp_filter: {error.strerror}") from error
 
 
-def _forward_packets6() -> None:
+def _enable_ipv6_forwarding() -> None:
     """Enable IPv6 forwarding.
 
     With forwarding on, links ignore router advertisements unless accept_ra is 2 (ip-sysctl.rst). So links that accepted
@@ -167,7 +182,7 @@ def _link_name(index: int) -> str | None:
         return None
 
 
-async def _listen(
+async def _watch_netlink_groups(
     protocol: int, groups: Iterable[int], is_loss: Callable[[bytes], bool], on_loss: Callable[[], None]
 ) -> None:
     """Subscribe to netlink multicast groups, and call `on_loss` for each datagram that `is_loss` accepts."""

@@ -6,13 +6,13 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from runtime.network.overlay.ranges import OwnNetwork
+from runtime.network.overlay.address_ranges import HostNetwork
 
 ROUTE_PROTOCOL = 72
 """The routing protocol number that marks the overlay's routes. No routing daemon uses it (iproute2, rt_protos)."""
 
 
-class VxlanFacts(Struct, frozen=True):
+class VxlanSettings(Struct, frozen=True):
     id: int
     port: int
     local: str
@@ -35,7 +35,7 @@ class WireguardPeer(Struct, frozen=True, order=True):
     keepalive_s: int = 0
 
 
-class WireguardFacts(Struct, frozen=True):
+class WireguardSettings(Struct, frozen=True):
     public_key: str
     port: int
     peers: frozenset[WireguardPeer]
@@ -49,7 +49,7 @@ class Link(Struct, frozen=True, kw_only=True):
     up: bool
     mac: str = ""
     master: str | None = None
-    vxlan: VxlanFacts | None = None
+    vxlan: VxlanSettings | None = None
     addresses: frozenset[str] = frozenset()
 
 
@@ -95,6 +95,6 @@ class KernelState(Struct, frozen=True, kw_only=True):
     routes: frozenset[Route] = frozenset()
     neighbours: frozenset[tuple[str, str]] = frozenset()
     forwarding: frozenset[tuple[str, str]] = frozenset()
-    wireguard: WireguardFacts | None = None
-    own_networks: tuple[OwnNetwork, ...] = ()
+    wireguard: WireguardSettings | None = None
+    own_networks: tuple[HostNetwork, ...] = ()
     default_sources: tuple[str, ...] = ()

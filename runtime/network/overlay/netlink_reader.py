@@ -12,12 +12,12 @@ import struct
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
-from runtime.network.netlink_dump import dump
+from runtime.network.netlink_dump import request_netlink_dump
 from runtime.network.netlink_messages import encode_attribute, parse_attributes
+from runtime.network.overlay.address_ranges import HostNetwork
 from runtime.network.overlay.errors import OverlayError
-from runtime.network.overlay.kernel_state import ROUTE_PROTOCOL, KernelState, Link, Route, VxlanFacts
+from runtime.network.overlay.kernel_state import ROUTE_PROTOCOL, KernelState, Link, Route, VxlanSettings
 from runtime.network.overlay.plan import BRIDGE, VXLAN, WIREGUARD
-from runtime.network.overlay.ranges import OwnNetwork
 from runtime.network.rtnetlink import (
     ADDRESS,
     BRIDGE_FAMILY,
@@ -99,7 +99,7 @@ def _find_default_sources() -> Iterator[str]:
             yield probe.getsockname()[0]
 
 
-def own_networks() -> tuple[OwnNetwork, ...]:
+def read_own_networks() -> tuple[HostNetwork, ...]:
     """Return the IPv4 networks for which this machine has a route or an address.
 
     The overlay and the default route are excluded.
@@ -116,16 +116,18 @@ def own_networks() -> tuple[OwnNetwork, ...]:
         raise OverlayError(f"cannot read the networks of this machine: {error}") from error
 
 
-def _collect_own_networks(names: Mapping[int, str], addresses: Mapping[int, set[str]]) -> tuple[OwnNetwork, ...]:
+def _collect_own_networks(names: Mapping[int, str], addresses: Mapping[int, set[str]]) -> tuple[HostNetwork, ...]:
     networks = {
         (subnet, names.get(link, "")) for subnet, link in (*_list_routed_subnets(), *_list_connected_subnets(addresses))
     }
-    return tuple(sorted(OwnNetwork(subnet, link) for subnet, link in networks if link not in _OVERLAY_LINKS))
+    return tuple(sorted(HostNetwork(subnet, link) for subnet, link in networks if link not in _OVERLAY_LINKS))
 
 
 def _list_routed_subnets() -> Iterator[tuple[str, int]]:
     """Yield the subnet and link index of each route in the main table that is not the overlay's."""
-    for body in dump(PROTOCOL, _GET_ROUTE, ROUTE.pack(socket.AF_INET, 0, 0, 0, _MAIN_TABLE, 0, 0, 0, 0)):
+    for body in request_netlink_dump(
+        PROTOCOL, _GET_ROUTE, ROUTE.pack(socket.AF_INET, 0, 0, 0, _MAIN_TABLE, 0, 0, 0, 0)
+    ):
         _, bits, _, _, table, protocol, _, kind, _ = ROUTE.unpack_from(body)
         fields = _parse_attributes_by_type(body[ROUTE.size :])
         if (table, kind) == (_MAIN_TABLE, _UNICAST) and protocol != ROUTE_PROTOCOL and _RTA_DESTINATION in fields:
@@ -143,7 +145,7 @@ def _list_connected_subnets(addresses: Mapping[int, set[str]]) -> Iterator[tuple
 
 def _dump_links() -> list[bytes]:
     request = LINK.pack(socket.AF_UNSPEC, 0, 0, 0, 0) + _encode_u32_attribute(_IFLA_EXTENSIONS, _SKIP_STATISTICS)
-    return dump(PROTOCOL, _GET_LINK, request)
+    return request_netlink_dump(PROTOCOL, _GET_LINK, request)
 
 
 def _parse_link(fields: Mapping[int, bytes], names: Mapping[int, str], *, up: bool, addresses: set[str]) -> Link:
@@ -160,9 +162,9 @@ def _parse_link(fields: Mapping[int, bytes], names: Mapping[int, str], *, up: bo
     )
 
 
-def _parse_vxlan_settings(fields: Mapping[int, bytes], names: Mapping[int, str]) -> VxlanFacts:
+def _parse_vxlan_settings(fields: Mapping[int, bytes], names: Mapping[int, str]) -> VxlanSettings:
     local = fields.get(_VXLAN_LOCAL) or fields.get(_VXLAN_LOCAL6) or b""
-    return VxlanFacts(
+    return VxlanSettings(
         _NUMBER.unpack(fields[_VXLAN_ID])[0],
         int.from_bytes(fields[_VXLAN_PORT]),
         _address(local) if local else "",
@@ -174,7 +176,7 @@ def _parse_vxlan_settings(fields: Mapping[int, bytes], names: Mapping[int, str])
 def _read_addresses_by_link() -> dict[int, set[str]]:
     """Return the addresses by link index, without the link-local ones that the kernel assigns to every link."""
     by_link: dict[int, set[str]] = {}
-    for body in dump(PROTOCOL, _GET_ADDRESS, ADDRESS.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
+    for body in request_netlink_dump(PROTOCOL, _GET_ADDRESS, ADDRESS.pack(socket.AF_UNSPEC, 0, 0, 0, 0)):
         _, bits, _, scope, index = ADDRESS.unpack_from(body)
         if scope == LINK_SCOPE:
             continue
@@ -188,7 +190,7 @@ def _read_addresses_by_link() -> dict[int, set[str]]:
 def _read_overlay_routes(names: Mapping[int, str]) -> Iterator[Route]:
     for wanted in _FAMILIES:
         request = ROUTE.pack(wanted, 0, 0, 0, _MAIN_TABLE, ROUTE_PROTOCOL, 0, 0, 0)
-        for body in dump(PROTOCOL, _GET_ROUTE, request):
+        for body in request_netlink_dump(PROTOCOL, _GET_ROUTE, request):
             family, bits, _, _, table, protocol, _, kind, flags = ROUTE.unpack_from(body)
             if (family, table, protocol) != (wanted, _MAIN_TABLE, ROUTE_PROTOCOL):
                 continue
@@ -205,7 +207,7 @@ def _read_static_neighbours(link: int) -> Iterator[tuple[str, str]]:
     """Yield the IP address and MAC of each static neighbour entry of the link."""
     for family in _FAMILIES:
         request = NEIGHBOUR.pack(family, 0, 0, 0, 0, 0) + _encode_u32_attribute(_NDA_LINK, link)
-        for state, mac, address in _entries(request, family, link):
+        for state, mac, address in _dump_neighbour_entries(request, family, link):
             if state & PERMANENT:
                 yield address, mac
 
@@ -213,13 +215,13 @@ def _read_static_neighbours(link: int) -> Iterator[tuple[str, str]]:
 def _read_fdb_entries(link: int) -> Iterator[tuple[str, str]]:
     """Yield the MAC and IP address of each forwarding database (FDB) entry of the link."""
     request = NEIGHBOUR.pack(BRIDGE_FAMILY, 0, link, 0, 0, 0)
-    for _, mac, address in _entries(request, BRIDGE_FAMILY, link):
+    for _, mac, address in _dump_neighbour_entries(request, BRIDGE_FAMILY, link):
         yield mac, address
 
 
-def _entries(request: bytes, wanted: int, link: int) -> Iterator[tuple[int, str, str]]:
+def _dump_neighbour_entries(request: bytes, wanted: int, link: int) -> Iterator[tuple[int, str, str]]:
     """Send a neighbour dump request, and yield the state, MAC and IP address of each entry of the link."""
-    for body in dump(PROTOCOL, _GET_NEIGHBOUR, request):
+    for body in request_netlink_dump(PROTOCOL, _GET_NEIGHBOUR, request):
         family, _, index, state, _, _ = NEIGHBOUR.unpack_from(body)
         fields = _parse_attributes_by_type(body[NEIGHBOUR.size :])
         if (family, index) == (wanted, link) and _NDA_DESTINATION in fields and _NDA_MAC in fields:

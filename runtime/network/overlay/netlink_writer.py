@@ -15,7 +15,8 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, assert_never
 
-from runtime.network.overlay.changes import (
+from runtime.network.overlay.errors import OverlayError
+from runtime.network.overlay.kernel_changes import (
     AddAddress,
     AddBridge,
     AddForwarding,
@@ -30,7 +31,6 @@ from runtime.network.overlay.changes import (
     SetMac,
     SetNeighbour,
 )
-from runtime.network.overlay.errors import OverlayError
 from runtime.network.overlay.kernel_state import ROUTE_PROTOCOL, Route
 from runtime.network.overlay.plan import BRIDGE
 
@@ -47,7 +47,7 @@ _UNSUPPORTED = (errno.EOPNOTSUPP, errno.ENOTSUP)
 _GONE = (errno.ENOENT, errno.ENODEV, errno.ESRCH, errno.EADDRNOTAVAIL)
 
 
-def load() -> None:
+def import_pyroute2() -> None:
     """Import the necessary part of pyroute2. This must be called before any other import from it.
 
     The import is delayed until first use, since most processes that import this module never need it. pyroute2's own
@@ -71,7 +71,7 @@ def load() -> None:
 @contextmanager
 def _netlink(action: str) -> Iterator[Any]:
     """Yield a netlink connection to the kernel. `action` describes the attempted operation in error messages."""
-    load()
+    import_pyroute2()
     from pyroute2.iproute.linux import IPRoute
     from pyroute2.netlink.exceptions import NetlinkError
 
@@ -121,44 +121,44 @@ def _apply(kernel: Any, change: NetlinkChange) -> None:
                 mtu=mtu,
                 vxlan_id=vni,
                 vxlan_port=port,
-                vxlan_link=0 if underlay is None else _index(kernel, underlay),
+                vxlan_link=0 if underlay is None else _get_link_index(kernel, underlay),
                 vxlan_learning=0,
                 # RFC 7348 §5: not needed, since the inner packet has a checksum of its own.
                 vxlan_udp_csum=0,
                 **{local_field: local},
             )
         case DeleteLink(name):
-            kernel.link("del", index=_index(kernel, name))
+            kernel.link("del", index=_get_link_index(kernel, name))
         case SetLink(name, mtu):
-            kernel.link("set", index=_index(kernel, name), mtu=mtu, state="up")
+            kernel.link("set", index=_get_link_index(kernel, name), mtu=mtu, state="up")
         case SetMac(link, mac):
-            kernel.link("set", index=_index(kernel, link), address=mac)
+            kernel.link("set", index=_get_link_index(kernel, link), address=mac)
         case AddAddress(link, address):
             bare, _, bits = address.partition("/")
             fields = {"address": bare, "prefixlen": int(bits), "family": _get_address_family(bare)}
             # The address is unique. Checking this (duplicate address detection) never ends on a bridge without ports.
             flags = {"flags": _IFA_F_NODAD} if _get_address_family(bare) == socket.AF_INET6 else {}
-            kernel.addr("add", index=_index(kernel, link), **fields, **flags)
+            kernel.addr("add", index=_get_link_index(kernel, link), **fields, **flags)
         case AddRoute(route):
-            kernel.route("replace", **_route(kernel, route))
+            kernel.route("replace", **_make_route_arguments(kernel, route))
         case DeleteRoute(route):
-            kernel.route("del", **_route(kernel, route))
+            kernel.route("del", **_make_route_arguments(kernel, route))
         case SetNeighbour(link, address, mac):
-            index = _index(kernel, link)
+            index = _get_link_index(kernel, link)
             family = _get_address_family(address)
             kernel.neigh("replace", family=family, dst=address, lladdr=mac, ifindex=index, state=_NUD_PERMANENT)
         case DeleteNeighbour(link, address):
-            kernel.neigh("del", family=_get_address_family(address), dst=address, ifindex=_index(kernel, link))
+            kernel.neigh("del", family=_get_address_family(address), dst=address, ifindex=_get_link_index(kernel, link))
         case AddForwarding(link, mac, address):
-            index = _index(kernel, link)
+            index = _get_link_index(kernel, link)
             kernel.fdb("replace", ifindex=index, lladdr=mac, dst=address, state=_NUD_PERMANENT, flags=_NTF_SELF)
         case DeleteForwarding(link, mac, address):
-            kernel.fdb("del", ifindex=_index(kernel, link), lladdr=mac, dst=address, flags=_NTF_SELF)
+            kernel.fdb("del", ifindex=_get_link_index(kernel, link), lladdr=mac, dst=address, flags=_NTF_SELF)
         case _:
             assert_never(change)
 
 
-def _index(kernel: Any, name: str) -> int:
+def _get_link_index(kernel: Any, name: str) -> int:
     found: list[int] = kernel.link_lookup(ifname=name)
     if not found:
         raise OSError(errno.ENODEV, f"there is no link {name}")
@@ -169,12 +169,12 @@ def _get_address_family(address: str) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
-def _route(kernel: Any, route: Route) -> dict[str, Any]:
+def _make_route_arguments(kernel: Any, route: Route) -> dict[str, Any]:
     family = _get_address_family(route.subnet)
     fields: dict[str, Any] = {"family": family, "dst": route.subnet, "proto": ROUTE_PROTOCOL, "table": _MAIN_TABLE}
     if not route.link:
         return {**fields, "type": "unreachable", "priority": _LAST_RESORT}
-    fields["oif"] = _index(kernel, route.link)
+    fields["oif"] = _get_link_index(kernel, route.link)
     if route.source:
         fields["prefsrc"] = route.source
     if route.via:
@@ -186,7 +186,7 @@ def _route(kernel: Any, route: Route) -> dict[str, Any]:
 
 def add_wireguard(name: str) -> bool:
     """Add a WireGuard interface. Returns False if the kernel does not support WireGuard."""
-    load()
+    import_pyroute2()
     from pyroute2.netlink.exceptions import NetlinkError
 
     with _netlink(f"add the WireGuard interface {name}") as kernel:
@@ -208,7 +208,7 @@ def reattach_containers(pids: Iterable[int]) -> int:
     """
     attached = 0
     with _netlink(f"connect containers to {BRIDGE}") as kernel:
-        bridge = _index(kernel, BRIDGE)
+        bridge = _get_link_index(kernel, BRIDGE)
         namespaces = set()
         for pid in pids:
             namespaces.add(kernel.get_netnsid(pid=pid)["nsid"])

@@ -19,12 +19,12 @@ from functools import lru_cache
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.network import Encryption, Network, OverlayMode, OverlaySettings
 from consensus.model.node import Node
+from consensus.model.overlay_network import Encryption, Network, OverlayMode, OverlaySettings
 from consensus.model.setting import read_settings_section
 from consensus.store.state import State
+from runtime.network.overlay.address_ranges import HostNetwork, find_overlapping_network, list_networks_within
 from runtime.network.overlay.errors import OverlayError
-from runtime.network.overlay.ranges import OwnNetwork, find_overlapping_network, list_networks_within
 
 NETWORK = "hivemind"
 BRIDGE = "hivemind0"
@@ -85,7 +85,7 @@ class Peer(Struct, frozen=True):
 
     @property
     def tunnel_address(self) -> str:
-        return tunnel_address(self.subnet)
+        return derive_tunnel_address(self.subnet)
 
     @property
     def mac(self) -> str:
@@ -137,7 +137,7 @@ class OverlayPlan(Struct, frozen=True, kw_only=True):
         return tuple(f"{address}/{subnet.partition('/')[2]}" for subnet, address in pairs if subnet)
 
     @property
-    def tunnel(self) -> str | None:
+    def tunnel_interface(self) -> str | None:
         """The interface of the tunnel; None if packets are routed without one."""
         if self.encryption is Encryption.WIREGUARD:
             return WIREGUARD
@@ -149,7 +149,7 @@ class OverlayPlan(Struct, frozen=True, kw_only=True):
 
     @property
     def tunnel_address(self) -> str:
-        return tunnel_address(self.subnet)
+        return derive_tunnel_address(self.subnet)
 
     @property
     def mac(self) -> str:
@@ -171,13 +171,13 @@ def gateway6(subnet: str) -> str:
 
 
 @lru_cache(_CACHED_SUBNETS)
-def tunnel_address(subnet: str) -> str:
+def derive_tunnel_address(subnet: str) -> str:
     return str(ipaddress.IPv4Network(subnet)[0])
 
 
-def node_addresses(subnet: str) -> tuple[str, str]:
+def derive_node_own_addresses(subnet: str) -> tuple[str, str]:
     """Return the two addresses in a subnet that belong to the node itself. Its packets may come from either."""
-    return gateway(subnet), tunnel_address(subnet)
+    return gateway(subnet), derive_tunnel_address(subnet)
 
 
 def derive_mac_address(address: str) -> str:
@@ -185,7 +185,7 @@ def derive_mac_address(address: str) -> str:
     return ":".join([_MAC_PREFIX, *(f"{octet:02x}" for octet in octets)])
 
 
-def overlay_mtu(tunnel: str | None, address: str, underlay_mtu: int) -> int:
+def compute_overlay_mtu(tunnel: str | None, address: str, underlay_mtu: int) -> int:
     """Return the largest packet size that, with the tunnel's headers, fits into one packet of the underlay network."""
     if tunnel is None:
         return underlay_mtu
@@ -223,11 +223,13 @@ def plan(state: State, node_id: str) -> OverlayPlan | None:
         ranges6=network.ranges6,
         subnet6=own.subnet6 or "",
     )
-    may_be_direct = tunnelled.tunnel == VXLAN and read_settings_section(state.settings, OverlaySettings).direct
+    may_be_direct = (
+        tunnelled.tunnel_interface == VXLAN and read_settings_section(state.settings, OverlaySettings).direct
+    )
     return replace(tunnelled, direct_nodes=frozenset()) if may_be_direct else tunnelled
 
 
-def exclude_own_networks(plan: OverlayPlan, own_networks: Sequence[OwnNetwork]) -> OverlayPlan:
+def exclude_own_networks(plan: OverlayPlan, own_networks: Sequence[HostNetwork]) -> OverlayPlan:
     """Return the plan without the routes that would cut this machine off from its own networks.
 
     Raises:

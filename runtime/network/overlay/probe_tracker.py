@@ -39,6 +39,6 @@ class ProbeTracker(Generic[Key]):
         self._pending.discard(key)
         self._missed.pop(key, None)
 
-    def missed(self, key: Key) -> int:
+    def count_misses(self, key: Key) -> int:
         """Return how many consecutive probes for `key` got no response."""
         return self._missed.get(key, 0)

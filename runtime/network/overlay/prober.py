@@ -17,8 +17,8 @@ import trio
 from runtime.network.overlay import container_probes
 from runtime.network.overlay.container_probes import RemoteContainer
 from runtime.network.overlay.direct_probes import DirectProbes
-from runtime.network.overlay.echo import EchoSocket
 from runtime.network.overlay.plan import ECHO_PORT, OverlayPlan, Peer
+from runtime.network.overlay.probe_socket import EchoSocket
 from runtime.network.overlay.tunnel_probes import Probe, ProbeSize, TunnelProbes
 from runtime.peers.errors import PeerError
 
@@ -28,8 +28,8 @@ PERIOD_S = 3.0
 _RETRY_S = 5.0
 
 
-class LocalOverlay(container_probes.LocalOverlay, Protocol):
-    """This node's part of the overlay, implemented by `runtime.network.overlay.driver.Overlay`."""
+class ProbedOverlay(container_probes.LocalOverlaySource, Protocol):
+    """This node's part of the overlay, implemented by `runtime.network.overlay.driver.OverlayController`."""
 
     @property
     def mtu(self) -> int | None:
@@ -45,12 +45,12 @@ class LocalOverlay(container_probes.LocalOverlay, Protocol):
         """Request a reconciliation. Call this when the result of `problems` or `directly_reachable` changes."""
         ...
 
-    async def next_report(self) -> None:
+    async def wait_for_next_report(self) -> None:
         """Wait until the other properties may have changed."""
         ...
 
 
-async def _assume_response(node_id: str) -> None:
+async def _noop_ping(node_id: str) -> None:
     await trio.lowlevel.checkpoint()
 
 
@@ -68,7 +68,7 @@ class Prober:
         should_answer: Callable[[str], bool],
         *,
         containers_of: Callable[[str], Sequence[str]] = lambda node_id: (),
-        ping: Callable[[str], Awaitable[object]] = _assume_response,
+        ping: Callable[[str], Awaitable[object]] = _noop_ping,
         period_s: float = PERIOD_S,
     ) -> None:
         self._ping = ping
@@ -91,24 +91,24 @@ class Prober:
         """Mark the nodes that had direct routes before this daemon started as initially reachable."""
         self._direct_probes.assume_reachable(node_ids)
 
-    async def run(self, overlay: LocalOverlay) -> None:
+    async def run(self, overlay: ProbedOverlay) -> None:
         """Send probes and respond to probes until cancelled."""
         while True:
             if overlay.plan is None or overlay.mtu is None:
-                await overlay.next_report()
+                await overlay.wait_for_next_report()
                 continue
             gateway, tunnel_address = overlay.plan.gateway, overlay.plan.tunnel_address
             try:
                 through_tunnel = EchoSocket(gateway, self._tunnel_probes.record_response)
                 with through_tunnel, EchoSocket(tunnel_address, self._make_direct_response_handler(overlay)) as direct:
-                    await self._run(overlay, through_tunnel, direct, gateway)
+                    await self._run_probe_tasks(overlay, through_tunnel, direct, gateway)
             except OSError as error:
                 problem = f"cannot send probes to other nodes from {gateway}:{ECHO_PORT}: {error.strerror}"
                 self._set_tunnel_problems(overlay, (problem,))
                 await trio.sleep(_RETRY_S)
 
-    async def _run(
-        self, overlay: LocalOverlay, through_tunnel: EchoSocket[Probe], direct: EchoSocket[str], gateway: str
+    async def _run_probe_tasks(
+        self, overlay: ProbedOverlay, through_tunnel: EchoSocket[Probe], direct: EchoSocket[str], gateway: str
     ) -> None:
         """Run all probe tasks until this node's gateway address changes."""
 
@@ -121,21 +121,21 @@ class Prober:
             nursery.start_soon(self._probe_nodes, overlay, through_tunnel, direct)
             nursery.start_soon(self._probe_from_container, overlay)
             while overlay.plan is not None and overlay.plan.gateway == gateway:
-                await overlay.next_report()
+                await overlay.wait_for_next_report()
             nursery.cancel_scope.cancel()
 
     async def _probe_nodes(
-        self, overlay: LocalOverlay, through_tunnel: EchoSocket[Probe], direct: EchoSocket[str]
+        self, overlay: ProbedOverlay, through_tunnel: EchoSocket[Probe], direct: EchoSocket[str]
     ) -> None:
         while True:
             plan, mtu = overlay.plan, overlay.mtu
             if plan is not None and mtu is not None:
-                self._probe_directly(overlay, direct, mtu)
-                through_tunnel.expire()
-                for peer in self._tunnel_probes.next_round(plan, self._should_answer):
+                self._send_direct_path_probes(overlay, direct, mtu)
+                through_tunnel.forget_pending_probes()
+                for peer in self._tunnel_probes.start_probe_round(plan, self._should_answer):
                     for length in ProbeSize:
                         packet_bytes = mtu if length is ProbeSize.FULL else 0
-                        through_tunnel.probe(peer.gateway, (peer.node_id, length), packet_bytes)
+                        through_tunnel.send_probe(peer.gateway, (peer.node_id, length), packet_bytes)
                 await self._ignore_misses_of_slow_daemons(plan)
                 self._set_tunnel_problems(overlay, self._tunnel_probes.problems(plan, mtu))
             await trio.sleep(self._period_s)
@@ -151,18 +151,18 @@ class Prober:
                 continue
             self._tunnel_probes.reset(node_id)
 
-    def _probe_directly(self, overlay: LocalOverlay, direct: EchoSocket[str], mtu: int) -> None:
+    def _send_direct_path_probes(self, overlay: ProbedOverlay, direct: EchoSocket[str], mtu: int) -> None:
         before = self._direct_probes.reachable
-        direct.expire()
-        for peer in self._direct_probes.next_round(overlay.adjacent, self._should_answer):
-            direct.probe(peer.tunnel_address, peer.node_id, mtu)
+        direct.forget_pending_probes()
+        for peer in self._direct_probes.start_probe_round(overlay.adjacent, self._should_answer):
+            direct.send_probe(peer.tunnel_address, peer.node_id, mtu)
         if lost := before - self._direct_probes.reachable:
             log.warning("overlay_indirect", nodes=sorted(lost))
             for node_id in lost:
                 self._tunnel_probes.reset(node_id)
             overlay.reconcile_soon()
 
-    def _make_direct_response_handler(self, overlay: LocalOverlay) -> Callable[[str], None]:
+    def _make_direct_response_handler(self, overlay: ProbedOverlay) -> Callable[[str], None]:
         def record(node_id: str) -> None:
             before = self._direct_probes.reachable
             self._direct_probes.record_response(node_id)
@@ -172,12 +172,12 @@ class Prober:
 
         return record
 
-    async def _probe_from_container(self, overlay: LocalOverlay) -> None:
+    async def _probe_from_container(self, overlay: ProbedOverlay) -> None:
         def set_problems(problems: tuple[str, ...]) -> None:
             self._container_problems = problems
             overlay.reconcile_soon()
 
-        await container_probes.run(overlay, self._list_remote_containers, set_problems, self._period_s)
+        await container_probes.run_container_probes(overlay, self._list_remote_containers, set_problems, self._period_s)
 
     def _list_remote_containers(self, plan: OverlayPlan) -> Sequence[RemoteContainer]:
         """Return the containers on nodes that respond through the overlay.
@@ -186,11 +186,11 @@ class Prober:
         """
         return [
             RemoteContainer(peer.node_id, address)
-            for peer in self._tunnel_probes.answering(plan, self._should_answer)
+            for peer in self._tunnel_probes.list_responding_peers(plan, self._should_answer)
             for address in self._containers_of(peer.node_id)
         ]
 
-    def _set_tunnel_problems(self, overlay: LocalOverlay, problems: tuple[str, ...]) -> None:
+    def _set_tunnel_problems(self, overlay: ProbedOverlay, problems: tuple[str, ...]) -> None:
         if problems != self._tunnel_problems:
             (log.warning if problems else log.info)("overlay_reach", problems=problems)
             self._tunnel_problems = problems

@@ -39,7 +39,7 @@ class TunnelProbes:
     def __init__(self) -> None:
         self._tracker: ProbeTracker[Probe] = ProbeTracker()
 
-    def next_round(self, plan: OverlayPlan, should_answer: Callable[[str], bool]) -> list[Peer]:
+    def start_probe_round(self, plan: OverlayPlan, should_answer: Callable[[str], bool]) -> list[Peer]:
         """Start a round and return the nodes to probe. Unanswered probes of the previous round count as missed."""
         peers = choose_peers_to_probe(plan, should_answer)
         names = {peer.node_id for peer in peers}
@@ -47,18 +47,18 @@ class TunnelProbes:
         self._tracker.begin_round((name, length) for name in names for length in ProbeSize)
         return peers
 
-    def answering(self, plan: OverlayPlan, should_answer: Callable[[str], bool]) -> list[Peer]:
+    def list_responding_peers(self, plan: OverlayPlan, should_answer: Callable[[str], bool]) -> list[Peer]:
         """Return the probed nodes that responded to their last short probe."""
         return [
             peer
             for peer in choose_peers_to_probe(plan, should_answer)
-            if not self._tracker.missed((peer.node_id, ProbeSize.SHORT))
+            if not self._tracker.count_misses((peer.node_id, ProbeSize.SHORT))
         ]
 
     def list_nodes_with_misses(self, plan: OverlayPlan) -> list[str]:
         """Return the ids of the nodes that have missed a probe of the previous round."""
         names = (peer.node_id for peer in plan.peers)
-        return [name for name in names if any(self._tracker.missed((name, length)) for length in ProbeSize)]
+        return [name for name in names if any(self._tracker.count_misses((name, length)) for length in ProbeSize)]
 
     def record_response(self, probe: Probe) -> None:
         self._tracker.record_response(probe)
@@ -72,9 +72,9 @@ class TunnelProbes:
         """Return user-facing messages about unreachable nodes. `full_bytes` is the size of the long probes."""
         problems = []
         for peer in plan.peers:
-            if self._tracker.missed((peer.node_id, ProbeSize.SHORT)) >= MAX_MISSES:
+            if self._tracker.count_misses((peer.node_id, ProbeSize.SHORT)) >= MAX_MISSES:
                 problems.append(_describe_unreachable_peer(plan, peer))
-            elif self._tracker.missed((peer.node_id, ProbeSize.FULL)) >= MAX_MISSES:
+            elif self._tracker.count_misses((peer.node_id, ProbeSize.FULL)) >= MAX_MISSES:
                 problems.append(
                     f"packets of {full_bytes} bytes do not reach {peer.node_id} through the overlay:"
                     f" check the MTU {_format_address_pair(plan, peer)}"
@@ -94,7 +94,7 @@ def choose_peers_to_probe(plan: OverlayPlan, should_answer: Callable[[str], bool
 
 
 def _describe_unreachable_peer(plan: OverlayPlan, peer: Peer) -> str:
-    port = TUNNEL_PORTS.get(plan.tunnel or "")
+    port = TUNNEL_PORTS.get(plan.tunnel_interface or "")
     cause = f"do packets from {plan.subnet} pass" if port is None else f"is {port}/udp open"
     return f"{peer.node_id} does not respond through the overlay: {cause} {_format_address_pair(plan, peer)}?"
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from runtime.network.overlay.changes import (
+from runtime.network.overlay.kernel_changes import (
     AddAddress,
     AddForwarding,
     AddVxlan,
@@ -21,7 +21,14 @@ from runtime.network.overlay.changes import (
     SetLink,
     SetNeighbour,
 )
-from runtime.network.overlay.kernel_state import KernelState, Link, Route, VxlanFacts, WireguardFacts, WireguardPeer
+from runtime.network.overlay.kernel_state import (
+    KernelState,
+    Link,
+    Route,
+    VxlanSettings,
+    WireguardPeer,
+    WireguardSettings,
+)
 from runtime.network.overlay.plan import (
     IPV6_MTU,
     KEEPALIVE_S,
@@ -31,22 +38,22 @@ from runtime.network.overlay.plan import (
     WIREGUARD,
     WIREGUARD_PORT,
     OverlayPlan,
-    overlay_mtu,
+    compute_overlay_mtu,
 )
 
 TUNNELS = (VXLAN, WIREGUARD)
 
 
-def remove_unused_tunnels(plan: OverlayPlan, actual: KernelState) -> Iterator[AnyChange]:
+def compute_unused_tunnel_deletions(plan: OverlayPlan, actual: KernelState) -> Iterator[AnyChange]:
     """Yield the changes that delete tunnels that the plan does not use."""
     for name in TUNNELS:
-        if name in actual.links and name != plan.tunnel:
+        if name in actual.links and name != plan.tunnel_interface:
             yield DeleteLink(name)
 
 
 def compute_tunnel_changes(plan: OverlayPlan, actual: KernelState, underlay: Link, mtu: int) -> Iterator[AnyChange]:
     """Yield the changes that set up the plan's tunnel, if it has one."""
-    name = plan.tunnel
+    name = plan.tunnel_interface
     if name is None:
         return
     if find_usable_tunnel_link(plan, actual, underlay) is None:
@@ -68,14 +75,14 @@ def compute_tunnel_changes(plan: OverlayPlan, actual: KernelState, underlay: Lin
 
 def find_usable_tunnel_link(plan: OverlayPlan, actual: KernelState, underlay: Link) -> Link | None:
     """Return the plan's tunnel link if it exists and its immutable properties are right, otherwise None."""
-    if plan.tunnel is None:
+    if plan.tunnel_interface is None:
         return None
-    link = actual.links.get(plan.tunnel)
+    link = actual.links.get(plan.tunnel_interface)
     if link is None or not link.addresses <= {f"{plan.tunnel_address}/32"}:
         return None
-    if plan.tunnel == WIREGUARD:
+    if plan.tunnel_interface == WIREGUARD:
         return None if actual.wireguard is None else link
-    wanted = VxlanFacts(VXLAN_ID, VXLAN_PORT, plan.local_address, _choose_vxlan_bind_link(plan, underlay), False)
+    wanted = VxlanSettings(VXLAN_ID, VXLAN_PORT, plan.local_address, _choose_vxlan_bind_link(plan, underlay), False)
     return link if (link.vxlan, link.mac) == (wanted, plan.mac) else None
 
 
@@ -84,13 +91,13 @@ def _choose_vxlan_bind_link(plan: OverlayPlan, underlay: Link) -> str | None:
 
     The kernel limits the MTU of a bound interface to what fits into its underlay link.
     """
-    must_fragment = plan.subnet6 and overlay_mtu(VXLAN, plan.local_address, underlay.mtu) < IPV6_MTU
+    must_fragment = plan.subnet6 and compute_overlay_mtu(VXLAN, plan.local_address, underlay.mtu) < IPV6_MTU
     return None if must_fragment else underlay.name
 
 
-def routes(plan: OverlayPlan, link: Link, bridge: Link | None) -> set[Route]:
+def compute_tunnel_routes(plan: OverlayPlan, link: Link, bridge: Link | None) -> set[Route]:
     """Return the routes through the tunnel `link`."""
-    if plan.tunnel == WIREGUARD:
+    if plan.tunnel_interface == WIREGUARD:
         return {Route(subnet, "", link.name, False) for peer in plan.peers for subnet in peer.subnets}
     routes6 = {Route(peer.subnet6, peer.next_hop6, link.name, False) for peer in plan.peers if peer.subnet6}
     # Replies to the tunnel address may take the direct path, which other nodes keep for probes even where it drops all
@@ -100,12 +107,12 @@ def routes(plan: OverlayPlan, link: Link, bridge: Link | None) -> set[Route]:
     return {Route(peer.subnet, peer.tunnel_address, link.name, True, source) for peer in plan.peers} | routes6
 
 
-def rejecting_routes(plan: OverlayPlan) -> set[Route]:
+def make_plaintext_blocking_routes(plan: OverlayPlan) -> set[Route]:
     """Return the routes that reject an encrypted overlay's packets when there is no tunnel route for them.
 
     Otherwise the machine's default route would send those packets unencrypted.
     """
-    ranges = (*plan.ranges, *plan.ranges6) if plan.tunnel == WIREGUARD else ()
+    ranges = (*plan.ranges, *plan.ranges6) if plan.tunnel_interface == WIREGUARD else ()
     return {Route(range_, "", "", False) for range_ in ranges}
 
 
@@ -119,7 +126,7 @@ def compute_link_changes(actual: KernelState, name: str, mtu: int, *addresses: s
         yield SetLink(name, mtu)
 
 
-def _make_wireguard_config(plan: OverlayPlan) -> WireguardFacts:
+def _make_wireguard_config(plan: OverlayPlan) -> WireguardSettings:
     keepalive_s = KEEPALIVE_S if plan.inner_address else 0
     peers = frozenset(
         WireguardPeer(
@@ -127,7 +134,7 @@ def _make_wireguard_config(plan: OverlayPlan) -> WireguardFacts:
         )
         for peer in plan.peers
     )
-    return WireguardFacts(plan.key, WIREGUARD_PORT, peers)
+    return WireguardSettings(plan.key, WIREGUARD_PORT, peers)
 
 
 def _bracket_if_ipv6(address: str) -> str:

@@ -15,12 +15,12 @@ from pathlib import Path
 
 import trio
 
-from consensus.model.network import Capability, Encryption
-from runtime.network.overlay import commands, netlink_writer
-from runtime.network.overlay.changes import AddWireguard, ConfigureWireguard, DeleteLink
+from consensus.model.overlay_network import Capability, Encryption
+from runtime.network.overlay import external_commands, netlink_writer
 from runtime.network.overlay.errors import OverlayError
-from runtime.network.overlay.kernel_state import WireguardFacts, WireguardPeer
-from runtime.network.overlay.keys import TunnelKey
+from runtime.network.overlay.kernel_changes import AddWireguard, ConfigureWireguard, DeleteLink
+from runtime.network.overlay.kernel_state import WireguardPeer, WireguardSettings
+from runtime.network.overlay.wireguard_keys import TunnelKey
 
 _USERSPACE = "wireguard-go"
 _TOOL = "wg"
@@ -30,13 +30,13 @@ _SESSION_S = 180
 """How long the keys of a handshake are valid (WireGuard §6.1, Reject-After-Time)."""
 
 
-async def capability() -> Capability:
+async def detect_capability() -> Capability:
     """Detect whether this machine supports WireGuard. Temporarily adds an interface to test the kernel."""
     return await trio.to_thread.run_sync(_detect_capability)
 
 
 def _detect_capability() -> Capability:
-    in_kernel = _is_in_kernel()
+    in_kernel = _kernel_supports_wireguard()
     missing = [] if shutil.which(_TOOL) else [f"the command {_TOOL} (package wireguard-tools)"]
     if not in_kernel and shutil.which(_USERSPACE) is None:
         missing.append(f"WireGuard in this kernel, or the command {_USERSPACE}")
@@ -51,23 +51,23 @@ def _detect_capability() -> Capability:
     )
 
 
-def _is_in_kernel() -> bool:
+def _kernel_supports_wireguard() -> bool:
     if not netlink_writer.add_wireguard(_TEST_LINK):
         return False
     netlink_writer.apply([DeleteLink(_TEST_LINK)])
     return True
 
 
-async def add(change: AddWireguard) -> None:
+async def add_interface(change: AddWireguard) -> None:
     """Add the WireGuard interface. Raises OverlayError."""
-    supported = await capability()
+    supported = await detect_capability()
     if not supported.available:
         raise OverlayError(f"the overlay is encrypted, which this node does not support: {supported.detail}")
     if not await trio.to_thread.run_sync(netlink_writer.add_wireguard, change.name):
-        await _start_userspace(change.name)
+        await _start_wireguard_go(change.name)
 
 
-async def _start_userspace(name: str) -> None:
+async def _start_wireguard_go(name: str) -> None:
     """Start wireguard-go in the background to provide the interface.
 
     It keeps running when this daemon exits, and exits when the interface is deleted.
@@ -92,14 +92,14 @@ async def configure(change: ConfigureWireguard, key: TunnelKey) -> None:
     await _run_wg(["syncconf", change.link, "/dev/stdin"], render_configuration(change, key))
 
 
-async def read(name: str, configured: Mapping[str, str]) -> WireguardFacts | None:
+async def read(name: str, configured: Mapping[str, str]) -> WireguardSettings | None:
     """Read the interface's configuration (see `parse_wg_dump`), or return None if it is missing or not WireGuard.
 
     Raises OverlayError if `wg` is not available.
     """
     try:
         return parse_wg_dump(await _run_wg(["show", name, "dump"]), configured, time.time())
-    except commands.CommandFailed:
+    except external_commands.CommandFailed:
         return None
 
 
@@ -112,7 +112,7 @@ def render_configuration(change: ConfigureWireguard, key: TunnelKey) -> str:
     return "\n".join([*lines, ""])
 
 
-def parse_wg_dump(dump: str, configured: Mapping[str, str], now_s: float) -> WireguardFacts:
+def parse_wg_dump(dump: str, configured: Mapping[str, str], now_s: float) -> WireguardSettings:
     """Parse the output of `wg show … dump`: a line for the interface, and then one per peer, in columns.
 
     WireGuard replaces a peer's endpoint with the source of its packets, whose port NAT may have changed. That needs no
@@ -128,9 +128,9 @@ def parse_wg_dump(dump: str, configured: Mapping[str, str], now_s: float) -> Wir
             endpoint = configured.get(key, endpoint)
         keepalive_s = 0 if keepalive == "off" else int(keepalive)
         peers.append(WireguardPeer(key, endpoint, tuple(sorted(subnets.split(","))), keepalive_s))
-    return WireguardFacts(public_key, int(port), frozenset(peers))
+    return WireguardSettings(public_key, int(port), frozenset(peers))
 
 
 async def _run_wg(arguments: Sequence[str], stdin: str = "") -> str:
-    """Run `wg` and return its output. Raises the errors of `commands.run`."""
-    return await commands.run([_TOOL, *arguments], stdin, name=f"{_TOOL} {arguments[0]}")
+    """Run `wg` and return its output. Raises the errors of `external_commands.run`."""
+    return await external_commands.run([_TOOL, *arguments], stdin, name=f"{_TOOL} {arguments[0]}")

@@ -81,7 +81,7 @@ def write_archive(
     """Pack the contents of `root`, passing the archive to `write` in chunks.
 
     Files deleted during packing are omitted. Returns a warning about files that shrank during packing, or "" if none
-    did. `check_archive` later returns the same warning.
+    did. `verify_archive_checksum` later returns the same warning.
 
     Raises:
         ArchiveError: `root` was deleted or replaced.
@@ -89,7 +89,7 @@ def write_archive(
         Exception: any error of `write`.
     """
     sink = cast(BinaryIO, _ChunkBuffer(write))
-    with require_same_directory(root), open_compressor(sink, compression) as packed:
+    with fail_if_directory_replaced(root), open_compressor(sink, compression) as packed:
         plain = _ChunkBuffer(packed.write)
         warning = make_writer(str(root), plain.write).write_all()
         plain.flush()
@@ -98,7 +98,7 @@ def write_archive(
 
 
 @contextmanager
-def require_same_directory(root: Path) -> Iterator[None]:
+def fail_if_directory_replaced(root: Path) -> Iterator[None]:
     """Raise ArchiveError if `root` is deleted or replaced during the block."""
     inode = _get_device_and_inode(root)
     yield
@@ -153,7 +153,7 @@ def unpack_tar(
     return contents(root)
 
 
-def check_archive(read: IO[bytes]) -> str:
+def verify_archive_checksum(read: IO[bytes]) -> str:
     """Read an archive to its end and verify its checksum. Return the warning from `write_archive`, or "".
 
     Raises ArchiveError, and the errors of `read`.

@@ -41,7 +41,7 @@ class DerivationFailed(Exception):
     """Key derivation failed, usually for lack of memory. The message gives the reason."""
 
 
-def derive(passphrase: bytes, salt: bytes, operations: int, memory_bytes: int) -> bytes:
+def derive_cached_key(passphrase: bytes, salt: bytes, operations: int, memory_bytes: int) -> bytes:
     """Return the key for a passphrase and salt. Raises DerivationFailed.
 
     A cached key is returned immediately. Otherwise the call blocks, and waits for any other derivation to finish first.
@@ -50,7 +50,7 @@ def derive(passphrase: bytes, salt: bytes, operations: int, memory_bytes: int) -
     if (key := _get_cached(request)) is not None:
         return key
     with _child_lock:
-        key = _get_cached(request) or _run_child(*request)
+        key = _get_cached(request) or _derive_in_child_process(*request)
         with _keys_lock:
             _keys[request] = key
             if len(_keys) > _MAX_CACHED_KEYS:
@@ -60,7 +60,7 @@ def derive(passphrase: bytes, salt: bytes, operations: int, memory_bytes: int) -
 
 def derive_scrypt(passphrase: bytes, salt: bytes, cost: int) -> bytes:
     """Derive a 64-byte scrypt key as restic does, with N = `cost`, r = 8 and p = 1. Raises DerivationFailed."""
-    return derive(passphrase, salt, _SCRYPT, cost << 10)
+    return derive_cached_key(passphrase, salt, _SCRYPT, cost << 10)
 
 
 def _get_cached(request: _Request) -> bytes | None:
@@ -70,7 +70,7 @@ def _get_cached(request: _Request) -> bytes | None:
         return _keys.get(request)
 
 
-def _run_child(passphrase: bytes, salt: bytes, operations: int, memory_bytes: int) -> bytes:
+def _derive_in_child_process(passphrase: bytes, salt: bytes, operations: int, memory_bytes: int) -> bytes:
     request = json.dumps([sys.path, KEY_BYTES, passphrase.hex(), salt.hex(), operations, memory_bytes])
     failure = f"the key was not derived from the passphrase, which needs {memory_bytes >> 20} MiB of free memory"
     try:

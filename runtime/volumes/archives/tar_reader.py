@@ -16,10 +16,10 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import IO, Self, cast
 
-from runtime.tar_headers import SizeLimitedTarInfo
-from runtime.volumes.archives import file_headers
-from runtime.volumes.archives.attributes import set_attributes
+from runtime.tar_header_limits import SizeLimitedTarInfo
+from runtime.volumes.archives import fast_tar_headers
 from runtime.volumes.archives.tar_writer import XATTR_PAX_PREFIX
+from runtime.volumes.archives.xattrs import set_attributes
 
 _HOLE = bytes(64 * 1024)
 _READ_BYTES = 64 * 1024
@@ -66,7 +66,7 @@ class _ForwardReader:
             pass
 
 
-class _StrictMember(SizeLimitedTarInfo):
+class _StrictEofTarInfo(SizeLimitedTarInfo):
     """A TarInfo that accepts only a zero block as the end of an archive.
 
     By default, tarfile also treats a missing or damaged header as the end.
@@ -77,7 +77,7 @@ class _StrictMember(SizeLimitedTarInfo):
         source, member = cast(_ForwardReader, tar.fileobj), cls()
         # Global headers apply to every member, which only tarfile handles.
         if not tar.pax_headers and (
-            size := file_headers.decode_file_headers(source.peek(file_headers.MAX_HEADER_BYTES), member)
+            size := fast_tar_headers.decode_file_headers(source.peek(fast_tar_headers.MAX_HEADER_BYTES), member)
         ):
             member.offset, member.offset_data = source.tell(), source.tell() + size
             source.read(size)
@@ -96,7 +96,7 @@ class TarReader(tarfile.TarFile):
 
     def __init__(self, plain: IO[bytes]) -> None:
         self._source = _ForwardReader(plain)
-        super().__init__(fileobj=cast(IO[bytes], self._source), tarinfo=_StrictMember)
+        super().__init__(fileobj=cast(IO[bytes], self._source), tarinfo=_StrictEofTarInfo)
         # Equivalent to the "fully_trusted" filter, which Debian 12's Python lacks.
         self.extraction_filter = lambda member, _: member
 
@@ -147,14 +147,14 @@ class TarReader(tarfile.TarFile):
 def extract_all(root: str, plain: IO[bytes], admit: Callable[[tarfile.TarInfo], bool]) -> None:
     """Unpack the members that `admit` accepts into the empty directory `root`. May raise UnsafeMember."""
     with TarReader(plain) as tar, tempfile.SpooledTemporaryFile(_SPOOLED_BYTES, dir=root) as postponed:
-        extraction = _Extraction(tar, root, postponed)
+        extraction = _SafeExtractor(tar, root, postponed)
         for member in filter(admit, tar.read_members()):
             extraction.add(member)
         tar.check_no_trailing_data()
         extraction.apply_directory_metadata()
 
 
-class _Extraction:
+class _SafeExtractor:
     """Extracts members without ever writing outside `root`, either directly or through a link.
 
     Symbolic links may point anywhere, as in the original directory, because nothing is written through them. Directory
@@ -196,7 +196,7 @@ class _Extraction:
         self._tar.extract(member, self._top, set_attrs=not member.isdir(), numeric_owner=True)
         if not member.isdir():
             # tarfile leaves out attributes, nanoseconds, and the time of a symbolic link.
-            _set_attributes(path, member)
+            _restore_xattrs(path, member)
             os.utime(path, ns=(get_member_mtime_ns(member),) * 2, follow_symlinks=False)
         elif _get_file_type(path) == stat.S_IFDIR:
             self._queue_directory_metadata(name)
@@ -254,17 +254,19 @@ class _Extraction:
             if os.geteuid() == 0:
                 os.chown(file, member.uid, member.gid)
             os.chmod(file, member.mode)
-        _set_attributes(path, member)
+        _restore_xattrs(path, member)
         os.utime(file, ns=(time_ns, time_ns))
 
 
-def _unescape(found: re.Match[str]) -> str:
+def _unescape_xattr_name_byte(found: re.Match[str]) -> str:
     return bytes.fromhex(found[1]).decode("ascii", "surrogateescape")
 
 
-def _set_attributes(path: str, member: tarfile.TarInfo) -> None:
+def _restore_xattrs(path: str, member: tarfile.TarInfo) -> None:
     given = {
-        _ESCAPE.sub(_unescape, name.removeprefix(XATTR_PAX_PREFIX)): text.encode("utf-8", "surrogateescape")
+        _ESCAPE.sub(_unescape_xattr_name_byte, name.removeprefix(XATTR_PAX_PREFIX)): text.encode(
+            "utf-8", "surrogateescape"
+        )
         for name, text in member.pax_headers.items()
         if name.startswith(XATTR_PAX_PREFIX)
     }

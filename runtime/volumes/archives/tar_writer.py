@@ -16,9 +16,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
 
-from runtime.portable_files import READ_UNFOLLOWED, count_hole_bytes, read_at, translate_mode
-from runtime.volumes.archives.attributes import attributes
-from runtime.volumes.archives.file_headers import encode_file_headers
+from runtime.portable_files import READ_UNFOLLOWED, count_hole_bytes, read_at, to_portable_file_mode
+from runtime.volumes.archives.fast_tar_headers import encode_file_headers
+from runtime.volumes.archives.xattrs import attributes
 
 XATTR_PAX_PREFIX = "SCHILY.xattr."
 """The prefix of extended attribute keywords in pax headers."""
@@ -47,7 +47,7 @@ DataRegions = list[tuple[int, int]]
 """The offset and size of each data region (non-hole) of a file."""
 
 
-class FileReader:
+class ZeroPaddingFileReader:
     """Reads an open file whose size has already been written to a tar header."""
 
     def __init__(self, descriptor: int) -> None:
@@ -76,7 +76,7 @@ class SymlinkSafePaths:
         self._name = ""
         self._descriptor: int | None = None
 
-    def enter(self, name: str) -> str:
+    def open_directory(self, name: str) -> str:
         """Open the directory `name`, such as `./a/b`, and return a safe path to it."""
         if sys.platform == "win32" or not self._has_proc:
             return self._root + name[1:]
@@ -91,18 +91,18 @@ class SymlinkSafePaths:
         return f"/proc/self/fd/{self._descriptor}"
 
     def lstat(self, folder: str, name: bytes) -> os.stat_result:
-        """Return the status of an entry of a directory, faster than through `locate`."""
+        """Return the status of an entry of a directory, faster than through `get_entry_path`."""
         if folder == self._name:
             return os.lstat(name, dir_fd=self._descriptor)
-        return os.lstat(os.path.join(self.enter(folder), os.fsdecode(name)))
+        return os.lstat(os.path.join(self.open_directory(folder), os.fsdecode(name)))
 
-    def locate(self, name: str) -> str:
+    def get_entry_path(self, name: str) -> str:
         """Return a safe path to the entry `name`, which may itself be a link."""
         if len(os.fsencode(self._root + name)) > _PATH_MAX:
             # A path this long could be read here, but not restored.
             raise OSError(errno.ENAMETOOLONG, os.strerror(errno.ENAMETOOLONG))
         folder, _, last = name.rpartition("/")
-        return f"{self.enter(folder)}/{last}"
+        return f"{self.open_directory(folder)}/{last}"
 
     def close(self) -> None:
         if self._descriptor is not None:
@@ -125,7 +125,7 @@ class TreeWalker(ABC):
         self._shrunk: list[str] = []
 
     @abstractmethod
-    def _visit(
+    def _back_up_entry(
         self, name: str, status: os.stat_result, given: Mapping[str, bytes], target: str, descriptor: int | None
     ) -> None:
         """Handle one entry such as `./a/b`. `given` holds its extended attributes, `target` a link's target, and
@@ -135,7 +135,7 @@ class TreeWalker(ABC):
     def walk(self) -> str:
         """Visit all entries, and return a warning about files that shrank, or "". Deleted files are skipped.
 
-        Raises OSError with the name of the file, and the errors of `_visit`.
+        Raises OSError with the name of the file, and the errors of `_back_up_entry`.
         """
         waiting: list[Iterator[str]] = [iter(["."])]
         with closing(self._folder):
@@ -144,7 +144,7 @@ class TreeWalker(ABC):
                     waiting.pop()
                     continue
                 try:
-                    below = self._add(name)
+                    below = self._open_and_visit_entry(name)
                 except OSError as error:
                     raise OSError(error.errno, error.strerror, name.removeprefix("./")) from error
                 if below:
@@ -154,9 +154,9 @@ class TreeWalker(ABC):
     def _list_paths(self, parent: str, names: list[str]) -> Iterator[str]:
         if self._is_excluded is not None:
             names = [each for each in names if not self._is_excluded(f"{parent}/{each}"[2:])]
-        return (f"{parent}/{each}" for each in self._select(parent, names))
+        return (f"{parent}/{each}" for each in self._select_entries_to_visit(parent, names))
 
-    def _select(self, parent: str, names: list[str]) -> Iterator[str]:
+    def _select_entries_to_visit(self, parent: str, names: list[str]) -> Iterator[str]:
         """Yield the directory entries to visit. Each entry's subtree is visited before the next entry is requested."""
         return iter(names)
 
@@ -170,7 +170,7 @@ class TreeWalker(ABC):
             " the missing end; a volume in the storage pool is backed up from a snapshot"
         )
 
-    def _add(self, name: str) -> list[str]:
+    def _open_and_visit_entry(self, name: str) -> list[str]:
         """Add a file or a directory, and return the names in the directory."""
         descriptor: int | None = None
         # The root may be given as a descriptor link in /proc.
@@ -178,15 +178,17 @@ class TreeWalker(ABC):
         try:
             try:
                 if name != ".":
-                    path = self._folder.locate(name)
+                    path = self._folder.get_entry_path(name)
                 status = os.lstat(path)
                 if stat.S_ISREG(status.st_mode):
-                    descriptor = _open_unfollowed(path)
+                    descriptor = _open_nofollow(path)
                     status = os.fstat(descriptor)
                 if stat.S_ISSOCK(status.st_mode):
                     return []
                 given, is_folder = attributes(path), stat.S_ISDIR(status.st_mode)
-                below = sorted(os.listdir(self._folder.enter(name)), key=type(self)._order) if is_folder else []
+                below = (
+                    sorted(os.listdir(self._folder.open_directory(name)), key=type(self)._order) if is_folder else []
+                )
                 target = os.readlink(path).replace(os.sep, "/") if stat.S_ISLNK(status.st_mode) else ""
             except OSError as error:
                 if error.errno not in _CHANGED_ERRNOS and not (
@@ -195,7 +197,7 @@ class TreeWalker(ABC):
                     raise
                 return []
             self.files += not is_folder
-            self._visit(name, status, given, target, descriptor)
+            self._back_up_entry(name, status, given, target, descriptor)
             return below
         finally:
             if descriptor is not None:
@@ -217,24 +219,26 @@ class TarWriter(TreeWalker):
             # A pax header needs a member, and all readers accept a repeated directory.
             top = _tarinfo_from_stat(".", os.stat(self._root), attributes(self._root))
             top.pax_headers = {**top.pax_headers, "comment": WARNING_PREFIX + warning}
-            self._write(encode_member(top))
+            self._write(encode_member_header(top))
         self._write(bytes(2 * tarfile.BLOCKSIZE))
         return warning
 
-    def _visit(
+    def _back_up_entry(
         self, name: str, status: os.stat_result, given: Mapping[str, bytes], target: str, descriptor: int | None
     ) -> None:
         first = name
         if status.st_nlink > 1 and not stat.S_ISDIR(status.st_mode):
             first = self._linked.setdefault((status.st_dev, status.st_ino), name)
         if first == name and descriptor is not None and stat.S_ISREG(status.st_mode):
-            self._add_contents(name, descriptor, status, given)
+            self._write_regular_file(name, descriptor, status, given)
         else:
             member = _tarinfo_from_stat(name, status, given)
             member.type, member.linkname = (member.type, target) if first == name else (tarfile.LNKTYPE, first)
-            self._write(encode_member(member))
+            self._write(encode_member_header(member))
 
-    def _add_contents(self, name: str, descriptor: int, status: os.stat_result, given: Mapping[str, bytes]) -> None:
+    def _write_regular_file(
+        self, name: str, descriptor: int, status: os.stat_result, given: Mapping[str, bytes]
+    ) -> None:
         if parts := find_data_regions(descriptor, status):
             self._sparse_files += 1
             self._write(
@@ -246,20 +250,20 @@ class TarWriter(TreeWalker):
             parts = [(0, status.st_size)]
             self._write(_encode_regular_file_headers(name, status, given))
         stored_bytes = sum(size for _, size in parts)
-        file = FileReader(descriptor)
+        file = ZeroPaddingFileReader(descriptor)
         self._add_data(name, file, status, parts)
         self._write(bytes(-stored_bytes % tarfile.BLOCKSIZE))
         if file.has_shrunk:
             self._shrunk.append(name)
 
-    def _add_data(self, name: str, file: FileReader, status: os.stat_result, parts: DataRegions) -> None:
+    def _add_data(self, name: str, file: ZeroPaddingFileReader, status: os.stat_result, parts: DataRegions) -> None:
         """Add the bytes of a regular file, after its headers."""
         for start, size in parts:
             for at in range(start, start + size, _CHUNK_BYTES):
                 self._write(file.read(at, min(_CHUNK_BYTES, start + size - at)))
 
 
-def _open_unfollowed(path: str) -> int:
+def _open_nofollow(path: str) -> int:
     """Open a file without following a symbolic link, which a container could point outside its volume."""
     try:
         return os.open(path, READ_UNFOLLOWED)
@@ -270,7 +274,7 @@ def _open_unfollowed(path: str) -> int:
 
 
 def _tarinfo_from_stat(name: str, status: os.stat_result, given: Mapping[str, bytes]) -> tarfile.TarInfo:
-    numbers = translate_mode(status.st_mode), status.st_uid, status.st_gid
+    numbers = to_portable_file_mode(status.st_mode), status.st_uid, status.st_gid
     member = build_tarinfo(name, stat.S_IFMT(status.st_mode), numbers, status.st_mtime_ns, given)
     if sys.platform != "win32" and (member.ischr() or member.isblk()):
         member.devmajor, member.devminor = os.major(status.st_rdev), os.minor(status.st_rdev)
@@ -301,17 +305,17 @@ def build_tarinfo(
     return member
 
 
-def encode_member(member: tarfile.TarInfo) -> bytes:
+def encode_member_header(member: tarfile.TarInfo) -> bytes:
     return member.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape")
 
 
 def _encode_regular_file_headers(name: str, status: os.stat_result, given: Mapping[str, bytes]) -> bytes:
-    numbers = translate_mode(status.st_mode), status.st_uid, status.st_gid, status.st_size, status.st_mtime_ns
+    numbers = to_portable_file_mode(status.st_mode), status.st_uid, status.st_gid, status.st_size, status.st_mtime_ns
     if not given and (headers := encode_file_headers(name, *numbers)) is not None:
         return headers
     member = _tarinfo_from_stat(name, status, given)
     member.size = status.st_size
-    return encode_member(member)
+    return encode_member_header(member)
 
 
 def find_data_regions(descriptor: int, status: os.stat_result) -> DataRegions:
@@ -349,7 +353,7 @@ def encode_sparse_headers(member: tarfile.TarInfo, parts: DataRegions, size: int
     marks = {"major": "1", "minor": "0", "name": member.name, "realsize": str(size)}
     member.pax_headers = {**member.pax_headers, **{f"GNU.sparse.{key}": text for key, text in marks.items()}}
     member.name = f"./GNUSparseFile.0/{number}"
-    headers = bytearray(encode_member(member))
+    headers = bytearray(encode_member_header(member))
     # Put the size in the last header block even from 8 GiB up: tarfile misreads a pax size combined with a sparse map.
     block, stored = len(headers) - tarfile.BLOCKSIZE, len(layout) + sum(length for _, length in parts)
     headers[block + 124 : block + 136] = b"%011o\0" % stored if stored < 8**11 else b"\x80" + stored.to_bytes(11, "big")

@@ -12,8 +12,8 @@ from typing import BinaryIO
 
 import trio
 
-from consensus import durable
-from runtime.folders import read_entries
+from consensus import atomic_files
+from runtime.directory_listing import read_entries
 from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError, write_bytes
 from runtime.volumes.results import StoredBackup
 
@@ -38,11 +38,11 @@ class DirectoryStore:
         return DirectoryStore(str(self._folder), path)
 
     async def stored(self) -> list[StoredBackup]:
-        with self._store_errors():
+        with self._translate_store_errors():
             return await trio.to_thread.run_sync(self._list_stored_sync)
 
     def _list_stored_sync(self) -> list[StoredBackup]:
-        self._check_root()
+        self._require_root_exists()
         if not self._folder.is_dir():
             return []
         with os.scandir(self._folder) as entries:
@@ -62,41 +62,41 @@ class DirectoryStore:
                 for each in self.open_folder(folder)._list_stored_sync()
             ]
 
-        with self._store_errors():
+        with self._translate_store_errors():
             return await trio.to_thread.run_sync(list_all)
 
     async def list_folders(self) -> list[str]:
-        with self._store_errors():
+        with self._translate_store_errors():
             return await trio.to_thread.run_sync(self._list_folders)
 
     def _list_folders(self) -> list[str]:
-        self._check_root()
+        self._require_root_exists()
         names = os.listdir(self._folder) if self._folder.is_dir() else []
         return [name for name in names if (self._folder / name).is_dir()]
 
     async def create_folder(self) -> None:
-        with self._store_errors():
+        with self._translate_store_errors():
             await trio.to_thread.run_sync(self._create_folder)
 
     def _create_folder(self) -> None:
-        self._check_root()
+        self._require_root_exists()
         folder = self._root
         for part in self._folder.relative_to(self._root).parts:
             if not (folder := folder / part).is_dir():
                 folder.mkdir(mode=0o700, exist_ok=True)
-                durable.sync_directory(folder.parent)
+                atomic_files.sync_directory(folder.parent)
 
     async def clear(self, names: Sequence[str], is_own: Callable[[str], bool]) -> None:
-        with self._store_errors():
-            await trio.to_thread.run_sync(self._clear, is_own)
+        with self._translate_store_errors():
+            await trio.to_thread.run_sync(self._delete_unfinished_files, is_own)
 
-    def _clear(self, is_own: Callable[[str], bool]) -> None:
+    def _delete_unfinished_files(self, is_own: Callable[[str], bool]) -> None:
         self._create_folder()
         for left_over in self._folder.glob(f".*{_UNFINISHED}"):
             if is_own(left_over.name[1:].removesuffix(_UNFINISHED).partition("~")[0]):
                 left_over.unlink(missing_ok=True)
 
-    async def clear_nested(self) -> None:
+    async def clear_nested_leftovers(self) -> None:
         """Delete the leftovers of interrupted writes in all subfolders, at any depth."""
 
         def clear_all() -> None:
@@ -105,7 +105,7 @@ class DirectoryStore:
                     if name.startswith(".") and name.endswith(_UNFINISHED):
                         Path(folder, name).unlink(missing_ok=True)
 
-        with self._store_errors():
+        with self._translate_store_errors():
             await trio.to_thread.run_sync(clear_all)
 
     async def put(self, name: str, data: bytes) -> None:
@@ -114,35 +114,35 @@ class DirectoryStore:
         except StoreError as error:
             if not isinstance(error.__cause__, FileNotFoundError):
                 raise
-            # Another node's `clear_nested` may have removed the unfinished file.
+            # Another node's `clear_nested_leftovers` may have removed the unfinished file.
             await write_bytes(self, name, data)
 
     async def write(self, name: str, pieces: AsyncIterator[bytes]) -> int:
         # Two nodes may write the same object to a shared directory at the same time.
         unfinished = self._folder / f".{name}~{secrets.token_hex(4)}{_UNFINISHED}"
-        with self._store_errors():
+        with self._translate_store_errors():
             try:
-                with await trio.to_thread.run_sync(_create_private, unfinished) as out:
+                with await trio.to_thread.run_sync(_create_private_file, unfinished) as out:
                     async for piece in pieces:
                         await trio.to_thread.run_sync(out.write, piece)
-                    size = await trio.to_thread.run_sync(_sync_and_tell, out)
+                    size = await trio.to_thread.run_sync(_fsync_and_get_size, out)
                 unfinished.rename(self._folder / name)
-                await trio.to_thread.run_sync(durable.sync_directory, self._folder)
+                await trio.to_thread.run_sync(atomic_files.sync_directory, self._folder)
             finally:
                 unfinished.unlink(missing_ok=True)
         return size
 
     async def remove(self, name: str) -> None:
-        with self._store_errors():
+        with self._translate_store_errors():
             await trio.to_thread.run_sync((self._folder / name).unlink)
 
     async def remove_many(self, names: Sequence[str]) -> None:
-        with self._store_errors():
+        with self._translate_store_errors():
             for name in names:
                 await trio.Path(self._folder / name).unlink(missing_ok=True)
             if names and await trio.Path(self._folder).is_dir():
                 # A power failure must not bring back a manifest whose data is deleted next.
-                await trio.to_thread.run_sync(durable.sync_directory, self._folder)
+                await trio.to_thread.run_sync(atomic_files.sync_directory, self._folder)
 
     @asynccontextmanager
     async def read(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
@@ -168,7 +168,7 @@ class DirectoryStore:
             while piece := await trio.to_thread.run_sync(file.read, _CHUNK_BYTES):
                 yield piece
 
-    def _check_root(self) -> None:
+    def _require_root_exists(self) -> None:
         if not self._root.is_dir():
             raise StoreError(f"there is no directory {self._root} on the node")
 
@@ -182,19 +182,19 @@ class DirectoryStore:
             raise kind(f"directory {self._folder}: {error.strerror or error}") from error
 
     @contextmanager
-    def _store_errors(self) -> Iterator[None]:
+    def _translate_store_errors(self) -> Iterator[None]:
         try:
             yield
         except OSError as error:
             raise StoreError(f"directory {self._folder}: {error.strerror or error}") from error
 
 
-def _create_private(path: Path) -> BinaryIO:
+def _create_private_file(path: Path) -> BinaryIO:
     """Create a file that only its owner can read, because it contains the volume's data."""
     return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb")
 
 
-def _sync_and_tell(out: BinaryIO) -> int:
+def _fsync_and_get_size(out: BinaryIO) -> int:
     out.flush()
     os.fsync(out.fileno())
     return out.tell()

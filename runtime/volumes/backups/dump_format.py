@@ -54,6 +54,6 @@ def unpack_dump(read: IO[bytes]) -> Iterator[bytes]:
             yield piece
 
 
-def check_dump(read: IO[bytes]) -> int:
+def verify_dump_and_get_size(read: IO[bytes]) -> int:
     """Verify a stored dump by reading it, and return its uncompressed size in bytes. Raises ArchiveError."""
     return sum(map(len, unpack_dump(read)))

@@ -13,9 +13,9 @@ from msgspec import Struct
 
 from consensus.commands import EndDumpLoad
 from consensus.model.backup import BackupSpec, Dump
-from consensus.model.copy_record import DumpLoad, LiveCopy, copy_id
-from consensus.queries.backups.dumps import add_dump_loader, list_replicas
-from consensus.queries.backups.undo import describe_retention, supports_undo
+from consensus.model.volume_copies import DumpLoad, LiveCopy, copy_id
+from consensus.queries.backups.database_dumps import add_dump_loader, list_replicas_mounting_volume
+from consensus.queries.backups.undo_copies import describe_retention, supports_undo
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
@@ -23,12 +23,12 @@ from consensus.replica.state_machine import StateMachine
 from runtime.engine.base import VolumeState
 from runtime.engine.errors import EngineError
 from runtime.supervision.error_boundary import report_error
-from runtime.supervision.workers import Workers
+from runtime.supervision.workers import KeyedTaskSet
 from runtime.volumes.archives.archive import ArchiveError
-from runtime.volumes.backups.dump_contents import inspect_mysql_dump
-from runtime.volumes.backups.dump_format import check_dump, unpack_dump
-from runtime.volumes.backups.dumps import DumpCommands, StderrTail
-from runtime.volumes.backups.names import parse_name
+from runtime.volumes.backups.dump_execution import DumpCommandRunner, StderrTail
+from runtime.volumes.backups.dump_format import unpack_dump, verify_dump_and_get_size
+from runtime.volumes.backups.mysql_dump_inspection import inspect_mysql_dump
+from runtime.volumes.backups.naming_and_retention import parse_backup_name
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.data import VolumeData
 from runtime.volumes.mounting.provider import VolumeProvider
@@ -40,7 +40,7 @@ from runtime.volumes.results import (
     VolumeNotHere,
     VolumeStorageFull,
 )
-from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
+from runtime.volumes.thread_streams import BlockingChunkReader, iterate_in_thread
 
 log = structlog.get_logger()
 
@@ -63,7 +63,7 @@ class RestoreDumpRequest(Struct, frozen=True, kw_only=True, omit_defaults=True):
     require_undo: bool = False
 
 
-class _Progress(Struct):
+class _DumpLoadProgress(Struct):
     """The load in progress and the engine name of its target copy. Set once the database may have changed."""
 
     load: DumpLoad | None = None
@@ -81,7 +81,7 @@ class DumpRestores:
     def __init__(
         self,
         backups: VolumeBackups,
-        commands: DumpCommands,
+        commands: DumpCommandRunner,
         data: VolumeData,
         provider: VolumeProvider,
         *,
@@ -100,14 +100,14 @@ class DumpRestores:
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._watch_recorded_loads)
+            nursery.start_soon(self._watch_for_interrupted_loads)
             async for work in self._receive:
                 nursery.start_soon(work)
 
-    async def _watch_recorded_loads(self) -> None:
+    async def _watch_for_interrupted_loads(self) -> None:
         await self._caught_up()
         async with trio.open_nursery() as nursery:
-            workers, node_id = Workers(nursery), self._provider.node_id
+            workers, node_id = KeyedTaskSet(nursery), self._provider.node_id
             while True:
                 copies = self._fsm.state.live_copies
                 loads = [(each, each.load) for each in copies.values() if each.load and each.node_id == node_id]
@@ -128,7 +128,7 @@ class DumpRestores:
         This task is cancelled when the load leaves the cluster state.
         """
         while True:
-            if not self._commands.is_reserved(copy.volume):
+            if not self._commands.is_volume_locked(copy.volume):
                 with self._commands.reserve(copy.volume):
                     if await self._recover_from_failed_load(copy.volume, copy.engine_name, load):
                         return
@@ -161,20 +161,22 @@ class DumpRestores:
 
     async def _restore(self, request: RestoreDumpRequest) -> LoadedDump:
         schedule, name = request.schedule, request.backup
-        spec, parsed, stderr = self._backups.find_spec(schedule), parse_name(name), StderrTail()
+        spec, parsed, stderr = self._backups.require_schedule_spec(schedule), parse_backup_name(name), StderrTail()
         spec = spec if parsed is None else add_dump_loader(self._fsm.state, spec, parsed.dump)
         if parsed is None or spec.dump is None or parsed.dump != spec.dump.kind:
             raise DumpFailed(f"the commands of schedule {schedule!r} differ from those that created {name!r}")
-        progress = _Progress()
+        progress = _DumpLoadProgress()
         with self._commands.reserve(request.volume):
             try:
                 with trio.move_on_after(spec.timeout_s):
-                    return await self._load(request, spec, stderr, progress)
-                failure: VolumeError = DumpFailed(stderr.explain(f"{name} was not restored within {spec.timeout}"))
+                    return await self._verify_and_load_dump(request, spec, stderr, progress)
+                failure: VolumeError = DumpFailed(
+                    stderr.append_to_error(f"{name} was not restored within {spec.timeout}")
+                )
             except ArchiveError as error:
                 failure = ArchiveRefused(f"{name} is damaged: {error}")
             except DumpFailed as error:
-                failure = DumpFailed(stderr.explain(f"{name} was not restored: {error}"))
+                failure = DumpFailed(stderr.append_to_error(f"{name} was not restored: {error}"))
             except VolumeError as error:
                 failure = error
             if progress.load is None:
@@ -182,31 +184,33 @@ class DumpRestores:
             await self._recover_from_failed_load(request.volume, progress.engine_name, progress.load)
         raise type(failure)(f"{failure}. {self._describe_data_after_failure(request.volume, progress)}") from failure
 
-    async def _load(
-        self, request: RestoreDumpRequest, spec: BackupSpec, stderr: StderrTail, progress: _Progress
+    async def _verify_and_load_dump(
+        self, request: RestoreDumpRequest, spec: BackupSpec, stderr: StderrTail, progress: _DumpLoadProgress
     ) -> LoadedDump:
         schedule, name, volume = request.schedule, request.backup, request.volume
         async with self._backups.read(schedule, name) as pieces:
             size_bytes, variables = await trio.to_thread.run_sync(
-                inspect_dump, spec.dump, cast(IO[bytes], ThreadReader(pieces))
+                inspect_dump, spec.dump, cast(IO[bytes], BlockingChunkReader(pieces))
             )
         task = await self._commands.find_replica(volume, request.app)
-        preset = self._commands.check(spec, task).preset or ""
+        preset = self._commands.require_approved_dump(spec, task).preset or ""
         if preset:
-            await self._commands.call_preset(preset, "prepare", task, stderr, variables)
+            await self._commands.run_preset_function(preset, "prepare", task, stderr, variables)
         found = await self._find_data(volume)
         undo_id, remark = await self._make_undo_copy(request)
         load = DumpLoad(backup=name, app=request.app, preset=preset, undo_id=undo_id)
         async with self._backups.read(schedule, name) as pieces:
             # Start a new data lineage (history of the volume's data), so that the last backup from before the restore
             # does not expire.
-            await self._provider.renew(volume, found, load if supports_undo(self._fsm.state) else None)
+            await self._provider.confirm_copy_is_live(volume, found, load if supports_undo(self._fsm.state) else None)
             progress.load, progress.engine_name = load, found.name
-            async with aclosing(iterate_in_thread(unpack_dump(cast(IO[bytes], ThreadReader(pieces))))) as output:
-                await self._commands.load(self._commands.check(spec, task), task, output, size_bytes, stderr)
+            async with aclosing(iterate_in_thread(unpack_dump(cast(IO[bytes], BlockingChunkReader(pieces))))) as output:
+                await self._commands.load(
+                    self._commands.require_approved_dump(spec, task), task, output, size_bytes, stderr
+                )
         # A restore that has succeeded must not be rolled back because of its timeout.
         with trio.CancelScope(shield=True, deadline=trio.current_time() + _REPORT_S):
-            await self._record_load_end(volume, found.name, is_whole=True)
+            await self._record_dump_load_end(volume, found.name, is_whole=True)
         self._require_load_end_recorded(volume, found.name)
         return LoadedDump(size_bytes, 0, ". ".join([remark, *(f"Note that {each}" for each in stderr.warnings)]))
 
@@ -240,25 +244,27 @@ class DumpRestores:
             try:
                 with trio.fail_after(_REPAIR_S):
                     task = await self._commands.find_replica(volume, load.app)
-                    await self._commands.call_preset(load.preset, "repair", task, stderr)
+                    await self._commands.run_preset_function(load.preset, "repair", task, stderr)
             except (DumpFailed, trio.TooSlowError) as error:
-                log.warning("database_not_repaired", volume=volume, reason=stderr.explain(str(error) or "no answer"))
+                log.warning(
+                    "database_not_repaired", volume=volume, reason=stderr.append_to_error(str(error) or "no answer")
+                )
                 # Give up if the app is gone: no repair is possible without it, and the record would keep the volume
                 # from moving.
-                if load.is_atomic and list_replicas(self._fsm.state, volume, load.app):
+                if load.is_atomic and list_replicas_mounting_volume(self._fsm.state, volume, load.app):
                     return False
         with trio.move_on_after(_REPORT_S):
-            await self._record_load_end(volume, engine_name, is_whole=load.is_atomic)
+            await self._record_dump_load_end(volume, engine_name, is_whole=load.is_atomic)
             return True
         return False
 
-    async def _record_load_end(self, volume: str, engine_name: str, *, is_whole: bool) -> None:
+    async def _record_dump_load_end(self, volume: str, engine_name: str, *, is_whole: bool) -> None:
         if supports_undo(self._fsm.state):
             await retry_until_committed(
                 self._proposer, EndDumpLoad(volume, self._provider.node_id, engine_name, is_whole)
             )
 
-    def _describe_data_after_failure(self, volume: str, progress: _Progress) -> str:
+    def _describe_data_after_failure(self, volume: str, progress: _DumpLoadProgress) -> str:
         """Describe the state in which a failed load has left the data."""
         assert progress.load is not None
         copy = find_live_copy(self._fsm.state, volume, self._provider.node_id)
@@ -275,4 +281,4 @@ def inspect_dump(dump: Dump | None, read: IO[bytes]) -> tuple[int, dict[str, str
     """Verify a stored dump. Return its uncompressed size, and the variables for its preset's `prepare` step."""
     if dump is not None and dump.preset == "mysql":
         return inspect_mysql_dump(unpack_dump(read))
-    return check_dump(read), {}
+    return verify_dump_and_get_size(read), {}

@@ -9,12 +9,12 @@ from typing import IO, cast
 
 import trio
 
-from runtime.volumes.archives import sealing
+from runtime.volumes.archives import encryption
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.results import ArchiveRefused, BackupStoreFailed
-from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
+from runtime.volumes.thread_streams import BlockingChunkReader, iterate_in_thread
 
-Secret = bytes | sealing.Key | None
+Secret = bytes | encryption.Key | None
 """A passphrase or a key derived from one; None for unencrypted backups."""
 
 
@@ -28,21 +28,21 @@ class BackupKeyProvider:
     def __init__(self) -> None:
         self._salts: dict[tuple[str, bytes], bytes] = {}
 
-    async def find(self, namespace: str, passphrase: bytes | None) -> sealing.Key | None:
+    async def get_encryption_key(self, namespace: str, passphrase: bytes | None) -> encryption.Key | None:
         """Return the key for a namespace's passphrase, or None if there is no passphrase. Raises StoreError."""
         if passphrase is None:
             return None
-        salt = self._salts.setdefault((namespace, passphrase), secrets.token_bytes(sealing.SALT_BYTES))
-        return await trio.to_thread.run_sync(sealing.derive_key, passphrase, salt)
+        salt = self._salts.setdefault((namespace, passphrase), secrets.token_bytes(encryption.SALT_BYTES))
+        return await trio.to_thread.run_sync(encryption.derive_key, passphrase, salt)
 
 
-async def write_stored(store: BackupStore, name: str, pieces: AsyncIterator[bytes], key: sealing.Key | None) -> int:
+async def write_stored(store: BackupStore, name: str, pieces: AsyncIterator[bytes], key: encryption.Key | None) -> int:
     """Store the chunks from `pieces`, encrypted if `key` is given, and return the stored size in bytes.
 
     Raises StoreError, or any error from the iterator.
     """
     if key is not None:
-        pieces = _EncryptedChunks(pieces, sealing.StreamEncryptor(key))
+        pieces = _EncryptedChunks(pieces, encryption.StreamEncryptor(key))
     return await store.write(name, pieces)
 
 
@@ -60,22 +60,22 @@ async def read_stored(store: BackupStore, name: str, secret: Secret) -> AsyncIte
                 yield plain
 
 
-async def derive_key_of_backup(store: BackupStore, name: str, passphrase: bytes) -> sealing.Key:
+async def derive_key_of_backup(store: BackupStore, name: str, passphrase: bytes) -> encryption.Key:
     """Derive the key of an encrypted backup, which also decrypts all objects with the same salt.
 
     Raises the same errors as `read_stored`.
     """
 
-    def find(source: IO[bytes]) -> sealing.Key:
-        if sealing.read_exactly(source, len(sealing.MAGIC)) != sealing.MAGIC:
+    def find(source: IO[bytes]) -> encryption.Key:
+        if encryption.read_exactly(source, len(encryption.MAGIC)) != encryption.MAGIC:
             raise ArchiveRefused("not an encrypted archive")
         try:
-            return sealing.find_decryption_key(source, passphrase)
-        except sealing.SealBroken as error:
+            return encryption.find_decryption_key(source, passphrase)
+        except encryption.SealBroken as error:
             raise ArchiveRefused(str(error)) from error
 
     async with read_stored(store, name, None) as pieces:
-        return await trio.to_thread.run_sync(find, cast(IO[bytes], ThreadReader(pieces)))
+        return await trio.to_thread.run_sync(find, cast(IO[bytes], BlockingChunkReader(pieces)))
 
 
 class _StoredChunks(AsyncIterator[bytes]):
@@ -94,9 +94,9 @@ class _StoredChunks(AsyncIterator[bytes]):
 class _EncryptedChunks(AsyncIterator[bytes]):
     """Iterates over an archive's chunks, encrypting them."""
 
-    def __init__(self, pieces: AsyncIterator[bytes], sealer: sealing.StreamEncryptor) -> None:
+    def __init__(self, pieces: AsyncIterator[bytes], sealer: encryption.StreamEncryptor) -> None:
         self._pieces = pieces
-        self._sealer: sealing.StreamEncryptor | None = sealer
+        self._sealer: encryption.StreamEncryptor | None = sealer
 
     async def __anext__(self) -> bytes:
         if self._sealer is None:
@@ -106,31 +106,31 @@ class _EncryptedChunks(AsyncIterator[bytes]):
         except StopAsyncIteration:
             sealer, self._sealer = self._sealer, None
             return sealer.finish()
-        return await trio.to_thread.run_sync(self._sealer.seal, piece)
+        return await trio.to_thread.run_sync(self._sealer.encrypt, piece)
 
 
 @asynccontextmanager
 async def _decrypt(
-    pieces: AsyncIterator[bytes], passphrase: bytes | sealing.Key
+    pieces: AsyncIterator[bytes], passphrase: bytes | encryption.Key
 ) -> AsyncIterator[AsyncIterator[bytes]]:
     """Decrypt the chunks of an encrypted archive. Raises ArchiveRefused."""
-    source = cast(IO[bytes], ThreadReader(pieces))
+    source = cast(IO[bytes], BlockingChunkReader(pieces))
 
     def check_magic() -> None:
-        if source.read(len(sealing.MAGIC)) != sealing.MAGIC:
+        if source.read(len(encryption.MAGIC)) != encryption.MAGIC:
             raise ArchiveRefused("not an encrypted archive")
 
     await trio.to_thread.run_sync(check_magic)
-    plain = sealing.decrypt_chunks(source, passphrase)
+    plain = encryption.decrypt_chunks(source, passphrase)
 
     async def each() -> AsyncGenerator[bytes, None]:
         try:
             async with aclosing(iterate_in_thread(plain)) as opened:
                 async for piece in opened:
                     yield piece
-        except sealing.SealBroken as error:
+        except encryption.SealBroken as error:
             raise ArchiveRefused(str(error)) from error
-        except sealing.KeyUnavailable as error:
+        except encryption.KeyUnavailable as error:
             raise BackupStoreFailed(str(error)) from error
 
     async with aclosing(each()) as opened:

@@ -32,9 +32,9 @@ from runtime.volumes.archives.archive import (
     open_decompressor,
     translate_archive_errors,
 )
-from runtime.volumes.archives.tar_writer import DataRegions, FileReader, TarWriter
+from runtime.volumes.archives.tar_writer import DataRegions, TarWriter, ZeroPaddingFileReader
 from runtime.volumes.results import Compression
-from runtime.volumes.thread_streams import open_chunks
+from runtime.volumes.thread_streams import open_chunks_as_file
 
 BLOCK_BYTES = 32 << 10
 """Four PostgreSQL pages. At this block size, the index takes 0.1 % of the files' size."""
@@ -112,7 +112,7 @@ def _decompress(packed: IO[bytes]) -> Iterator[bytes]:
     yield from iter(partial(open_decompressor(PeekableReader(packed)).read, CHUNK_BYTES), b"")
 
 
-class Index:
+class BackupIndexReader:
     """Reads a compressed index sequentially. The constructor and `records` raise ArchiveError.
 
     Attributes:
@@ -131,7 +131,7 @@ class Index:
     @staticmethod
     def _read(packed: IO[bytes]) -> Iterator[_Record]:
         with translate_archive_errors():
-            read = open_chunks(_decompress(packed)).read
+            read = open_chunks_as_file(_decompress(packed)).read
             if read(len(INDEX_MARK)) != INDEX_MARK:
                 raise ArchiveError("not the index of an incremental backup")
             while length := read(_LENGTH_BYTES):
@@ -141,9 +141,9 @@ class Index:
                     raise ArchiveError(f"the index is damaged: {error}") from error
 
 
-def check_index(packed: IO[bytes]) -> list[str]:
+def verify_index_and_list_sources(packed: IO[bytes]) -> list[str]:
     """Read a whole index to verify its checksum, and return its sources. Raises ArchiveError."""
-    index = Index(packed)
+    index = BackupIndexReader(packed)
     for _ in index.records:
         pass
     return index.sources
@@ -152,7 +152,7 @@ def check_index(packed: IO[bytes]) -> list[str]:
 class _PreviousIndexCursor:
     """A cursor over the previous backup's index that advances along with the files of the new backup."""
 
-    def __init__(self, index: Index | None, reused: Collection[str] | None) -> None:
+    def __init__(self, index: BackupIndexReader | None, reused: Collection[str] | None) -> None:
         names = [] if index is None else index.sources
         self.sources = [name for name in names if reused is None or name in reused]
         places = bytes(self.sources.index(name) if name in self.sources else _NOT_REUSED for name in names)
@@ -162,7 +162,7 @@ class _PreviousIndexCursor:
         self._next = next(self._records, None)
         self._has_file = False
 
-    def find_stamp(self, name: str) -> bytes:
+    def advance_to_file_stamp(self, name: str) -> bytes:
         """Advance to the file `name`, and return its stamp, or b"" if the previous backup lacks the file."""
         wanted, self._has_file = name.split("/"), False
         while (record := self._next) is not None:
@@ -185,7 +185,7 @@ class _PreviousIndexCursor:
         return None
 
 
-class IncrementWriter(TarWriter):
+class IncrementalBackupWriter(TarWriter):
     """Writes an incremental backup, passing its data to `write` and its compressed index to the file `index`.
 
     Args:
@@ -205,7 +205,7 @@ class IncrementWriter(TarWriter):
         *,
         index: IO[bytes],
         compression: Compression,
-        previous: Index | None,
+        previous: BackupIndexReader | None,
         name: str,
         began_s: float,
         checkpoint: Callable[[], None],
@@ -255,9 +255,9 @@ class IncrementWriter(TarWriter):
             self._index.write(self._records)
             self._records = bytearray()
 
-    def _add_data(self, name: str, file: FileReader, status: os.stat_result, parts: DataRegions) -> None:
+    def _add_data(self, name: str, file: ZeroPaddingFileReader, status: os.stat_result, parts: DataRegions) -> None:
         stamp = b"%x %x %x %x" % (status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
-        is_unchanged = self._previous.find_stamp(name) == stamp
+        is_unchanged = self._previous.advance_to_file_stamp(name) == stamp
         self._flush_literal()
         self._add_record(_File(os.fsencode(name), stamp if status.st_ctime_ns < self._settled_ns else b""))
         for at, size in _split_into_spans(parts):
@@ -309,7 +309,7 @@ class _DataObjectReader:
 
     def __init__(self, name: str, plain: Iterable[bytes]) -> None:
         self._name = name
-        self._plain = open_chunks(self._add_name_to_errors(name, plain))
+        self._plain = open_chunks_as_file(self._add_name_to_errors(name, plain))
         self._at = 0
 
     @staticmethod
@@ -331,7 +331,7 @@ class _DataObjectReader:
         return block
 
 
-def rebuild_archive(index: Index, data: Sequence[IO[bytes]], compression: Compression) -> Iterator[bytes]:
+def rebuild_archive(index: BackupIndexReader, data: Sequence[IO[bytes]], compression: Compression) -> Iterator[bytes]:
     """Yield the backup in chunks, as `write_archive` would have packed it.
 
     Any ArchiveError is raised before the last chunk.
@@ -343,7 +343,7 @@ def rebuild_archive(index: Index, data: Sequence[IO[bytes]], compression: Compre
 
 
 def rebuild_tar(
-    index: Index, data: Sequence[Iterable[bytes]], progress: Callable[[int], object] = lambda _: None
+    index: BackupIndexReader, data: Sequence[Iterable[bytes]], progress: Callable[[int], object] = lambda _: None
 ) -> Iterator[bytes]:
     """Yield the backup's uncompressed tar in chunks, rebuilt from uncompressed input. `progress` receives the size of
     each span of file data.

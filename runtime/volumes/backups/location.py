@@ -8,7 +8,7 @@ from pathlib import Path
 
 from consensus.model.backup import S3Target, Target
 from runtime.volumes.backups.directory_store import DirectoryStore
-from runtime.volumes.backups.s3_addresses import Resolve
+from runtime.volumes.backups.s3_address_pinning import Resolve
 from runtime.volumes.backups.s3_store import S3Store
 
 

@@ -27,13 +27,13 @@ class ReadFailed(StoreUnavailable):
     """A download failed with a server error. If that persists for one object, the object is damaged."""
 
 
-def is_failing_fast() -> bool:
-    """Return whether the current task is inside a `fail_fast` block."""
+def are_retries_limited() -> bool:
+    """Return whether the current task is inside a `limit_retries_to_seconds` block."""
     return _fails_fast.get()
 
 
 @contextmanager
-def fail_fast() -> Iterator[None]:
+def limit_retries_to_seconds() -> Iterator[None]:
     """Limit retries to a few seconds, in this block and in the tasks that it starts."""
     token = _fails_fast.set(True)
     try:
@@ -63,7 +63,7 @@ class Backoff:
         self._deadline_s: float | None = None
         self._pause_s = 1.0
 
-    async def pause(self, error: StoreError) -> None:
+    async def sleep_or_raise(self, error: StoreError) -> None:
         """Sleep before the next attempt, or raise `error` if the request should not be retried."""
         if self._deadline_s is None:
             self._deadline_s = trio.current_time() + RETRY_S

@@ -14,15 +14,15 @@ import structlog
 import trio
 
 from consensus.commands import EndBackup, EndVerification
-from consensus.model.backup import BackupRun, BackupSchedule
-from consensus.model.quantity import Duration
+from consensus.model.backup import BackupSchedule, RunningBackup
+from consensus.model.sizes_and_durations import Duration
 from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.supervision.error_boundary import report_error
-from runtime.supervision.workers import Work, Workers
-from runtime.volumes.backups.dumps import StderrTail
-from runtime.volumes.backups.slots import BackupSlots
+from runtime.supervision.workers import KeyedTaskSet, Work
+from runtime.volumes.backups.concurrency_slots import BackupSlots
+from runtime.volumes.backups.dump_execution import StderrTail
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import VolumeError
@@ -69,7 +69,7 @@ class BackupRunner:
     ) -> None:
         self.slots = BackupSlots(slots)
         self._pause_s = _CRASH_BACKOFF_S[min(crashes, len(_CRASH_BACKOFF_S) - 1)]
-        self._interrupted: set[tuple[str, BackupRun]] | None = None
+        self._interrupted: set[tuple[str, RunningBackup]] | None = None
         self._resume_at_s = 0.0
         self._node_id = node_id
         self._fsm = fsm
@@ -84,13 +84,13 @@ class BackupRunner:
             self._interrupted = {(each.name, run) for each in known for run in (each.running, each.verifying) if run}
             self._resume_at_s = trio.current_time() + self._pause_s
         async with trio.open_nursery() as nursery:
-            workers = Workers(nursery)
+            workers = KeyedTaskSet(nursery)
             while True:
                 schedules = self._fsm.state.backup_schedules
-                workers.update(self._plan(schedules.values()))
+                workers.update(self._list_assigned_runs(schedules.values()))
                 await self._fsm.wait_for_change(backup_schedules=schedules)
 
-    def _plan(self, schedules: Iterable[BackupSchedule]) -> dict[Hashable, tuple[str, Work]]:
+    def _list_assigned_runs(self, schedules: Iterable[BackupSchedule]) -> dict[Hashable, tuple[str, Work]]:
         wanted: dict[Hashable, tuple[str, Work]] = {}
         for schedule in schedules:
             for run, work in ((schedule.running, self._back_up), (schedule.verifying, self._verify)):
@@ -100,17 +100,19 @@ class BackupRunner:
         return wanted
 
     @asynccontextmanager
-    async def _acquire_slot(self, schedule: BackupSchedule, run: BackupRun, turn: _StartDelay) -> AsyncIterator[None]:
+    async def _acquire_slot(
+        self, schedule: BackupSchedule, run: RunningBackup, turn: _StartDelay
+    ) -> AsyncIterator[None]:
         if (schedule.name, run) in (self._interrupted or ()) and trio.current_time() < self._resume_at_s:
             turn.delay = f"the daemon of node {self._node_id} crashed during the backup, so it was postponed"
             log.warning("backup_postponed", schedule=schedule.name, pause_s=self._pause_s, reason="the daemon crashed")
             await trio.sleep_until(self._resume_at_s)
         turn.delay = f"node {self._node_id} was busy with other backups; give the schedule another time or timeout"
-        async with self.slots.take(min(SLOT_WAIT_S, schedule.spec.timeout_s / 2)):
+        async with self.slots.hold_slot(min(SLOT_WAIT_S, schedule.spec.timeout_s / 2)):
             turn.delay = ""
             yield
 
-    async def _verify(self, schedule: BackupSchedule, run: BackupRun) -> None:
+    async def _verify(self, schedule: BackupSchedule, run: RunningBackup) -> None:
         name, spec = schedule.name, schedule.spec
         end, turn = None, _StartDelay()
         with trio.move_on_after(spec.timeout_s):
@@ -127,11 +129,11 @@ class BackupRunner:
         log.info("backup_verified", schedule=name, stored=end.stored, problem=end.error)
         await retry_until_committed(self._proposer, end)
 
-    async def _back_up(self, schedule: BackupSchedule, run: BackupRun) -> None:
+    async def _back_up(self, schedule: BackupSchedule, run: RunningBackup) -> None:
         # The cluster rejects the result only if the backup has already been ended.
-        await retry_until_committed(self._proposer, await self._make(schedule, run))
+        await retry_until_committed(self._proposer, await self._create_backup(schedule, run))
 
-    async def _make(self, schedule: BackupSchedule, run: BackupRun) -> EndBackup:
+    async def _create_backup(self, schedule: BackupSchedule, run: RunningBackup) -> EndBackup:
         name, spec = schedule.name, schedule.spec
         error, stderr, turn = "", StderrTail(), _StartDelay()
         with trio.move_on_after(spec.timeout_s):
@@ -155,6 +157,6 @@ class BackupRunner:
                     warning=backup.warning,
                     stored_number=backup.stored_number,
                 )
-        error = stderr.explain(error or turn.describe_timeout(spec.timeout))
+        error = stderr.append_to_error(error or turn.describe_timeout(spec.timeout))
         log.warning("backup_failed", schedule=name, volume=spec.volume, number=run.number, reason=error)
         return EndBackup(name=name, number=run.number, error=error)

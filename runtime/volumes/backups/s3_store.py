@@ -23,9 +23,9 @@ import structlog
 import trio
 
 from consensus.model.backup import S3Target
-from runtime.outgoing_tls import provide_ca_file
+from runtime.outgoing_tls import provide_combined_ca_bundle
 from runtime.volumes.backups.retries import Backoff, ReadFailed, StoreUnavailable
-from runtime.volumes.backups.s3_addresses import Resolve, pin_addresses
+from runtime.volumes.backups.s3_address_pinning import Resolve, pin_addresses
 from runtime.volumes.backups.store import DeletionRefused, ObjectMissing, ObjectUnreadable, StoreError
 from runtime.volumes.results import StoredBackup
 from runtime.waiting import open_first_error_nursery
@@ -134,7 +134,7 @@ def _spool_to_disk(buffer: IO[bytes], data: bytes) -> IO[bytes]:
     return buffer
 
 
-def _is_transient(status: int, code: str) -> bool:
+def _is_transient_error(status: int, code: str) -> bool:
     is_server_error = status >= _SERVER_ERRORS and status not in _PERMANENT_STATUSES
     return is_server_error or status in _TRANSIENT_STATUSES or code in _TRANSIENT_CODES
 
@@ -187,7 +187,7 @@ class S3Store:
         return folder
 
     @property
-    def _describe_location(self) -> str:
+    def _location_description(self) -> str:
         return f"bucket {self._target.bucket!r} at {self._target.endpoint or 'AWS'}"
 
     async def stored(self) -> list[StoredBackup]:
@@ -205,7 +205,7 @@ class S3Store:
         objects, folders, start = list[StoredBackup](), list[str](), len(self._prefix)
         position, tried = dict[str, str](), set[str]()
         while True:
-            page = await self._in_thread(self._list_page, options | position)
+            page = await self._call_with_retries(self._list_page, options | position)
             keys = [item["Key"] for item in page.get("Contents", ())]
             prefixes = [item["Prefix"] for item in page.get("CommonPrefixes", ())]
             objects += [StoredBackup(item["Key"][start:], item["Size"]) for item in page.get("Contents", ())]
@@ -218,7 +218,7 @@ class S3Store:
             token = page.get("NextContinuationToken")
             if not (token or last) or (token or last) in tried:
                 raise StoreError(
-                    f"{self._describe_location}: the listing of {self._prefix!r} is truncated and cannot be continued"
+                    f"{self._location_description}: the listing of {self._prefix!r} is truncated and cannot be continued"
                 )
             tried.add(token or last)
             position = {"ContinuationToken": token} if token else {"StartAfter": last}
@@ -231,7 +231,7 @@ class S3Store:
 
     async def is_versioned(self, name: str) -> bool:
         """Return whether the bucket keeps deleted and overwritten objects. `name` is an object in this folder."""
-        return await self._in_thread(self._is_versioned, self._prefix + name)
+        return await self._call_with_retries(self._is_versioned, self._prefix + name)
 
     def _is_versioned(self, key: str) -> bool:
         from botocore.exceptions import ClientError
@@ -248,9 +248,9 @@ class S3Store:
 
     async def clear(self, names: Sequence[str], is_own: Callable[[str], bool]) -> None:
         """Abort incomplete uploads. Without permission to list or abort them, leave that to a lifecycle rule."""
-        await self._in_thread(self._clear, names, is_own)
+        await self._call_with_retries(self._abort_incomplete_uploads, names, is_own)
 
-    def _clear(self, names: Sequence[str], is_own: Callable[[str], bool]) -> None:
+    def _abort_incomplete_uploads(self, names: Sequence[str], is_own: Callable[[str], bool]) -> None:
         from botocore.exceptions import ClientError
 
         listing = self._client().get_paginator("list_multipart_uploads")
@@ -260,14 +260,14 @@ class S3Store:
                 for page in listing.paginate(Bucket=self._target.bucket, Prefix=prefix):
                     for upload in page.get("Uploads", ()):
                         if is_own(upload["Key"].removeprefix(self._prefix)):
-                            self._abort(upload["Key"], upload["UploadId"])
+                            self._send_abort_upload_request(upload["Key"], upload["UploadId"])
             except ClientError as error:
                 if error.response["Error"]["Code"] not in _CANNOT_ABORT:
                     raise
                 log.info("backup_parts_left", key=prefix, reason=str(error))
                 return
 
-    async def clear_nested(self) -> None:
+    async def clear_nested_leftovers(self) -> None:
         """Abort all incomplete uploads in this folder and its subfolders."""
         await self.clear([], lambda _name: True)
 
@@ -286,7 +286,7 @@ class S3Store:
                 buffers[-1].write(data)
 
         async def send(number: int, data: IO[bytes]) -> None:
-            parts[number] = await self._in_thread(self._send, key, upload_id, number, data)
+            parts[number] = await self._call_with_retries(self._upload_part, key, upload_id, number, data)
             # botocore's reference cycles would keep the memory until the next garbage collection.
             data.close()
             spare_buffers.release()
@@ -298,7 +298,7 @@ class S3Store:
                     while len(piece) > (room := self._part_bytes - buffers[-1].tell()):
                         if (count := count + 1) == MAX_PARTS:
                             raise StoreError(f"the volume grew to over {size >> 30} GiB while it was read: try again")
-                        upload_id = upload_id or await self._in_thread(self._begin, key)
+                        upload_id = upload_id or await self._call_with_retries(self._create_multipart_upload, key)
                         await append(piece[:room])
                         nursery.start_soon(send, count, buffers[-1])
                         buffers.append(io.BytesIO())
@@ -309,13 +309,13 @@ class S3Store:
                     await send(count + 1, buffers[-1])
             if upload_id:
                 ordered = [parts[number] for number in sorted(parts)]
-                await self._in_thread(self._complete, key, upload_id, ordered, size)
+                await self._call_with_retries(self._complete_multipart_upload, key, upload_id, ordered, size)
             else:
-                await self._in_thread(self._put, key, buffers[-1])
-            await self._in_thread(self._verify_upload, key, size)
+                await self._call_with_retries(self._put_object, key, buffers[-1])
+            await self._call_with_retries(self._verify_upload, key, size)
         except BaseException:
             if upload_id:
-                await self._abort_upload(key, upload_id)
+                await self._try_abort_upload(key, upload_id)
             raise
         finally:
             for each in buffers:
@@ -325,22 +325,22 @@ class S3Store:
     async def put(self, name: str, data: bytes) -> None:
         """Store an object with one request, without copying it."""
         with io.BytesIO(data) as body:
-            await self._in_thread(self._put, self._prefix + name, body)
-        await self._in_thread(self._verify_upload, self._prefix + name, len(data))
+            await self._call_with_retries(self._put_object, self._prefix + name, body)
+        await self._call_with_retries(self._verify_upload, self._prefix + name, len(data))
 
-    def _begin(self, key: str) -> str:
+    def _create_multipart_upload(self, key: str) -> str:
         return str(self._client().create_multipart_upload(Bucket=self._target.bucket, Key=key)["UploadId"])
 
-    def _send(self, key: str, upload_id: str, number: int, data: IO[bytes]) -> dict[str, Any]:
+    def _upload_part(self, key: str, upload_id: str, number: int, data: IO[bytes]) -> dict[str, Any]:
         answer = self._client().upload_part(
             Bucket=self._target.bucket, Key=key, UploadId=upload_id, PartNumber=number, **_make_upload_arguments(data)
         )
         return {"ETag": answer["ETag"], "PartNumber": number}
 
-    def _put(self, key: str, data: IO[bytes]) -> None:
+    def _put_object(self, key: str, data: IO[bytes]) -> None:
         self._client().put_object(Bucket=self._target.bucket, Key=key, **_make_upload_arguments(data))
 
-    def _complete(self, key: str, upload_id: str, parts: list[dict[str, Any]], size: int) -> None:
+    def _complete_multipart_upload(self, key: str, upload_id: str, parts: list[dict[str, Any]], size: int) -> None:
         from botocore.exceptions import ClientError
 
         client, bucket = self._client(), self._target.bucket
@@ -368,26 +368,28 @@ class S3Store:
                 return  # The access key may write, but not read.
             raise
         if found != size:
-            raise StoreError(f"{self._describe_location}: it accepted {size} bytes as {key!r}, and has {found}")
+            raise StoreError(f"{self._location_description}: it accepted {size} bytes as {key!r}, and has {found}")
 
-    def _abort(self, key: str, upload_id: str) -> None:
+    def _send_abort_upload_request(self, key: str, upload_id: str) -> None:
         self._client().abort_multipart_upload(Bucket=self._target.bucket, Key=key, UploadId=upload_id)
 
-    async def _abort_upload(self, key: str, upload_id: str) -> None:
+    async def _try_abort_upload(self, key: str, upload_id: str) -> None:
         """Abort an upload after a failure. If that fails too, the next backup's `clear` removes the parts."""
         with trio.move_on_after(ABORT_TIMEOUT_S, shield=True):
             try:
-                await self._in_thread(self._abort, key, upload_id)
+                await self._call_with_retries(self._send_abort_upload_request, key, upload_id)
             except StoreError as error:
                 log.warning("backup_parts_left", key=key, reason=str(error))
 
     async def remove(self, name: str) -> None:
-        await self._in_thread(lambda: self._client().delete_object(Bucket=self._target.bucket, Key=self._prefix + name))
+        await self._call_with_retries(
+            lambda: self._client().delete_object(Bucket=self._target.bucket, Key=self._prefix + name)
+        )
 
     async def remove_many(self, names: Sequence[str]) -> None:
         for start in range(0, len(names), _MAX_DELETED_KEYS):
             batch = names[start : start + _MAX_DELETED_KEYS]
-            if not await self._in_thread(self._remove_batch, batch):
+            if not await self._call_with_retries(self._remove_batch, batch):
                 for name in batch:
                     await self.remove(name)
 
@@ -400,7 +402,7 @@ class S3Store:
 
         keys = {"Objects": [{"Key": self._prefix + name} for name in names], "Quiet": True}
         try:
-            response = self._client().delete_objects(Bucket=self._target.bucket, Delete=keys)
+            response = self._client().delete_namespace_objects(Bucket=self._target.bucket, Delete=keys)
         except ClientError as error:
             log.info("batch_deletion_rejected", bucket=self._target.bucket, reason=str(error))
             return False
@@ -408,20 +410,20 @@ class S3Store:
             kind = StoreUnavailable if failed.get("Code") in _TRANSIENT_CODES else StoreError
             kind = DeletionRefused if failed.get("Code") in _CANNOT_DELETE else kind
             reason = f"{failed.get('Code', '?')}: {failed.get('Message', '')}"
-            raise kind(f"{self._describe_location}: {failed.get('Key')!r} was not deleted: {reason}")
+            raise kind(f"{self._location_description}: {failed.get('Key')!r} was not deleted: {reason}")
         return True
 
     @asynccontextmanager
     async def read(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
         key = self._prefix + name
-        answer = await self._in_thread(self._get, key, {})
+        answer = await self._call_with_retries(self._get_object, key, {})
         try:
             async with aclosing(self._read_chunks(key, answer)) as pieces:
                 yield pieces
         finally:
             answer["Body"].close()
 
-    def _get(self, key: str, part: dict[str, str]) -> dict[str, Any]:
+    def _get_object(self, key: str, part: dict[str, str]) -> dict[str, Any]:
         answer: dict[str, Any] = self._client().get_object(Bucket=self._target.bucket, Key=key, **part)
         return answer
 
@@ -437,10 +439,12 @@ class S3Store:
                     piece = await self._call_once_in_thread(body.read, _READ_BYTES)
                 except StoreError as error:
                     if (failures := failures + 1) >= ATTEMPTS:
-                        await backoff.pause(error)
+                        await backoff.sleep_or_raise(error)
                     log.info("backup_read_again", key=key, from_byte=done, reason=str(error))
                     body.close()
-                    rest = await self._in_thread(self._get, key, {"Range": f"bytes={done}-", "IfMatch": answer["ETag"]})
+                    rest = await self._call_with_retries(
+                        self._get_object, key, {"Range": f"bytes={done}-", "IfMatch": answer["ETag"]}
+                    )
                     body = rest["Body"]
                     if rest["ResponseMetadata"]["HTTPStatusCode"] != _PARTIAL_CONTENT:
                         raise
@@ -454,13 +458,13 @@ class S3Store:
 
     async def read_range(self, name: str, start: int, size: int) -> bytes:
         """Return `size` bytes from offset `start`, or fewer at the end of the object. Raises ObjectMissing."""
-        return await self._in_thread(self._read_range, self._prefix + name, start, size) if size else b""
+        return await self._call_with_retries(self._read_range, self._prefix + name, start, size) if size else b""
 
     def _read_range(self, key: str, start: int, size: int) -> bytes:
         from botocore.exceptions import ClientError
 
         try:
-            answer = self._get(key, {"Range": f"bytes={start}-{start + size - 1}"})
+            answer = self._get_object(key, {"Range": f"bytes={start}-{start + size - 1}"})
         except ClientError as error:
             if error.response["ResponseMetadata"]["HTTPStatusCode"] == _BEYOND_END:
                 return b""
@@ -491,7 +495,7 @@ class S3Store:
                 endpoint_url=target.endpoint,
                 aws_access_key_id=target.access_key_id,
                 aws_secret_access_key=self._secret_key,
-                verify=provide_ca_file(os.environ.get("AWS_CA_BUNDLE")),
+                verify=provide_combined_ca_bundle(os.environ.get("AWS_CA_BUNDLE")),
                 config=Config(
                     connect_timeout=CONNECT_TIMEOUT_S,
                     read_timeout=READ_TIMEOUT_S,
@@ -511,17 +515,17 @@ class S3Store:
             pin_addresses(client, self._resolve)
         return client
 
-    async def _in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
+    async def _call_with_retries(self, work: Callable[..., T], *arguments: Any) -> T:
         backoff = Backoff()
         while True:
             try:
                 return await self._call_once_in_thread(work, *arguments)
             except StoreError as error:
-                await backoff.pause(error)
+                await backoff.sleep_or_raise(error)
 
     async def _call_once_in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
         def run() -> T:
-            with self._store_errors():
+            with self._translate_store_errors():
                 result = self._run_with_addressing_fallback(work, *arguments)
             self._connection.has_worked = True
             return result
@@ -547,12 +551,12 @@ class S3Store:
         return work(*arguments)
 
     @contextmanager
-    def _store_errors(self) -> Iterator[None]:
+    def _translate_store_errors(self) -> Iterator[None]:
         from botocore import exceptions
         from botocore.httpsession import URLLib3SSLError
         from botocore.parsers import ResponseParserError
 
-        where = self._describe_location
+        where = self._location_description
         try:
             yield
         except exceptions.ClientError as error:
@@ -560,7 +564,7 @@ class S3Store:
             code = answer.get("Code", "?")
             # A response to HEAD has no body, so a RequestTimeout shows only as its status.
             may_be_timeout = (error.operation_name, status) == ("HeadObject", HTTPStatus.BAD_REQUEST)
-            kind = StoreUnavailable if may_be_timeout or _is_transient(status, code) else StoreError
+            kind = StoreUnavailable if may_be_timeout or _is_transient_error(status, code) else StoreError
             if error.operation_name == "DeleteObject" and (status == _FORBIDDEN or code in _CANNOT_DELETE):
                 kind = DeletionRefused
             elif error.operation_name == "GetObject" and kind is StoreError:

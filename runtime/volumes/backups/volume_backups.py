@@ -14,30 +14,30 @@ from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
 from consensus import clock
-from consensus.log.features import COMPARED_AGES
-from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec, S3Target
-from consensus.model.namespace import flatten_reference, short
+from consensus.log.feature_levels import COMPARED_AGES
+from consensus.model.backup import BackupResult, BackupSchedule, BackupSpec, RunningBackup, S3Target
+from consensus.model.namespace import flatten_reference, strip_namespace
 from consensus.queries.volumes.copy_records import tracks_volume_copies
 from consensus.store.state import State
-from runtime.user_urls import UserUrls
-from runtime.volumes.archives.archive import ArchiveError, check_archive
+from runtime.ssrf_protection import UserUrlGuard
+from runtime.volumes.archives.archive import ArchiveError, verify_archive_checksum
+from runtime.volumes.backups.concurrency_slots import BackupSlots
 from runtime.volumes.backups.directory_store import DirectoryStore
-from runtime.volumes.backups.dump_format import check_dump
-from runtime.volumes.backups.dumps import DumpCommands, StderrTail
+from runtime.volumes.backups.dump_execution import DumpCommandRunner, StderrTail
+from runtime.volumes.backups.dump_format import verify_dump_and_get_size
 from runtime.volumes.backups.encrypted_chunks import BackupKeyProvider, read_stored, write_stored
-from runtime.volumes.backups.increments import DATA_FOLDER, Increments
-from runtime.volumes.backups.names import (
+from runtime.volumes.backups.incremental_store import DATA_FOLDER, IncrementalBackupStore
+from runtime.volumes.backups.naming_and_retention import (
     BackupName,
-    backup_name,
     compute_schedule_hash,
-    measure_backups,
-    parse_name,
-    select_expired,
+    list_backups_with_sizes,
+    make_backup_name,
+    parse_backup_name,
+    select_expired_backups,
     select_volume_backups,
 )
-from runtime.volumes.backups.retries import fail_fast
+from runtime.volumes.backups.retries import limit_retries_to_seconds
 from runtime.volumes.backups.s3_store import S3Store
-from runtime.volumes.backups.slots import BackupSlots
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.data import ArchiveChunks, VolumeData
 from runtime.volumes.results import (
@@ -50,7 +50,7 @@ from runtime.volumes.results import (
     VolumeBusy,
     VolumeError,
 )
-from runtime.volumes.thread_streams import ThreadReader
+from runtime.volumes.thread_streams import BlockingChunkReader
 
 log = structlog.get_logger()
 
@@ -100,8 +100,8 @@ class VolumeBackups:
         *,
         state: Callable[[], State],
         unseal: Callable[[bytes], bytes],
-        urls: UserUrls | None = None,
-        commands: DumpCommands | None = None,
+        urls: UserUrlGuard | None = None,
+        commands: DumpCommandRunner | None = None,
         find_witness: Callable[[BackupSpec], Awaitable[SnapshotObserver | None]] | None = None,
         slots: int = 1,
         verify_archive: Callable[[BackupSchedule, Callable[[str], Awaitable[None]]], Awaitable[None]] | None = None,
@@ -111,12 +111,14 @@ class VolumeBackups:
         self._find_witness = find_witness
         self._verify_archive = verify_archive
         self._commands = commands
-        self._urls = urls or UserUrls()
+        self._urls = urls or UserUrlGuard()
         self._data = data
         self._state = state
         self._unseal = unseal
 
-    async def make(self, schedule: BackupSchedule, run: BackupRun, stderr: StderrTail | None = None) -> FinishedBackup:
+    async def make(
+        self, schedule: BackupSchedule, run: RunningBackup, stderr: StderrTail | None = None
+    ) -> FinishedBackup:
         """Create a backup, and delete expired backups only after it has succeeded.
 
         `stderr` collects a dump's stderr.
@@ -125,17 +127,17 @@ class VolumeBackups:
         stderr = stderr or StderrTail()
         source = await self._make_source_opener(spec, stderr)
         expected_bytes = await self._estimate_backup_bytes(spec)
-        store, increments = self.open_store(spec, expected_bytes), self._open_increments(spec, expected_bytes)
+        store, increments = self.open_store(spec, expected_bytes), self._open_incremental_store(spec, expected_bytes)
         passphrase = self.find_passphrase(spec)
         volume = self._state().volumes.get(spec.volume)
-        find_key = partial(self._keys.find, "" if volume is None else volume.namespace, passphrase)
+        find_key = partial(self._keys.get_encryption_key, "" if volume is None else volume.namespace, passphrase)
         owner = self.mark_owner(schedule)
         last = await _find_last_own_backup(store, spec.volume, owner)
         number = await self._choose_backup_number(last, spec.volume, run)
         line = self._data.line(spec.volume)
 
-        def name_for(run: BackupRun | BackupResult, base: int = 0) -> str:
-            return backup_name(
+        def name_for(run: RunningBackup | BackupResult, base: int = 0) -> str:
+            return make_backup_name(
                 spec.volume,
                 began_s=run.started_at_s,
                 number=run.number,
@@ -148,7 +150,7 @@ class VolumeBackups:
             )
 
         def is_own(text: str) -> bool:
-            parsed = parse_name(text)
+            parsed = parse_backup_name(text)
             return parsed is not None and "/" not in text and parsed.may_belong_to(owner)
 
         async with AsyncExitStack() as stack:
@@ -157,7 +159,7 @@ class VolumeBackups:
                 previous = (
                     last if last is not None and last.line == line and _is_safe_to_build_on(schedule, last) else None
                 )
-                begun = increments.begin(spec.volume, previous, passphrase, find_key)
+                begun = increments.start_backup(spec.volume, previous, passphrase, find_key)
                 increment = await stack.enter_async_context(begun)
             else:
                 key = await find_key()
@@ -189,7 +191,7 @@ class VolumeBackups:
             )
             kept = set(known)
             # Use cluster time, as the names do. If this node's clock is wrong, all old backups might look expired.
-            for old in select_expired(known, spec.keep, clock.expiry_s(run.started_at_s), clock.get_steps()):
+            for old in select_expired_backups(known, spec.keep, clock.expiry_s(run.started_at_s), clock.get_steps()):
                 # Never delete the new backup: unmarked backups from a time when the clock was ahead look newer than it.
                 if old.text != name:
                     await store.remove(old.text)
@@ -198,7 +200,7 @@ class VolumeBackups:
             # A listing that lacks the new backup may lack others too, whose data would then look unused.
             newest = next((each for each in kept if each.text == name), None)
             if newest is not None and any(each.base for each in known):
-                await increments.remove_unused(kept, newest)
+                await increments.remove_unused_data_objects(kept, newest)
         except StoreError as error:
             warnings.append(f"not all expired backups were deleted: {error}")
             log.warning("old_backups_not_deleted", schedule=schedule.name, reason=str(error))
@@ -212,7 +214,7 @@ class VolumeBackups:
             stored_number=number if number != run.number and self._state().feature_level >= COMPARED_AGES else 0,
         )
 
-    async def _choose_backup_number(self, last: BackupName | None, volume: str, run: BackupRun) -> int:
+    async def _choose_backup_number(self, last: BackupName | None, volume: str, run: RunningBackup) -> int:
         """Return the number for the new backup's name, which must be higher than that of the `last` stored backup.
 
         If the store has a backup number that the cluster does not know, then the cluster state and this node's disk
@@ -224,7 +226,7 @@ class VolumeBackups:
         if last.began_s == int(run.started_at_s):
             return last.number  # This run stored that backup before the daemon was killed.
         if self._state().feature_level >= COMPARED_AGES:
-            evidence = f"the cluster has no record of backup {last.text}, which may have newer data of {short(volume)}"
+            evidence = f"the cluster has no record of backup {last.text}, which may have newer data of {strip_namespace(volume)}"
             await self._data.report_reversion(volume, evidence)
         return last.number + 1
 
@@ -263,11 +265,11 @@ class VolumeBackups:
                 return stored[0]
 
     async def _verify_stored_backup(self, schedule: str, name: str) -> None:
-        parsed = parse_name(name)
-        check = check_dump if parsed is not None and parsed.dump else check_archive
+        parsed = parse_backup_name(name)
+        check = verify_dump_and_get_size if parsed is not None and parsed.dump else verify_archive_checksum
         try:
             async with self._read(schedule, name) as pieces:
-                await trio.to_thread.run_sync(check, cast(IO[bytes], ThreadReader(pieces)))
+                await trio.to_thread.run_sync(check, cast(IO[bytes], BlockingChunkReader(pieces)))
         except (ArchiveError, ArchiveRefused) as error:
             raise ArchiveRefused(f"{name} is damaged: {error}") from error
 
@@ -287,24 +289,26 @@ class VolumeBackups:
 
         The first entry is restored by default, so the schedule's own newest backup, if any, is moved to the front.
         """
-        spec = self.find_spec(schedule)
+        spec = self.require_schedule_spec(schedule)
         owner = self.mark_owner(self._state().backup_schedules[schedule])
         try:
-            with fail_fast():
+            with limit_retries_to_seconds():
                 sizes = {stored.name: stored.size_bytes for stored in await self.open_store(spec).stored()}
             names = select_volume_backups(spec.volume, sizes)
             data = (
-                await self._open_increments(spec).list_data_object_sizes() if any(name.base for name in names) else {}
+                await self._open_incremental_store(spec).list_data_object_sizes()
+                if any(name.base for name in names)
+                else {}
             )
         except StoreError as error:
             raise BackupStoreFailed(str(error)) from error
         own = next((name for name in names if owner and name.owner == owner), None)
         names.sort(key=lambda name: name is not own)
-        return measure_backups(names, sizes, data)
+        return list_backups_with_sizes(names, sizes, data)
 
     async def restore(self, schedule: str, name: str, volume: str) -> ArrivedData:
         """Replace the contents of `volume` on this node with backup `name`. On failure, nothing changes."""
-        if (known := parse_name(name)) is not None and known.dump:
+        if (known := parse_backup_name(name)) is not None and known.dump:
             raise ArchiveRefused(f"{name} is a dump, not an archive of files")
         async with self.read(schedule, name) as pieces:
             return await self._data.restore(volume, pieces)
@@ -312,18 +316,18 @@ class VolumeBackups:
     @asynccontextmanager
     async def read(self, schedule: str, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
         """Stream the decrypted contents of backup `name` for a restore."""
-        async with self._restores.take(_READ_SLOT_WAIT_S), self._read(schedule, name) as pieces:
+        async with self._restores.hold_slot(_READ_SLOT_WAIT_S), self._read(schedule, name) as pieces:
             yield pieces
 
     @asynccontextmanager
     async def download(self, schedule: str, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
         """Stream a backup to a client. Downloads have their own slots, so a slow client cannot delay a restore."""
-        async with self._downloads.take(_READ_SLOT_WAIT_S), self._read(schedule, name) as pieces:
+        async with self._downloads.hold_slot(_READ_SLOT_WAIT_S), self._read(schedule, name) as pieces:
             yield pieces
 
     @asynccontextmanager
     async def _read(self, schedule: str, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        spec, known = self.find_spec(schedule), parse_name(name)
+        spec, known = self.require_schedule_spec(schedule), parse_backup_name(name)
         if known is None or name not in [stored.name for stored in await self.stored(schedule)]:
             raise BackupMissing(f"schedule {schedule!r} has no backup {name!r}")
         try:
@@ -331,7 +335,7 @@ class VolumeBackups:
             if known.sealed and passphrase is None:
                 raise BackupStoreFailed(f"backup {name!r} is encrypted, and schedule {schedule!r} has no passphrase")
             if known.base:
-                opened = self._open_increments(spec).read(known, passphrase)
+                opened = self._open_incremental_store(spec).stream_as_archive(known, passphrase)
             else:
                 opened = read_stored(self.open_store(spec), name, passphrase)
             async with opened as pieces:
@@ -351,7 +355,7 @@ class VolumeBackups:
             else ""
         )
 
-    def find_spec(self, schedule: str) -> BackupSpec:
+    def require_schedule_spec(self, schedule: str) -> BackupSpec:
         known = self._state().backup_schedules.get(schedule)
         if known is None:
             raise BackupMissing(f"there is no backup schedule {schedule!r}")
@@ -369,20 +373,20 @@ class VolumeBackups:
         target, place = spec.target, f"{flatten_reference(spec.name)}/{folder}".removesuffix("/")
         if isinstance(target, S3Target):
             sealed = target.secret_key_sealed
-            secret_key = None if sealed is None else self._unseal_secret(sealed, "secret_access_key").decode()
+            secret_key = None if sealed is None else self._decrypt_schedule_secret(sealed, "secret_access_key").decode()
             resolve = partial(self._urls.addresses, cluster=self._state()) if target.guarded else None
             return S3Store(target, secret_key, place, expected_bytes, resolve=resolve)
         return DirectoryStore(target.path, place)
 
-    def _open_increments(self, spec: BackupSpec, expected_bytes: int = 0) -> Increments:
-        return Increments(self.open_store(spec), self.open_store(spec, expected_bytes, folder=DATA_FOLDER))
+    def _open_incremental_store(self, spec: BackupSpec, expected_bytes: int = 0) -> IncrementalBackupStore:
+        return IncrementalBackupStore(self.open_store(spec), self.open_store(spec, expected_bytes, folder=DATA_FOLDER))
 
     def find_passphrase(self, spec: BackupSpec) -> bytes | None:
         """Return the schedule's decrypted passphrase, or None if it does not encrypt. Raises StoreError."""
         sealed = spec.passphrase_sealed
-        return None if sealed is None else self._unseal_secret(sealed, "passphrase")
+        return None if sealed is None else self._decrypt_schedule_secret(sealed, "passphrase")
 
-    def _unseal_secret(self, sealed: bytes, field: str) -> bytes:
+    def _decrypt_schedule_secret(self, sealed: bytes, field: str) -> bytes:
         try:
             return self._unseal(sealed)
         except CryptoError as error:

@@ -19,10 +19,10 @@ import trio
 from msgspec import Struct
 
 from consensus.commands import CancelHandover, FinishHandover, StopForHandover
-from consensus.model.copy_record import copy_id, is_pooled, make_unique_engine_name
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
+from consensus.model.volume_copies import copy_id, is_pooled, make_unique_engine_name
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.stacks.operations import find_move_conflict
+from consensus.queries.stacks.operation_conflicts import find_move_conflict
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.volume_groups import find_initializing_replica, list_placed_group_tasks
 from consensus.replica.background_proposals import try_propose
@@ -33,17 +33,17 @@ from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError, VolumeNotFound
 from runtime.supervision.error_boundary import explain_unexpected_error, report_error
-from runtime.supervision.workers import Work, Workers
-from runtime.volumes.cleaner import VolumeCleaner
+from runtime.supervision.workers import KeyedTaskSet, Work
+from runtime.volumes.copy_reconciler import VolumeCopyReconciler
 from runtime.volumes.copying.tree_copy import QUIET_S, TreeCopy
 from runtime.volumes.data import VolumeData
 from runtime.volumes.mounting.provider import VolumeProvider
-from runtime.volumes.mounting.uses import ALIVE
+from runtime.volumes.mounting.usage_tracker import ALIVE
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import PoolUnavailable, StoragePool
 from runtime.volumes.results import VolumeBusy, VolumeError
-from runtime.volumes.sizes import count_allocated
-from runtime.volumes.sync.sync_base import copy_sync_record
+from runtime.volumes.sizes import count_allocated_bytes
+from runtime.volumes.sync.last_sync_record import copy_sync_record
 
 log = structlog.get_logger()
 
@@ -83,7 +83,7 @@ class PoolMoves:
         self,
         engine: Engine,
         provider: VolumeProvider,
-        cleaner: VolumeCleaner,
+        cleaner: VolumeCopyReconciler,
         data: VolumeData,
         *,
         pool: StoragePool,
@@ -98,7 +98,7 @@ class PoolMoves:
     async def run(self) -> None:
         await self._caught_up()
         async with trio.open_nursery() as nursery:
-            workers = Workers(nursery)
+            workers = KeyedTaskSet(nursery)
             while True:
                 moves = _list_moves(self._fsm.state, self._parts.provider.node_id)
                 workers.update({key: self._make_move_worker(key, moves[key]) for key in sorted(moves)})
@@ -129,7 +129,7 @@ class _MoveContext(Struct, frozen=True):
 
     engine: Engine
     provider: VolumeProvider
-    cleaner: VolumeCleaner
+    cleaner: VolumeCopyReconciler
     data: VolumeData
     pool: StoragePool
     fsm: StateMachine
@@ -165,9 +165,9 @@ class _Move:
 
     async def run(self) -> None:
         for engine_name in self._engine_names.values():
-            self._parts.cleaner.filling(engine_name)
+            self._parts.cleaner.mark_copy_filling(engine_name)
         try:
-            await self._abort(await self._attempt_move())
+            await self._cancel_handover(await self._attempt_move())
         finally:
             with trio.move_on_after(_CLEAN_UP_S, shield=True):
                 await self._clean_up()
@@ -204,7 +204,7 @@ class _Move:
         self._group = _list_moves(self._provider.state(), self._provider.node_id).get(self._key, self._group)
         return self._group
 
-    def _list_unpooled(self) -> list[str]:
+    def _list_unpooled_volumes(self) -> list[str]:
         """Return the group's volumes that are not yet in the pool."""
         state, node_id = self._provider.state(), self._provider.node_id
         copies = (find_live_copy(state, name, node_id) for name in self._get_current_group().volumes)
@@ -221,7 +221,7 @@ class _Move:
             if len(durations_s) == 2:
                 await trio.sleep_until(began_s + QUIET_S)
             before_s = trio.current_time()
-            await self._copy_once()
+            await self._run_copy_pass()
             durations_s.append(trio.current_time() - before_s)
             if not is_worth_another_pass(durations_s) and self._must_delay_app_stop():
                 await self._wait_until(lambda: not self._must_delay_app_stop())
@@ -243,13 +243,13 @@ class _Move:
         watch = self._parts.fsm.watch
         index = watch.index
         while not is_reached():
-            index = await watch.wait_past(index)
+            index = await watch.wait_past_index(index)
 
     async def _create_staging_subvolumes(self) -> None:
         """Check that the data fits, and create an empty subvolume for each volume."""
         pool, total_bytes = self._parts.pool, 0
-        for name in self._list_unpooled():
-            source = await self._parts.data.locate(name)
+        for name in self._list_unpooled_volumes():
+            source = await self._parts.data.find_accessible_copy(name)
             total_bytes += await self._measure_within_size_limit(name, source)
             subvolume = pool.root / "tmp" / f"move-{secrets.token_hex(8)}"
             await trio.to_thread.run_sync(btrfs.create_subvolume, subvolume)
@@ -262,32 +262,35 @@ class _Move:
 
         Raises OSError if that exceeds its size limit, which the pool enforces.
         """
-        used_bytes = await trio.to_thread.run_sync(count_allocated, Path(source.path), abandon_on_cancel=True)
+        used_bytes = await trio.to_thread.run_sync(count_allocated_bytes, Path(source.path), abandon_on_cancel=True)
         volume = self._provider.find(name)
         if volume is not None and volume.size_bytes is not None and used_bytes > volume.size_bytes:
             raise OSError(
-                errno.EDQUOT, f"volume {short(name)} has {used_bytes} bytes, more than its size {volume.size}"
+                errno.EDQUOT, f"volume {strip_namespace(name)} has {used_bytes} bytes, more than its size {volume.size}"
             )
         return used_bytes
 
-    async def _copy_once(self) -> bool:
+    async def _run_copy_pass(self) -> bool:
         """Run one copy pass over all volumes, and return whether no concurrent change was detected."""
-        exact = [await trio.to_thread.run_sync(self._staged[name].tree.update) for name in self._list_unpooled()]
+        exact = [
+            await trio.to_thread.run_sync(self._staged[name].tree.run_copy_pass)
+            for name in self._list_unpooled_volumes()
+        ]
         # Sync after early passes too, so that little is left to write while the apps are stopped.
         await trio.to_thread.run_sync(btrfs.sync, self._parts.pool.root)
         return all(exact)
 
     async def _reject_unmanaged_writers(self) -> None:
         """Raise VolumeBusy if a container that this node does not manage writes to the volumes."""
-        for container, own in await self._list_writers():
+        for container, own in await self._list_writing_containers():
             if not own:
                 raise VolumeBusy(f"container {container}, which this node does not manage, writes to the volumes")
 
-    async def _list_writers(self) -> list[tuple[str, bool]]:
+    async def _list_writing_containers(self) -> list[tuple[str, bool]]:
         """Return the name of each container that writes to the old copies, and whether this node manages it."""
         sources, provider = {each.source.name for each in self._staged.values()}, self._provider
         return [
-            (container.name, labels.is_own(container.labels, provider.cluster_id, provider.node_id))
+            (container.name, labels.belongs_to_this_node(container.labels, provider.cluster_id, provider.node_id))
             for container in await self._parts.engine.list({})
             if container.status in ALIVE and not sources.isdisjoint(container.writes)
         ]
@@ -295,26 +298,26 @@ class _Move:
     async def _switch_to_pooled_copies(self) -> str:
         """Run the final pass, and ask the cluster to switch to the new copies. Returns only if the cluster refuses."""
         async with AsyncExitStack() as stack:
-            for name in self._list_unpooled():
+            for name in self._list_unpooled_volumes():
                 await stack.enter_async_context(self._parts.data.block_new_writers(name))
-            stack.callback(self._mark_superseded)
+            stack.callback(self._mark_old_copies_superseded)
             # Also check the engine below: a container may outlive the cluster's record of its task.
             await self._wait_until(
                 lambda: not list_placed_group_tasks(self._provider.state(), self._get_current_group())
             )
-            while await self._list_writers():
+            while await self._list_writing_containers():
                 await self._reject_unmanaged_writers()
                 await trio.sleep(_POLL_S)
-            names = self._list_unpooled()
+            names = self._list_unpooled_volumes()
             for name in names:
                 await self._provider.uses.require_unused(name)
-            if not await self._copy_once():
+            if not await self._run_copy_pass():
                 raise VolumeBusy("files have changed although no container of the volumes was running")
             for name in names:
-                await self._create(name, self._staged[name])
+                await self._create_pooled_copy(name, self._staged[name])
             return await self._propose_finish_handover()
 
-    def _mark_superseded(self) -> None:
+    def _mark_old_copies_superseded(self) -> None:
         """Mark the old copies as superseded, so that restarting the apps here does not count as a write to them.
 
         Such a write would prevent their removal.
@@ -322,14 +325,14 @@ class _Move:
         for name, engine_name in self._engine_names.items():
             copy = find_live_copy(self._provider.state(), name, self._provider.node_id)
             if copy is not None and copy.engine_name == engine_name:
-                self._provider.uses.record_superseded(name)
+                self._provider.uses.record_sent_copy_superseded(name)
 
-    async def _create(self, name: str, staged: _StagedCopy) -> None:
-        if (await self._parts.data.locate(name)).name != staged.source.name:
-            raise VolumeBusy(f"the data of volume {short(name)!r} was replaced during the backup")
+    async def _create_pooled_copy(self, name: str, staged: _StagedCopy) -> None:
+        if (await self._parts.data.find_accessible_copy(name)).name != staged.source.name:
+            raise VolumeBusy(f"the data of volume {strip_namespace(name)!r} was replaced during the backup")
         created = await self._provider.create_from(name, self._engine_names[name], staged.subvolume, like=name)
         await trio.to_thread.run_sync(copy_sync_record, Path(staged.source.path), Path(created.path))
-        self._provider.uses.record_sent(name, staged.source.name)
+        self._provider.uses.record_copy_sent(name, staged.source.name)
 
     async def _propose_finish_handover(self) -> str:
         """Propose the switch. The cluster accepts it once the stopped tasks are reported as gone."""
@@ -337,7 +340,7 @@ class _Move:
             await self._wait_until(
                 lambda: not list_placed_group_tasks(self._provider.state(), self._get_current_group())
             )
-            group, names = self._group, {name: self._engine_names[name] for name in self._list_unpooled()}
+            group, names = self._group, {name: self._engine_names[name] for name in self._list_unpooled_volumes()}
             attempt = await try_propose(
                 self._parts.proposer, FinishHandover(group.id, group.epoch, self._key[1], names)
             )
@@ -345,7 +348,7 @@ class _Move:
                 return attempt.problem
             await trio.sleep(_POLL_S)
 
-    async def _abort(self, problem: str) -> None:
+    async def _cancel_handover(self, problem: str) -> None:
         """Keep proposing to cancel the handover, until the state reflects that."""
         log.warning("volumes_not_pooled", volumes=self._group.volumes, reason=problem)
         while True:

@@ -22,7 +22,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from runtime.trees import remove_tree
-from runtime.volumes.archives.attributes import attributes, set_attributes
+from runtime.volumes.archives.xattrs import attributes, set_attributes
 
 QUIET_S = 30.0
 """The minimum age of a file's last change before its ctime is trusted. Newer files are compared again in the next pass.
@@ -40,7 +40,7 @@ _STAMP = struct.Struct("=QQqqq")
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-class _File(Struct, frozen=True):
+class _SourceFile(Struct, frozen=True):
     """A file in the source tree. `path` is "" for the root, and otherwise begins with a slash."""
 
     path: str
@@ -86,7 +86,7 @@ class TreeCopy:
         self._trusts_stamps = False
         self._is_exact = True
 
-    def update(self) -> bool:
+    def run_copy_pass(self) -> bool:
         """Run one copy pass. If the source does not change during the pass, the target equals it afterwards.
 
         Returns False if the pass detected a concurrent change to the source. Raises OSError.
@@ -96,11 +96,11 @@ class TreeCopy:
             self._trusts_stamps = (
                 self._quiet_s is not None and _read_filesystem_magic(root) in _RELIABLE_CTIME_FILESYSTEMS
             )
-            folders = [_File("", os.fstat(root), attributes(f"{_descriptor_path(root)}/."))]
+            folders = [_SourceFile("", os.fstat(root), attributes(f"{_descriptor_path(root)}/."))]
             waiting = [""]
             while waiting:
                 path = waiting.pop()
-                with self._unless_replaced(), _closing(_open_beneath(root, path)) as folder:
+                with self._skip_if_source_replaced(), _closing(_open_directory_nofollow(root, path)) as folder:
                     inner = self._update_folder(folder, path)
                     folders += inner
                     waiting += (each.path for each in inner)
@@ -112,7 +112,7 @@ class TreeCopy:
         return self._is_exact
 
     @contextmanager
-    def _unless_replaced(self) -> Iterator[None]:
+    def _skip_if_source_replaced(self) -> Iterator[None]:
         """Skip a source file that is deleted or replaced during the block, and mark the pass as inexact."""
         try:
             yield
@@ -121,7 +121,7 @@ class TreeCopy:
                 raise
             self._is_exact = False
 
-    def _update_folder(self, folder: int, path: str) -> list[_File]:
+    def _update_folder(self, folder: int, path: str) -> list[_SourceFile]:
         """Update the entries of a directory, and return its subdirectories."""
         names, place, inner = os.listdir(folder), self._target + path, []
         if self._parts and not f"{path}/".startswith(tuple(self._parts)):
@@ -132,14 +132,17 @@ class TreeCopy:
         for name in names:
             self._checkpoint()
             # O_PATH pins the inode without opening it, which is safe even if a device has just replaced the file.
-            with self._unless_replaced(), _closing(os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=folder)) as handle:
-                file = _File(f"{path}/{name}", os.fstat(handle), attributes(f"{_descriptor_path(folder)}/{name}"))
+            with (
+                self._skip_if_source_replaced(),
+                _closing(os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=folder)) as handle,
+            ):
+                file = _SourceFile(f"{path}/{name}", os.fstat(handle), attributes(f"{_descriptor_path(folder)}/{name}"))
                 self._update_entry(handle, file)
                 if stat.S_ISDIR(file.status.st_mode):
                     inner.append(file)
         return inner
 
-    def _update_entry(self, handle: int, file: _File) -> None:
+    def _update_entry(self, handle: int, file: _SourceFile) -> None:
         status, place = file.status, self._target + file.path
         old, inode = _lstat_or_none(place), (status.st_dev, status.st_ino)
         if stat.S_ISSOCK(status.st_mode):
@@ -155,7 +158,7 @@ class TreeCopy:
         else:
             if old is None or old.st_ino in self._taken or not _can_update_in_place(place, old, handle, status):
                 _remove(place)
-                old = _create(place, handle, status)
+                old = _create_same_type_file(place, handle, status)
                 self._stamps.pop(old.st_ino, None)
             if status.st_nlink > 1 or old.st_nlink > 1:
                 self._taken.add(old.st_ino)
@@ -166,7 +169,7 @@ class TreeCopy:
             elif self._stamps.get(old.st_ino) != _pack_change_stamp(status):
                 self._update_file(handle, file, old)
 
-    def _update_file(self, handle: int, file: _File, old: os.stat_result) -> None:
+    def _update_file(self, handle: int, file: _SourceFile, old: os.stat_result) -> None:
         status, place = file.status, self._target + file.path
         self._stamps.pop(old.st_ino, None)
         is_quiet = self._trusts_stamps and time.time() - status.st_ctime >= (self._quiet_s or 0.0)
@@ -205,7 +208,7 @@ class TreeCopy:
         """Copy the data from offset `at` to `end`, a range in which the target has a hole."""
         while at < end and (at := _find_data(source, at, end)) < end:
             self._checkpoint()
-            size = min(_COPIED_BYTES, _seek(source, at, os.SEEK_HOLE, end) - at)
+            size = min(_COPIED_BYTES, _seek_data_or_hole(source, at, os.SEEK_HOLE, end) - at)
             os.lseek(target, at, os.SEEK_SET)
             copied = os.sendfile(target, source, at, size)
             if not copied:
@@ -249,7 +252,7 @@ def _can_update_in_place(place: str, old: os.stat_result, handle: int, status: o
     return not stat.S_ISLNK(status.st_mode) or os.readlink(place) == os.readlink("", dir_fd=handle)
 
 
-def _create(place: str, handle: int, status: os.stat_result) -> os.stat_result:
+def _create_same_type_file(place: str, handle: int, status: os.stat_result) -> os.stat_result:
     if stat.S_ISLNK(status.st_mode):
         os.symlink(os.readlink("", dir_fd=handle), place)
     else:
@@ -272,8 +275,8 @@ def _remove(place: str) -> None:
         os.unlink(place)
 
 
-def _open_beneath(root: int, path: str) -> int:
-    """Open the directory at a `_File` path. If a component is a link, the error is one of _REPLACED."""
+def _open_directory_nofollow(root: int, path: str) -> int:
+    """Open the directory at a `_SourceFile` path. If a component is a link, the error is one of _REPLACED."""
     folder = os.open(".", _FOLDER, dir_fd=root)
     for part in path.split("/")[1:]:
         with _closing(folder) as outer:
@@ -303,10 +306,10 @@ def _read(descriptor: int, at: int, size: int) -> bytes:
 
 
 def _find_data(descriptor: int, at: int, end: int) -> int:
-    return _seek(descriptor, at, os.SEEK_DATA, end)
+    return _seek_data_or_hole(descriptor, at, os.SEEK_DATA, end)
 
 
-def _seek(descriptor: int, at: int, whence: int, end: int) -> int:
+def _seek_data_or_hole(descriptor: int, at: int, whence: int, end: int) -> int:
     """Return the offset of the next data region or hole, or `end` if there is none before it."""
     try:
         return min(end, os.lseek(descriptor, at, whence))

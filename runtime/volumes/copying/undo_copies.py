@@ -14,9 +14,9 @@ import structlog
 import trio
 
 from consensus.commands import KeepForUndo
-from consensus.model.copy_record import is_pooled
-from consensus.model.quantity import format_size
-from consensus.queries.backups.undo import get_undo_retention_s, supports_undo
+from consensus.model.sizes_and_durations import format_size
+from consensus.model.volume_copies import is_pooled
+from consensus.queries.backups.undo_copies import get_undo_retention_s, supports_undo
 from runtime.engine.base import Engine, VolumeState
 from runtime.node import disks
 from runtime.volumes.archives.archive import contents
@@ -24,7 +24,7 @@ from runtime.volumes.copying.tree_copy import TreeCopy
 from runtime.volumes.mirrors.freezer import find_freezer_files, freeze
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.pool import btrfs
-from runtime.volumes.sync.sync_base import copy_sync_record
+from runtime.volumes.sync.last_sync_record import copy_sync_record
 
 log = structlog.get_logger()
 
@@ -62,13 +62,13 @@ class UndoCopies:
             return (
                 f"it has {format_size(size_bytes)} and is not in the storage pool, and only single files are replaced"
             )
-        disk = pool.measure() if pool is not None and is_pooled(found.name) else disks.measure(Path(found.path))
+        disk = pool.measure() if pool is not None and is_pooled(found.name) else disks.measure_disk(Path(found.path))
         needed_bytes = size_bytes * (is_load + (not is_snapshot))
-        if disks.Disk(disk.total, disk.free - needed_bytes).room < 1:
+        if disks.DiskSpace(disk.total, disk.free - needed_bytes).free_to_minimum_ratio < 1:
             return f"that needs {format_size(needed_bytes)} and a reserve, and node {self._provider.node_id} has {disk}"
         return ""
 
-    async def fill(self, name: str, found: VolumeState, engine_name: str) -> bool:
+    async def create_copy(self, name: str, found: VolumeState, engine_name: str) -> bool:
         """Create `engine_name` as a copy of `found`.
 
         Return whether the copy is known to be point-in-time consistent.
@@ -80,28 +80,28 @@ class UndoCopies:
             target = Path((await self._provider.create_from(name, engine_name, source, like=name)).path)
             is_exact = True
         else:
-            target = Path((await self._provider.create_copy(name, engine_name, like=name)).path)
-            is_exact = await self._copy_files(found, target)
+            target = Path((await self._provider.create_empty_copy(name, engine_name, like=name)).path)
+            is_exact = await self._copy_files_with_final_freeze(found, target)
         await trio.to_thread.run_sync(copy_sync_record, source, target)
         return is_exact
 
-    async def _copy_files(self, found: VolumeState, target: Path) -> bool:
+    async def _copy_files_with_final_freeze(self, found: VolumeState, target: Path) -> bool:
         copy = TreeCopy(Path(found.path), target, checkpoint=trio.from_thread.check_cancelled)
-        await trio.to_thread.run_sync(copy.update)
+        await trio.to_thread.run_sync(copy.run_copy_pass)
         switches = await trio.to_thread.run_sync(find_freezer_files, await self._engine.list({}), [found.name])
         began_s = trio.current_time()
         async with freeze(switches, MAX_FREEZE_S):
-            is_exact = await trio.to_thread.run_sync(copy.update)
+            is_exact = await trio.to_thread.run_sync(copy.run_copy_pass)
             is_exact &= not switches or trio.current_time() - began_s < MAX_FREEZE_S
         await trio.to_thread.run_sync(os.sync)
         return is_exact
 
-    async def record(
+    async def record_in_cluster(
         self, name: str, found: VolumeState, engine_name: str, cause: str, *, is_sync: bool, is_partial: bool
     ) -> None:
         """Record the completed undo copy in the cluster. Raises VolumeBusy."""
         node_id = self._provider.node_id
-        await self._provider.record(
+        await self._provider.commit_volume_command(
             name,
             KeepForUndo(
                 volume=name,
@@ -118,4 +118,4 @@ class UndoCopies:
 
 async def can_snapshot(found: VolumeState) -> bool:
     """Return whether a snapshot of the copy can be taken and would include all of its files."""
-    return is_pooled(found.name) and not await trio.to_thread.run_sync(btrfs.has_nested, Path(found.path))
+    return is_pooled(found.name) and not await trio.to_thread.run_sync(btrfs.has_nested_subvolumes, Path(found.path))

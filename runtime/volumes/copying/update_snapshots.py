@@ -12,13 +12,13 @@ import structlog
 import trio
 
 from consensus.commands import Batch, CloseDeployPoint, RecordUpdateSnapshot, RequestDeployPoint
-from consensus.model.copy_record import is_pooled, make_unique_engine_name
 from consensus.model.mounts import VolumeMount
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
+from consensus.model.pre_update_snapshot import UpdateSnapshot
 from consensus.model.stack_deploy import POINT_FREEZE_S, StackDeploy
-from consensus.model.update_snapshot import UpdateSnapshot
-from consensus.queries.backups.deploy_points import (
-    find_awaited_deploy,
+from consensus.model.volume_copies import is_pooled, make_unique_engine_name
+from consensus.queries.backups.deploy_recovery_points import (
+    find_deploy_delaying_task_start,
     list_deploys_awaiting_snapshots,
     list_due_snapshots,
 )
@@ -26,13 +26,13 @@ from consensus.queries.volumes.update_snapshots import (
     find_due_snapshot,
     get_snapshot_limit,
     list_awaited_snapshots,
-    list_hook_snapshots,
+    list_snapshots_due_before_hooks,
     list_update_snapshots,
 )
 from runtime.engine.base import ContainerState, VolumeState
 from runtime.engine.errors import EngineError
-from runtime.volumes.cleaner import VolumeCleaner
-from runtime.volumes.directories import copy_contents, replace_contents
+from runtime.volumes.copy_reconciler import VolumeCopyReconciler
+from runtime.volumes.directory_replacement import copy_contents, replace_contents
 from runtime.volumes.mirrors.freezer import find_freezer_files, freeze
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.pool import btrfs
@@ -48,14 +48,17 @@ RECOVERY_POINT_WAIT_S = 15.0
 """How long a deploy waits for snapshots from a node that hangs or is not yet known to be down."""
 
 
-class SnapshotTaker:
-    """Takes this node's pre-update snapshots; see `consensus.model.update_snapshot`.
+class PreUpdateSnapshotTaker:
+    """Takes this node's pre-update snapshots; see `consensus.model.pre_update_snapshot`.
 
     `list_containers` returns this node's containers.
     """
 
     def __init__(
-        self, provider: VolumeProvider, cleaner: VolumeCleaner, list_containers: Callable[[], Iterable[ContainerState]]
+        self,
+        provider: VolumeProvider,
+        cleaner: VolumeCopyReconciler,
+        list_containers: Callable[[], Iterable[ContainerState]],
     ) -> None:
         self._list_containers = list_containers
         self._unrecorded: dict[str, RecordUpdateSnapshot] = {}
@@ -78,17 +81,17 @@ class SnapshotTaker:
         """Take this node's snapshots for waiting hooks and deploys, wherever those run, until cancelled."""
         while True:
             changed = self._changed
-            are_done = await self.take_for_hooks(), await self.take_for_deploys()
+            are_done = await self.take_snapshots_for_hooks(), await self.take_snapshots_for_deploys()
             pause_s = math.inf if all(are_done) else _RETRY_S
             with trio.move_on_after(pause_s):
                 await changed.wait()
 
-    async def take_for_hooks(self) -> bool:
+    async def take_snapshots_for_hooks(self) -> bool:
         """Take this node's snapshots for waiting hooks, or record why they fail. Return False if any is still due."""
         provider, is_done = self._provider, True
         async with self._lock:
             state = provider.state()
-            for name, due in list_hook_snapshots(state):
+            for name, due in list_snapshots_due_before_hooks(state):
                 if state.volumes[name].node_id == provider.node_id and not due.problem:
                     try:
                         await self._snapshot_or_report_failure(name, due)
@@ -104,14 +107,17 @@ class SnapshotTaker:
             if error.temporary:
                 raise
             failure = RecordUpdateSnapshot(name, due.name, self._provider.node_id, problem=str(error))
-            await self._provider.record(name, failure)
+            await self._provider.commit_volume_command(name, failure)
 
-    async def take_for_deploys(self) -> bool:
+    async def take_snapshots_for_deploys(self) -> bool:
         """Take this node's snapshots for the recovery points of deploys. Return False if a retry is needed."""
         is_done = True
         async with self._lock:
             rows = list_deploys_awaiting_snapshots(self._provider.state())
-            for step in [*(partial(self._take_recovery_point, row) for row in rows), partial(self._remove_late)]:
+            for step in [
+                *(partial(self._take_recovery_point, row) for row in rows),
+                partial(self._remove_late_snapshots),
+            ]:
                 try:
                     await step()
                 except (VolumeError, EngineError, OSError) as error:
@@ -136,7 +142,7 @@ class SnapshotTaker:
         async with freeze(switches, POINT_FREEZE_S):
             thaw_at_s = trio.current_time() + POINT_FREEZE_S
             records = [await self._snapshot_for_recovery_point(name, due, found[name]) for name, due in own.items()]
-            await provider.record(min(own), Batch([*records]))
+            await provider.commit_volume_command(min(own), Batch([*records]))
             with trio.move_on_at(thaw_at_s):
                 while switches and list_due_snapshots(provider.state(), row):
                     await self._changed.wait()
@@ -145,12 +151,12 @@ class SnapshotTaker:
         self, name: str, due: UpdateSnapshot, found: VolumeState
     ) -> RecordUpdateSnapshot:
         try:
-            record = self._unrecorded[due.name] = await self._create(name, due, found)
+            record = self._unrecorded[due.name] = await self._create_snapshot_copy(name, due, found)
         except (EngineError, OSError) as error:
             return RecordUpdateSnapshot(name, due.name, self._provider.node_id, problem=str(error))
         return record
 
-    async def _remove_late(self) -> None:
+    async def _remove_late_snapshots(self) -> None:
         """Remove snapshots that finished after the deploy stopped waiting, or they would be reported as lost data."""
         for name, record in list(self._unrecorded.items()):
             state = self._provider.state()
@@ -192,11 +198,11 @@ class SnapshotTaker:
     def _find_awaited_deploy(self, task_id: str) -> StackDeploy | None:
         state = self._provider.state()
         task = state.tasks.get(task_id)
-        return None if task is None else find_awaited_deploy(state, task)
+        return None if task is None else find_deploy_delaying_task_start(state, task)
 
     async def _propose(self, row: StackDeploy, command: RequestDeployPoint | CloseDeployPoint) -> None:
         try:
-            await self._provider.record(row.stack, command)
+            await self._provider.commit_volume_command(row.stack, command)
         except VolumeBusy as error:
             raise VolumeBusy(f"waits for the cluster to record the snapshots of stack {row.stack}") from error
 
@@ -211,7 +217,9 @@ class SnapshotTaker:
                 raise EngineError(problem)
             if trio.current_time() >= deadline_s:
                 volume = state.volumes[awaited[0][0]]
-                raise VolumeBusy(f"waits for the snapshot of volume {short(volume.name)} on node {volume.node_id}")
+                raise VolumeBusy(
+                    f"waits for the snapshot of volume {strip_namespace(volume.name)} on node {volume.node_id}"
+                )
             with trio.move_on_at(deadline_s):
                 await self._changed.wait()
 
@@ -227,28 +235,28 @@ class SnapshotTaker:
         provider = self._provider
         found = await provider.ensure_engine_volume(name)
         if not is_pooled(found.name) or not get_snapshot_limit(provider.state()):
-            await provider.record(name, RecordUpdateSnapshot(name, due.name, provider.node_id))
+            await provider.commit_volume_command(name, RecordUpdateSnapshot(name, due.name, provider.node_id))
             return
         try:
-            await provider.record(name, await self._create(name, due, found))
+            await provider.commit_volume_command(name, await self._create_snapshot_copy(name, due, found))
         except (EngineError, OSError) as error:
             # Waiting for space in a full pool would keep the app down, whereas a failure rolls back to its old version.
             if isinstance(error, EngineError) and error.temporary and not isinstance(error, PoolFailed):
                 raise
             raise EngineError(
-                f"the snapshot of volume {short(name)} before the update has failed: {error}; an admin can turn such"
+                f"the snapshot of volume {strip_namespace(name)} before the update has failed: {error}; an admin can turn such"
                 " snapshots off with `hivemind admin config set volumes.update_snapshots 0`"
             ) from error
         log.info("update_snapshot_taken", volume=name, snapshot=due.name, app=due.app)
 
-    async def _create(self, name: str, due: UpdateSnapshot, found: VolumeState) -> RecordUpdateSnapshot:
+    async def _create_snapshot_copy(self, name: str, due: UpdateSnapshot, found: VolumeState) -> RecordUpdateSnapshot:
         provider, subvolume = self._provider, Path(found.path)
         # The name is deterministic, so a retry finds the snapshot, even after a daemon crash.
         engine_name = make_unique_engine_name(provider.cluster_id, provider.node_id, due.name, found.name, pooled=True)
-        self._cleaner.filling(engine_name)
+        self._cleaner.mark_copy_filling(engine_name)
         try:
             created = await provider.create_from(due.name, engine_name, subvolume, like=name)
-            if await trio.to_thread.run_sync(btrfs.has_nested, subvolume):
+            if await trio.to_thread.run_sync(btrfs.has_nested_subvolumes, subvolume):
                 await trio.to_thread.run_sync(replace_contents, Path(created.path), partial(copy_contents, subvolume))
         finally:
             self._cleaner.filled(engine_name)

@@ -16,7 +16,7 @@ class FenceError(Exception):
     """A fence cannot be read or changed. The message is shown to users."""
 
 
-class Timer(Struct, frozen=True):
+class LeaseTimer(Struct, frozen=True):
     """A lease timer running in the kernel. `ends_at_s` is its expiry in Unix seconds."""
 
     number: int
@@ -41,10 +41,10 @@ class Fence(Protocol):
     def read(self) -> EnforcedFence:
         """Return the fence's current state in the kernel."""
 
-    def start_timer(self, length_s: float) -> Timer:
+    def start_timer(self, length_s: float) -> LeaseTimer:
         """Start an additional timer. It does not affect packets until it is passed to `enforce`."""
 
-    def enforce(self, volumes: frozenset[str], timer: Timer | None) -> None:
+    def enforce(self, volumes: frozenset[str], timer: LeaseTimer | None) -> None:
         """Let packets pass only while `timer` runs, or block all if it is None. Store `volumes` with the fence."""
 
     def lift(self) -> None:
@@ -55,11 +55,11 @@ class Fence(Protocol):
 
 
 class FencingKernel(Protocol):
-    def check(self) -> None:
+    def check_support(self) -> None:
         """Raise FenceError if this machine does not support fences."""
 
-    def locate(self, container: ContainerState) -> int:
+    def identify_network(self, container: ContainerState) -> int:
         """Return an ID for a running container's network. The ID is not reused until its fence is released."""
 
     def open(self, container: ContainerState, network: int) -> Fence:
-        """Open the fence of the container's network, which `locate` has identified as `network`."""
+        """Open the fence of the container's network, which `identify_network` has identified as `network`."""

@@ -16,7 +16,7 @@ from runtime.network.netlink_dump import dump_over_socket
 from runtime.network.nft import netlink
 from runtime.network.nft.errors import NftError
 from runtime.volumes.fence import rules
-from runtime.volumes.fence.interface import EnforcedFence, FenceError, Timer
+from runtime.volumes.fence.interface import EnforcedFence, FenceError, LeaseTimer
 
 _THREAD = Path("/proc/thread-self")
 _NUMBERS = 2**32
@@ -38,20 +38,20 @@ class NftFence:
             ends_at_s = rules.decode_end(dump_over_socket(self._kernel, *rules.GET_RULES))
             return EnforcedFence(self._read_volumes(), max(0.0, ends_at_s - time.time()))
 
-    def start_timer(self, length_s: float) -> Timer:
+    def start_timer(self, length_s: float) -> LeaseTimer:
         self._number = (self._number + 1) % _NUMBERS
-        timer = Timer(self._number, time.time() + length_s)
+        timer = LeaseTimer(self._number, time.time() + length_s)
         with _translate_errors():
-            netlink.send_transaction(self._kernel, rules.encode_timer(timer, length_s))
+            netlink.send_transaction(self._kernel, rules.encode_timer_start(timer, length_s))
         return timer
 
-    def enforce(self, volumes: frozenset[str], timer: Timer | None) -> None:
+    def enforce(self, volumes: frozenset[str], timer: LeaseTimer | None) -> None:
         with _translate_errors():
             netlink.send_transaction(self._kernel, rules.encode_fence(volumes, timer, self._read_volumes()))
 
     def lift(self) -> None:
         with _translate_errors():
-            netlink.send_transaction(self._kernel, rules.encode_removal())
+            netlink.send_transaction(self._kernel, rules.encode_fence_removal())
 
     def release(self) -> None:
         self._kernel.close()
@@ -63,12 +63,12 @@ class NftFence:
 class LinuxKernel:
     """The Linux implementation of `Kernel`."""
 
-    def check(self) -> None:
+    def check_support(self) -> None:
         with _translate_errors(), closing(run_in_new_netns(netlink.open_socket)) as kernel:
             fence = NftFence(kernel)
             fence.enforce(frozenset({"check"}), fence.start_timer(1.0))
 
-    def locate(self, container: ContainerState) -> int:
+    def identify_network(self, container: ContainerState) -> int:
         process = Path(f"/proc/{container.pid}")
         unseen = FenceError(f"the daemon does not see the process of {container.name}")
         try:

@@ -19,9 +19,9 @@ from consensus.commands import ExtendLease, ReportFence, UnconfirmWalStream
 from consensus.model.app_spec import AppSpec
 from consensus.model.task import NETWORK_HOLDER
 from consensus.model.volume_group import LEASE_S, MAX_LEASE_S, RENEW_S, SYNC_INTERVAL_S, VolumeGroup
-from consensus.queries.volumes.databases import must_announce_start
+from consensus.queries.volumes.databases import must_report_before_starting
 from consensus.queries.volumes.durable_responses import find_sync_interval_s
-from consensus.queries.volumes.volume_groups import explain_unfenceable, find_group, merge_policies
+from consensus.queries.volumes.volume_groups import explain_unfenceable_replica, find_volume_group, merge_policies
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -32,9 +32,9 @@ from runtime.network.overlay.attachment import NetworkNotReady
 from runtime.supervision.problems import record_problem
 from runtime.supervision.restarts import run_with_restarts
 from runtime.tasks.fences import Fences
-from runtime.volumes.fence.grants import LeaseRequester
 from runtime.volumes.fence.interface import FenceError, FencingKernel
-from runtime.volumes.fence.networks import Networks
+from runtime.volumes.fence.lease_requests import LeaseRequester
+from runtime.volumes.fence.networks import FencedNetworks
 from runtime.volumes.fence.plan import FencePlan, check_runtime_supports_fences, expects_fence
 
 log = structlog.get_logger()
@@ -90,7 +90,7 @@ class FenceController(Fences):
         obstacle: str = "",
     ) -> None:
         self._node_id = node_id
-        self._own = labels.own_labels(cluster_id, node_id)
+        self._own = labels.make_node_ownership_labels(cluster_id, node_id)
         self._fsm = fsm
         self._proposer = proposer
         self._engine = engine
@@ -102,7 +102,7 @@ class FenceController(Fences):
         self._should_fence = not obstacle
         self._check_at_s = float("inf") if obstacle else float("-inf")
         self._searches = 0 if obstacle else _MAX_SEARCH_ATTEMPTS
-        self._networks = Networks(kernel)
+        self._networks = FencedNetworks(kernel)
         self._replicas: NodeAgentInterface | None = None
         self._containers: Sequence[ContainerState] = ()
         self._surveying, self._changing = trio.Lock(), trio.Lock()
@@ -156,7 +156,7 @@ class FenceController(Fences):
 
     async def _renew_leases(self) -> bool:
         """Renew all leases once, and return whether anybody responded."""
-        self._show()
+        self._notify_fence_changes()
         async with self._changing:
             renewal = await trio.to_thread.run_sync(self._networks.begin, self._length_s, trio.current_time())
             needed = {name for network in self._networks.by_number.values() for name in network.needed}
@@ -164,12 +164,12 @@ class FenceController(Fences):
             grants = await self._grants.get(self._make_plan(), copies, renewal.length_s) if copies else {}
             armed = self._make_plan().armed
             await trio.to_thread.run_sync(self._networks.finish, renewal, grants or {}, armed, trio.current_time())
-        self._show()
+        self._notify_fence_changes()
         return grants is not None
 
-    def _show(self) -> None:
+    def _notify_fence_changes(self) -> None:
         now_s, before = trio.current_time(), self._closed
-        self._closed = {each.task_id for each in self._networks.by_number.values() if each.is_closed(now_s)}
+        self._closed = {each.task_id for each in self._networks.by_number.values() if each.is_traffic_blocked(now_s)}
         for task_id in sorted(self._closed - before):
             log.warning("replica_fenced", task=task_id, reason="the lease on its volumes has expired")
         # An old writer's fence disappears with its containers, which must not be logged as a reopening.
@@ -179,12 +179,12 @@ class FenceController(Fences):
             if self._replicas is not None:
                 self._replicas.on_fence_change(task_id, is_closed=task_id in self._closed)
 
-    def was_closed(self, task_id: str, since_s: float) -> bool:
+    def may_have_dropped_packets(self, task_id: str, since_s: float) -> bool:
         task_id, now_s = labels.get_parent_task_id(task_id), trio.current_time()
         networks = (each for each in self._networks.by_number.values() if each.task_id == task_id)
-        return any(each.is_closed(now_s) or each.reopened_at_s + _SETTLE_S >= since_s for each in networks)
+        return any(each.is_traffic_blocked(now_s) or each.reopened_at_s + _SETTLE_S >= since_s for each in networks)
 
-    async def extend(self, length_s: float) -> None:
+    async def extend_leases_for_restart(self, length_s: float) -> None:
         """Extend the leases to `length_s` because the daemon is about to restart. The next daemon shortens them.
 
         Nothing is replicated while the daemon is down, so the length is capped to let a mirror take over within
@@ -251,18 +251,20 @@ class FenceController(Fences):
         if plan.groups and trio.current_time() >= self._check_at_s:
             return True
         for group in plan.groups:
-            if group.failover is None and not self._is_reported(group, self._find_problem(plan, group)):
+            if group.failover is None and not self._is_fence_state_recorded(
+                group, self._find_fencing_problem(plan, group)
+            ):
                 return True
         return bool(self._problems_since_s)
 
-    def _is_reported(self, group: VolumeGroup, problem: str) -> bool:
+    def _is_fence_state_recorded(self, group: VolumeGroup, problem: str) -> bool:
         if problem:
             return problem == group.unfenced and group.id not in self._confirmed
         return group.fence == "armed" and not group.long_lease_s
 
-    def _find_problem(self, plan: FencePlan, group: VolumeGroup) -> str:
+    def _find_fencing_problem(self, plan: FencePlan, group: VolumeGroup) -> str:
         volumes = plan.select_fenced_copies(group.volumes)
-        return self._obstacle or plan.explain_arming_blocker(group) or self._networks.find_problem(volumes)
+        return self._obstacle or plan.explain_arming_blocker(group) or self._networks.find_fencing_problem(volumes)
 
     async def _scan_networks(self) -> bool:
         """Scan for networks that need fences. Return False if the engine did not respond or is not checked yet."""
@@ -273,7 +275,7 @@ class FenceController(Fences):
             is_checked = trio.current_time() < self._check_at_s
             if self._obstacle and not (self._searches or self._networks.by_number):
                 return True
-            is_listed = await self._list_containers()
+            is_listed = await self._refresh_container_list()
             async with self._changing:
                 plan, starting = self._make_plan(), dict[str, frozenset[str]]()
                 for task_id, volumes in self._starts.items():
@@ -288,7 +290,7 @@ class FenceController(Fences):
 
     async def _check_fence_support(self) -> None:
         try:
-            await trio.to_thread.run_sync(self._kernel.check)
+            await trio.to_thread.run_sync(self._kernel.check_support)
             check_runtime_supports_fences((await self._engine.info()).runtime)
         except EngineError as error:
             log.debug("fences_not_checked", reason=str(error))
@@ -297,7 +299,7 @@ class FenceController(Fences):
         else:
             self._obstacle, self._check_at_s = "", float("inf")
 
-    async def _list_containers(self) -> bool:
+    async def _refresh_container_list(self) -> bool:
         seen = () if self._replicas is None else self._replicas.running.values()
         with trio.move_on_after(_LIST_TIMEOUT_S):
             try:
@@ -333,8 +335,8 @@ class FenceController(Fences):
 
     async def _report_group_fence(self, plan: FencePlan, group: VolumeGroup, *, is_complete: bool) -> None:
         """Report any change to the group's fence. `is_complete` says whether all its running containers are known."""
-        now_s, problem = trio.current_time(), self._find_problem(plan, group)
-        is_news = not self._is_reported(group, problem)
+        now_s, problem = trio.current_time(), self._find_fencing_problem(plan, group)
+        is_news = not self._is_fence_state_recorded(group, problem)
         if problem and is_news:
             if self._obstacle or now_s - self._problems_since_s.setdefault(group.id, now_s) >= _REPORT_AFTER_S:
                 log.warning("fence_not_armed", volumes=group.volumes, reason=problem)
@@ -355,20 +357,20 @@ class FenceController(Fences):
 
     # -- starts and stops
 
-    async def before_stop(self, task_id: str) -> None:
+    async def wait_until_stop_allowed(self, task_id: str) -> None:
         # A failover removes the writer's tasks from the state. Reset their clients before the container stops: Docker
         # then deletes the connection tracking entries for its address, and the clients that its fence left waiting
         # could no longer be found.
         if labels.get_parent_task_id(task_id) not in self._fsm.state.tasks:
             await self._reset_clients()
 
-    def needs_holder(self, spec: AppSpec) -> bool:
-        is_expected = any(expects_fence(self._fsm.state, mount.name) for mount in spec.all_volumes)
-        return is_expected and not self._obstacle and not explain_unfenceable(spec)
+    def needs_pause_container(self, spec: AppSpec) -> bool:
+        is_expected = any(expects_fence(self._fsm.state, mount.name) for mount in spec.all_volume_mounts)
+        return is_expected and not self._obstacle and not explain_unfenceable_replica(spec)
 
     @asynccontextmanager
-    async def starting(self, task_id: str, engine_id: str, spec: AppSpec) -> AsyncIterator[None]:
-        replica, volumes = labels.get_parent_task_id(task_id), frozenset(mount.name for mount in spec.all_volumes)
+    async def guard_container_start(self, task_id: str, engine_id: str, spec: AppSpec) -> AsyncIterator[None]:
+        replica, volumes = labels.get_parent_task_id(task_id), frozenset(mount.name for mount in spec.all_volume_mounts)
         if labels.side_container_name(task_id) != NETWORK_HOLDER:
             await self._record_new_database_server(replica)
         if labels.side_container_name(task_id) == NETWORK_HOLDER and replica in map(
@@ -396,7 +398,7 @@ class FenceController(Fences):
         Raises NetworkNotReady if that fails.
         """
         task = self._fsm.state.tasks.get(replica)
-        if task is not None and must_announce_start(self._fsm.state, task):
+        if task is not None and must_report_before_starting(self._fsm.state, task):
             attempt = await try_propose(self._proposer, UnconfirmWalStream(task.app, self._node_id))
             if not attempt.is_accepted:
                 raise NetworkNotReady(f"waits for the leader to record the database's new server: {attempt.problem}")
@@ -408,7 +410,7 @@ class FenceController(Fences):
         """
         if not self._list_fenced_groups(volumes):
             return False
-        problem = self._obstacle or (f"the replica {reason}" if (reason := explain_unfenceable(spec)) else "")
+        problem = self._obstacle or (f"the replica {reason}" if (reason := explain_unfenceable_replica(spec)) else "")
         if not problem:
             if not self._make_plan().select_fenced_copies(volumes):
                 return False
@@ -419,9 +421,13 @@ class FenceController(Fences):
             await self._renew_leases()
             needed = self._make_plan().select_fenced_copies(volumes)
             network = next((each for each in self._networks.by_number.values() if holder in each.engine_ids), None)
-            if network is not None and needed <= network.enforced and not network.is_closed(trio.current_time()):
+            if (
+                network is not None
+                and needed <= network.enforced
+                and not network.is_traffic_blocked(trio.current_time())
+            ):
                 return True
-            problem = self._obstacle or self._networks.find_problem(needed)
+            problem = self._obstacle or self._networks.find_fencing_problem(needed)
             if not problem:
                 raise NetworkNotReady("waits for the leader's lease on its volumes")
         if any(not group.unfenced or group.id in self._confirmed for group in self._list_fenced_groups(volumes)):
@@ -429,5 +435,5 @@ class FenceController(Fences):
         return False
 
     def _list_fenced_groups(self, volumes: frozenset[str]) -> list[VolumeGroup]:
-        groups = (find_group(self._fsm.state, name) for name in volumes)
+        groups = (find_volume_group(self._fsm.state, name) for name in volumes)
         return [group for group in groups if group is not None and group.fence != "off"]

@@ -13,16 +13,16 @@ from collections.abc import Iterable, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.copy_record import is_pooled
 from consensus.model.task import NETWORK_HOLDER
+from consensus.model.volume_copies import is_pooled
 from runtime import labels
 from runtime.engine.base import ContainerState
-from runtime.volumes.fence.interface import Fence, FenceError, FencingKernel, Timer
-from runtime.volumes.fence.plan import FencePlan, is_granted
-from runtime.volumes.mounting.uses import ALIVE
+from runtime.volumes.fence.interface import Fence, FenceError, FencingKernel, LeaseTimer
+from runtime.volumes.fence.plan import FencePlan, do_grants_cover_copies
+from runtime.volumes.mounting.usage_tracker import ALIVE
 
 
-class Network(Struct, frozen=True, kw_only=True):
+class FencedNetwork(Struct, frozen=True, kw_only=True):
     """A replica's network namespace and its fence.
 
     Attributes:
@@ -45,16 +45,16 @@ class Network(Struct, frozen=True, kw_only=True):
     lease_s: float | None = None
     problem: str = ""
 
-    def is_closed(self, now_s: float) -> bool:
+    def is_traffic_blocked(self, now_s: float) -> bool:
         return bool(self.enforced) and now_s >= self.open_until_s
 
 
-class Renewal(Struct, frozen=True):
+class LeaseRenewal(Struct, frozen=True):
     """A lease renewal in progress: one timer of `length_s` per network, each started after `began_at_s`."""
 
     began_at_s: float
     length_s: float
-    timers: Mapping[int, Timer]
+    timers: Mapping[int, LeaseTimer]
 
 
 class FenceFailure(Struct, frozen=True):
@@ -66,7 +66,7 @@ class FenceFailure(Struct, frozen=True):
     problem: str
 
 
-class Networks:
+class FencedNetworks:
     """Tracks the fenced networks of one node. Attributes are replaced atomically, so other threads may read them.
 
     Attributes:
@@ -76,7 +76,7 @@ class Networks:
 
     def __init__(self, kernel: FencingKernel) -> None:
         self._kernel = kernel
-        self.by_number: Mapping[int, Network] = {}
+        self.by_number: Mapping[int, FencedNetwork] = {}
         self.failures: Mapping[str, FenceFailure] = {}
 
     def follow(
@@ -101,7 +101,7 @@ class Networks:
                 replicas.setdefault(labels.get_parent_task_id(container.labels[labels.TASK]), []).append(container)
         by_task = plan.map_fenced_copies_by_task()
         known_tasks = {network.task_id for network in self.by_number.values()}
-        opened, found, failures = dict(self.by_number), dict[int, Network](), dict[str, FenceFailure]()
+        opened, found, failures = dict(self.by_number), dict[int, FencedNetwork](), dict[str, FenceFailure]()
         for task_id, members in replicas.items():
             mounted = frozenset[str]().union(*(each.writes | each.reads for each in members))
             planned = by_task.get(task_id, frozenset()) | starting.get(task_id, frozenset())
@@ -110,7 +110,7 @@ class Networks:
                 continue
             for container in members:
                 try:
-                    number = self._open(container, task_id, opened, now_s)
+                    number = self._open_container_network(container, task_id, opened, now_s)
                     network = found.get(number) or replace(opened[number], engine_ids=frozenset())
                     found[number] = replace(network, engine_ids=network.engine_ids | {container.engine_id})
                 except FenceError as error:
@@ -133,9 +133,11 @@ class Networks:
         for number in opened.keys() - found.keys():
             opened[number].fence.release()
 
-    def _open(self, container: ContainerState, task_id: str, opened: dict[int, Network], now_s: float) -> int:
+    def _open_container_network(
+        self, container: ContainerState, task_id: str, opened: dict[int, FencedNetwork], now_s: float
+    ) -> int:
         """Return the ID of the container's network, adding the network to `opened` if necessary."""
-        number = self._kernel.locate(container)
+        number = self._kernel.identify_network(container)
         if number not in opened:
             fence = self._kernel.open(container, number)
             try:
@@ -144,10 +146,12 @@ class Networks:
                 fence.release()
                 raise
             until_s = now_s + enforced.rest_s
-            opened[number] = Network(fence=fence, task_id=task_id, enforced=enforced.volumes, open_until_s=until_s)
+            opened[number] = FencedNetwork(
+                fence=fence, task_id=task_id, enforced=enforced.volumes, open_until_s=until_s
+            )
         return number
 
-    def begin(self, length_s: float, now_s: float) -> Renewal:
+    def begin(self, length_s: float, now_s: float) -> LeaseRenewal:
         """Start a renewal by starting a timer in each network. Ask the leader only after this has returned."""
         timers, networks = {}, dict(self.by_number)
         for number, network in self.by_number.items():
@@ -157,9 +161,9 @@ class Networks:
             except FenceError as error:
                 networks[number] = replace(network, problem=str(error))
         self.by_number = networks
-        return Renewal(now_s, length_s, timers)
+        return LeaseRenewal(now_s, length_s, timers)
 
-    def finish(self, renewal: Renewal, grants: Mapping[str, float], armed: frozenset[str], now_s: float) -> None:
+    def finish(self, renewal: LeaseRenewal, grants: Mapping[str, float], armed: frozenset[str], now_s: float) -> None:
         """Switch the networks that `grants` covers to their new timers. `grants` is empty if nobody responded.
 
         Other networks keep the rest of their leases. A network that has no fence yet is blocked only if it mounts
@@ -169,7 +173,7 @@ class Networks:
         networks = dict(self.by_number)
         for number, timer in renewal.timers.items():
             network = networks[number]
-            if is_granted(network.needed, grants, renewal.length_s):
+            if do_grants_cover_copies(network.needed, grants, renewal.length_s):
                 chosen, until_s = timer, renewal.began_at_s + renewal.length_s
             elif not armed.isdisjoint(network.needed - network.enforced):
                 chosen, until_s = None, now_s
@@ -184,21 +188,21 @@ class Networks:
                 network,
                 enforced=network.needed,
                 open_until_s=until_s,
-                reopened_at_s=now_s if network.is_closed(now_s) else network.reopened_at_s,
+                reopened_at_s=now_s if network.is_traffic_blocked(now_s) else network.reopened_at_s,
                 lease_s=0.0 if chosen is None else renewal.length_s,
                 problem="",
             )
         self.by_number = networks
 
-    def find_problem(self, volumes: frozenset[str]) -> str:
+    def find_fencing_problem(self, volumes: frozenset[str]) -> str:
         """Return why a replica with one of these volumes cannot be fenced, or "" if no problem is known."""
-        known: list[FenceFailure | Network] = [*self.failures.values(), *self.by_number.values()]
+        known: list[FenceFailure | FencedNetwork] = [*self.failures.values(), *self.by_number.values()]
         return next((each.problem for each in known if each.problem and each.needed & volumes), "")
 
     def are_leases_enforced(self, volumes: frozenset[str], longest_s: float) -> bool:
         """Return whether all replicas with one of these volumes have fences with leases of at most `longest_s`."""
         networks = (each for each in self.by_number.values() if each.needed & volumes)
-        return not self.find_problem(volumes) and all(
+        return not self.find_fencing_problem(volumes) and all(
             each.needed == each.enforced and each.lease_s is not None and each.lease_s <= longest_s for each in networks
         )
 

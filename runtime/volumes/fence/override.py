@@ -24,7 +24,7 @@ class OverrideFile:
         self.asked = data_dir / "unfence-asked"
         self.taken = data_dir / "unfenced"
 
-    def take(self) -> bool:
+    def acknowledge_if_active(self) -> bool:
         with suppress(FileNotFoundError):
             self.asked.rename(self.taken)
             log.warning("fences_overridden", reason="an admin has lifted the fence until a leader responds")

@@ -8,11 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from consensus.model.copy_record import is_pooled
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
+from consensus.model.volume_copies import is_pooled
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.queries.volumes.volume_groups import explain_unfenceable, find_group, is_in_pool, list_group_tasks
+from consensus.queries.volumes.volume_groups import (
+    explain_unfenceable_replica,
+    find_volume_group,
+    is_in_pool,
+    list_group_tasks,
+)
 from consensus.store.state import State
 from runtime.volumes.fence.interface import FenceError
 
@@ -41,7 +46,7 @@ class FencePlan:
         self.groups = [each for each in state.volume_groups.values() if each.writer == node_id and each.fence != "off"]
         here = (copy for copy in state.live_copies.values() if copy.node_id == node_id)
         self.copies = {copy.engine_name: copy.volume for copy in here if is_pooled(copy.engine_name)}
-        groups = {name: group for name, volume in self.copies.items() if (group := find_group(state, volume))}
+        groups = {name: group for name, volume in self.copies.items() if (group := find_volume_group(state, volume))}
         self.fenced = frozenset(name for name, group in groups.items() if group.fence != "off")
         self.armed = frozenset(name for name, group in groups.items() if group.fence == "armed" and is_current)
         failing = {name for name, group in groups.items() if group.failover is not None}
@@ -56,7 +61,7 @@ class FencePlan:
         """Return the copies that need a lease and that each task's containers will mount, by task ID."""
         planned: dict[str, frozenset[str]] = {}
         for name in self.fenced:
-            for task in self.state.list_volume_users(self.copies[name]):
+            for task in self.state.list_tasks_mounting_volume(self.copies[name]):
                 planned[task.id] = planned.get(task.id, frozenset()) | {name}
         return planned
 
@@ -81,17 +86,19 @@ class FencePlan:
     def explain_arming_blocker(self, group: VolumeGroup) -> str:
         """Return why the cluster state prevents the group's fence from being armed, or "" if nothing does."""
         if outside := [name for name in group.volumes if not is_in_pool(self.state, name)]:
-            return f"volume {short(outside[0])!r} is not in the storage pool yet"
+            return f"volume {strip_namespace(outside[0])!r} is not in the storage pool yet"
         # Once armed, new tasks that cannot be fenced do not start until the leader has turned the fence off.
         for task in () if group.fence == "armed" else list_group_tasks(self.state, group):
-            if not task.is_ended_attempt and (reason := explain_unfenceable(self.state.resolve_spec(task))):
+            if not task.is_finished_job_attempt and (
+                reason := explain_unfenceable_replica(self.state.resolve_task_spec(task))
+            ):
                 return f"{task.id} {reason}"
         return ""
 
 
 def expects_fence(state: State, volume: str) -> bool:
     """Return whether a volume has a fence, or its policy requires one that the leader has not set up yet."""
-    group, policy = find_group(state, volume), state.volume_policies.get(volume)
+    group, policy = find_volume_group(state, volume), state.volume_policies.get(volume)
     if group is not None:
         return group.fence != "off"
     return policy is not None and policy.copies > 1 and policy.failover == "auto"
@@ -103,7 +110,7 @@ def check_runtime_supports_fences(runtime: str) -> None:
         raise FenceError(f"the engine's runtime {runtime!r} may bypass the kernel's packet filter")
 
 
-def is_granted(needed: frozenset[str], grants: Mapping[str, float], length_s: float) -> bool:
+def do_grants_cover_copies(needed: frozenset[str], grants: Mapping[str, float], length_s: float) -> bool:
     """Return whether the leases in `grants` cover all `needed` copies for `length_s`. The kernel's timer must have been
     started before the leases were requested.
     """

@@ -25,9 +25,17 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Iterator
 
-from runtime.network.netlink_messages import NESTED, encode_attribute, encode_nested, parse_attributes
-from runtime.network.nft.encoding import Change, encode_batch, encode_change, encode_expression, number, request, text
-from runtime.volumes.fence.interface import Timer
+from runtime.network.netlink_messages import NESTED, encode_attribute, encode_nested_attribute, parse_attributes
+from runtime.network.nft.netlink_encoding import (
+    Change,
+    encode_batch,
+    encode_change,
+    encode_expression,
+    encode_text_attribute,
+    encode_u32_attribute,
+    make_nft_request,
+)
+from runtime.volumes.fence.interface import LeaseTimer
 
 TABLE = "hivemind_fence"
 _TIMERS, _VOLUME = "timers", "volume."
@@ -48,42 +56,59 @@ _EQUAL, _LESS = 0, 2
 _TO_BIG_ENDIAN = 1
 _VERDICT, _REGISTER = 0, 1
 _TIME = struct.Struct("!Q")
-_IN_TABLE = text(1, TABLE)
+_IN_TABLE = encode_text_attribute(1, TABLE)
 
-GET_CHAINS = request(_GET_CHAIN, _INET)
-GET_RULES = request(_GET_RULE, _INET, _IN_TABLE)
+GET_CHAINS = make_nft_request(_GET_CHAIN, _INET)
+GET_RULES = make_nft_request(_GET_RULE, _INET, _IN_TABLE)
 
 
-def encode_timer(timer: Timer, length_s: float) -> bytes:
+def encode_timer_start(timer: LeaseTimer, length_s: float) -> bytes:
     """Return the transaction that starts a timer. It fails if a timer with that number is already running."""
-    key = encode_nested(1, encode_attribute(1, struct.pack("=I", timer.number)))
-    element = encode_nested(1, key, encode_attribute(4, _TIME.pack(max(1, int(length_s * 1000)))))
+    key = encode_nested_attribute(1, encode_attribute(1, struct.pack("=I", timer.number)))
+    element = encode_nested_attribute(1, key, encode_attribute(4, _TIME.pack(max(1, int(length_s * 1000)))))
     return encode_batch(
         [
             *_encode_table_creation(),
-            _encode_table_change(_NEW_ELEMENTS, _CREATE | _EXCLUSIVE, text(2, _TIMERS), encode_nested(3, element)),
+            _encode_table_change(
+                _NEW_ELEMENTS,
+                _CREATE | _EXCLUSIVE,
+                encode_text_attribute(2, _TIMERS),
+                encode_nested_attribute(3, element),
+            ),
         ]
     )
 
 
-def encode_fence(volumes: frozenset[str], timer: Timer | None, before: frozenset[str]) -> bytes:
+def encode_fence(volumes: frozenset[str], timer: LeaseTimer | None, before: frozenset[str]) -> bytes:
     """Return the transaction for `Fence.enforce`. `before` holds the volumes currently in the kernel's fence."""
     changes = [*_encode_table_creation(), _encode_table_change(_DELETE_RULE, 0)]
-    changes += (_encode_table_change(_DELETE_CHAIN, 0, text(3, _VOLUME + name)) for name in sorted(before - volumes))
-    changes += (_encode_table_change(_NEW_CHAIN, _CREATE, text(3, _VOLUME + name)) for name in sorted(volumes - before))
+    changes += (
+        _encode_table_change(_DELETE_CHAIN, 0, encode_text_attribute(3, _VOLUME + name))
+        for name in sorted(before - volumes)
+    )
+    changes += (
+        _encode_table_change(_NEW_CHAIN, _CREATE, encode_text_attribute(3, _VOLUME + name))
+        for name in sorted(volumes - before)
+    )
     lease = None if timer is None else _encode_timer_match(timer)
     for chain, hook, link in _CHAINS:
-        base = encode_nested(4, number(1, hook), number(2, _PRIORITY)), number(5, _DROP), text(7, "filter")
-        changes.append(_encode_table_change(_NEW_CHAIN, _CREATE, text(3, chain), *base))
+        base = (
+            encode_nested_attribute(4, encode_u32_attribute(1, hook), encode_u32_attribute(2, _PRIORITY)),
+            encode_u32_attribute(5, _DROP),
+            encode_text_attribute(7, "filter"),
+        )
+        changes.append(_encode_table_change(_NEW_CHAIN, _CREATE, encode_text_attribute(3, chain), *base))
         changes.append(
-            _encode_accept_rule(chain, _load(link) + _encode_comparison(_EQUAL, struct.pack("=I", _LOOPBACK)))
+            _encode_accept_rule(
+                chain, _encode_meta_load(link) + _encode_comparison(_EQUAL, struct.pack("=I", _LOOPBACK))
+            )
         )
         if lease is not None:
             changes.append(_encode_accept_rule(chain, lease))
     return encode_batch(changes)
 
 
-def encode_removal() -> bytes:
+def encode_fence_removal() -> bytes:
     """Return the transaction that removes the table, if there is one."""
     return encode_batch([_encode_table_change(_NEW_TABLE, _CREATE), _encode_table_change(_DELETE_TABLE, 0)])
 
@@ -118,35 +143,58 @@ def _encode_table_change(kind: int, flags: int, *fields: bytes) -> Change:
 
 
 def _encode_table_creation() -> list[Change]:
-    timers = text(2, _TIMERS), number(3, _HAS_TIMEOUTS), number(4, _MARK_TYPE), number(5, 4), number(10, 1)
+    timers = (
+        encode_text_attribute(2, _TIMERS),
+        encode_u32_attribute(3, _HAS_TIMEOUTS),
+        encode_u32_attribute(4, _MARK_TYPE),
+        encode_u32_attribute(5, 4),
+        encode_u32_attribute(10, 1),
+    )
     return [_encode_table_change(_NEW_TABLE, _CREATE), _encode_table_change(_NEW_SET, _CREATE, *timers)]
 
 
 def _encode_accept_rule(chain: str, matches: bytes) -> Change:
     verdict = encode_expression(
-        "immediate", number(1, _VERDICT), encode_nested(2, encode_nested(2, number(1, _ACCEPT)))
+        "immediate",
+        encode_u32_attribute(1, _VERDICT),
+        encode_nested_attribute(2, encode_nested_attribute(2, encode_u32_attribute(1, _ACCEPT))),
     )
-    return _encode_table_change(_NEW_RULE, _CREATE | _APPEND, text(2, chain), encode_nested(4, matches, verdict))
+    return _encode_table_change(
+        _NEW_RULE, _CREATE | _APPEND, encode_text_attribute(2, chain), encode_nested_attribute(4, matches, verdict)
+    )
 
 
-def _load(key: int) -> bytes:
-    return encode_expression("meta", number(2, key), number(1, _REGISTER))
+def _encode_meta_load(key: int) -> bytes:
+    return encode_expression("meta", encode_u32_attribute(2, key), encode_u32_attribute(1, _REGISTER))
 
 
 def _encode_comparison(operator: int, value: bytes) -> bytes:
     return encode_expression(
-        "cmp", number(1, _REGISTER), number(2, operator), encode_nested(3, encode_attribute(1, value))
+        "cmp",
+        encode_u32_attribute(1, _REGISTER),
+        encode_u32_attribute(2, operator),
+        encode_nested_attribute(3, encode_attribute(1, value)),
     )
 
 
-def _encode_timer_match(timer: Timer) -> bytes:
-    in_place = number(1, _REGISTER), number(2, _REGISTER)
-    swap = encode_expression("byteorder", *in_place, number(3, _TO_BIG_ENDIAN), number(4, 8), number(5, 8))
-    is_early = _load(_TIME_NS) + swap + _encode_comparison(_LESS, _TIME.pack(int(timer.ends_at_s * 1e9)))
+def _encode_timer_match(timer: LeaseTimer) -> bytes:
+    in_place = encode_u32_attribute(1, _REGISTER), encode_u32_attribute(2, _REGISTER)
+    swap = encode_expression(
+        "byteorder",
+        *in_place,
+        encode_u32_attribute(3, _TO_BIG_ENDIAN),
+        encode_u32_attribute(4, 8),
+        encode_u32_attribute(5, 8),
+    )
+    is_early = _encode_meta_load(_TIME_NS) + swap + _encode_comparison(_LESS, _TIME.pack(int(timer.ends_at_s * 1e9)))
     # nft cannot list a rule that looks up a constant, so the number is computed from a field of the packet.
     operands = (
-        encode_nested(4, encode_attribute(1, bytes(4))),
-        encode_nested(5, encode_attribute(1, struct.pack("=I", timer.number))),
+        encode_nested_attribute(4, encode_attribute(1, bytes(4))),
+        encode_nested_attribute(5, encode_attribute(1, struct.pack("=I", timer.number))),
     )
-    key = _load(_MARK) + encode_expression("bitwise", *in_place, number(3, 4), *operands)
-    return is_early + key + encode_expression("lookup", text(1, _TIMERS), number(2, _REGISTER))
+    key = _encode_meta_load(_MARK) + encode_expression("bitwise", *in_place, encode_u32_attribute(3, 4), *operands)
+    return (
+        is_early
+        + key
+        + encode_expression("lookup", encode_text_attribute(1, _TIMERS), encode_u32_attribute(2, _REGISTER))
+    )

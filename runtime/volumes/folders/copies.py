@@ -14,13 +14,13 @@ from pathlib import Path
 import structlog
 import trio
 
-from consensus import durable
-from consensus.model.copy_record import make_unique_engine_name
+from consensus import atomic_files
 from consensus.model.volume import Volume
+from consensus.model.volume_copies import make_unique_engine_name
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError, InvalidSpec, VolumeInUse, VolumeNotFound
-from runtime.volumes.disk_errors import disk_errors
+from runtime.volumes.disk_errors import translate_disk_errors
 from runtime.volumes.folders.store import FolderStore
 from runtime.volumes.results import VolumeBusy, VolumeError
 
@@ -37,12 +37,12 @@ class FolderCopies:
         self._engine = engine
         self._store = store
         self._ids = cluster_id, node_id
-        self._labels = {**labels.own_labels(cluster_id, node_id), labels.FOLDER: "yes"}
+        self._labels = {**labels.make_node_ownership_labels(cluster_id, node_id), labels.FOLDER: "yes"}
         self._locks: dict[str, trio.Lock] = defaultdict(trio.Lock)
         self._asked_at_s: dict[str, float] = {}
         self._asked = trio.Event()
 
-    async def provide(self, volume: Volume) -> VolumeState:
+    async def ensure_local_copy(self, volume: Volume) -> VolumeState:
         """Return the engine volume with the newest files, unpacking them if necessary.
 
         Raises VolumeBusy until the files are available, and EngineError.
@@ -62,8 +62,8 @@ class FolderCopies:
             try:
                 if not whole.exists():
                     await self._store.unpack(volume, version, directory)
-                    with disk_errors(volume.name):
-                        await trio.to_thread.run_sync(durable.write, whole, b"")
+                    with translate_disk_errors(volume.name):
+                        await trio.to_thread.run_sync(atomic_files.write, whole, b"")
             except VolumeError as error:
                 raise VolumeBusy(f"waits for its files: {error}") from error
             self._asked_at_s[name] = trio.current_time()

@@ -21,20 +21,20 @@ from consensus.model.cluster_image import ImageVersion
 from consensus.model.volume import Volume
 from consensus.store.state import State
 from runtime.registry.blob_readers import BlobUnavailable
-from runtime.registry.blobs import DiskTooFull
-from runtime.registry.content import Content, ImageRefused, NotStoredTwice
+from runtime.registry.blob_store import DiskTooFull
+from runtime.registry.cluster_store import Content, ImageRefused, NotStoredTwice
 from runtime.registry.digests import BlobError
-from runtime.registry.garbage_collection import is_orphaned
+from runtime.registry.maintenance_plan import is_orphaned
 from runtime.registry.manifests import OCI_MANIFEST, parse_manifest
 from runtime.trees import remove_tree
 from runtime.volumes.archives.archive import CHUNK_BYTES, read_archive, write_archive
-from runtime.volumes.directories import replace_contents
-from runtime.volumes.disk_errors import disk_errors
+from runtime.volumes.directory_replacement import replace_contents
+from runtime.volumes.disk_errors import translate_disk_errors
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere, VolumeStorageFull
 from runtime.volumes.sync.folder_plan import SyncReport
 from runtime.volumes.sync.folder_sync import compare_with_last_sync, sync_folder
-from runtime.volumes.sync.sync_base import get_sync_record_path
-from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
+from runtime.volumes.sync.last_sync_record import get_sync_record_path
+from runtime.volumes.thread_streams import BlockingChunkReader, iterate_in_thread
 
 _CONFIG = "application/vnd.oci.empty.v1+json"
 _ARCHIVE = "application/vnd.oci.image.layer.v1.tar+zstd"
@@ -57,23 +57,23 @@ class FolderStore:
     def find_version(self, volume: Volume) -> ImageVersion | None:
         """Return the image version with the volume's files; None if none exists or all its holders were removed."""
         state = self._get_state()
-        version = state.find_held_image(volume.image, volume.namespace)
+        version = state.find_registry_image(volume.image, volume.namespace)
         return None if version is None or is_orphaned(state, version) else version
 
     async def unpack(self, volume: Volume, version: ImageVersion, directory: Path) -> None:
         """Replace the contents of `directory` by the files of `version`."""
         with _translate_errors(volume):
-            async with self._open_layer(volume, version, _ARCHIVE) as pieces:
-                fill = partial(read_archive, read=cast(IO[bytes], ThreadReader(pieces)))
+            async with self._open_image_layer(volume, version, _ARCHIVE) as pieces:
+                fill = partial(read_archive, read=cast(IO[bytes], BlockingChunkReader(pieces)))
                 await trio.to_thread.run_sync(replace_contents, directory, fill)
 
     async def sync(self, volume: Volume, pieces: AsyncIterator[bytes], *, dry_run: bool) -> SyncReport:
         """Apply the edits from a client's folder to the volume. Only new containers see the changes."""
-        version, read = self.find_version(volume), cast(IO[bytes], ThreadReader(pieces))
+        version, read = self.find_version(volume), cast(IO[bytes], BlockingChunkReader(pieces))
         with _translate_errors(volume):
-            async with self._make_directory() as files:
+            async with self._make_staging_directory() as files:
                 if version is not None:
-                    await self._fetch_base(volume, version, get_sync_record_path(files))
+                    await self._fetch_sync_record(volume, version, get_sync_record_path(files))
                 if dry_run:
                     return await trio.to_thread.run_sync(compare_with_last_sync, files, read)
                 if version is not None:
@@ -81,11 +81,11 @@ class FolderStore:
                 sync = partial(sync_folder, files, read, dry_run=False, created_at_s=0.0)
                 report = await trio.to_thread.run_sync(sync)
                 if not (report.conflicts or report.up_to_date):
-                    await self._publish(volume, files, after=version)
+                    await self._publish_new_version(volume, files, after=version)
                 return report
 
     @asynccontextmanager
-    async def _make_directory(self) -> AsyncIterator[Path]:
+    async def _make_staging_directory(self) -> AsyncIterator[Path]:
         self._staging.mkdir(mode=0o700, parents=True, exist_ok=True)
         files = Path(tempfile.mkdtemp(dir=self._staging)) / "files"
         try:
@@ -97,7 +97,7 @@ class FolderStore:
                 await trio.to_thread.run_sync(remove_tree, files.parent)
 
     @asynccontextmanager
-    async def _open_layer(
+    async def _open_image_layer(
         self, volume: Volume, version: ImageVersion, kind: str
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         manifest = await self._content.manifest(volume.namespace, version.digest)
@@ -107,12 +107,12 @@ class FolderStore:
         async with self._content.open_blob_from_holders(digest, 0, version.holders) as blob:
             yield blob.pieces
 
-    async def _fetch_base(self, volume: Volume, version: ImageVersion, path: Path) -> None:
-        async with self._open_layer(volume, version, _BASE) as pieces, await trio.open_file(path, "wb") as file:
+    async def _fetch_sync_record(self, volume: Volume, version: ImageVersion, path: Path) -> None:
+        async with self._open_image_layer(volume, version, _BASE) as pieces, await trio.open_file(path, "wb") as file:
             async for piece in pieces:
                 await file.write(piece)
 
-    async def _publish(self, volume: Volume, files: Path, *, after: ImageVersion | None) -> None:
+    async def _publish_new_version(self, volume: Volume, files: Path, *, after: ImageVersion | None) -> None:
         archive, config = files.with_name("archive"), files.with_name("config")
 
         def pack() -> None:
@@ -122,7 +122,7 @@ class FolderStore:
 
         await trio.to_thread.run_sync(pack)
         parts = {_CONFIG: config, _ARCHIVE: archive, _BASE: get_sync_record_path(files)}
-        first, *layers = [await self._store(volume, path, kind) for kind, path in parts.items()]
+        first, *layers = [await self._store_file_as_blob(volume, path, kind) for kind, path in parts.items()]
         manifest = {"schemaVersion": 2, "mediaType": OCI_MANIFEST, "artifactType": _BASE, "config": first}
         now = self.find_version(volume)
         if (now and now.digest) != (after and after.digest):
@@ -131,7 +131,7 @@ class FolderStore:
         data = msgspec.json.encode({**manifest, "layers": layers})
         await self._content.publish(volume.namespace, image, data, tag=tag, origin=None)
 
-    async def _store(self, volume: Volume, path: Path, kind: str) -> dict[str, str | int]:
+    async def _store_file_as_blob(self, volume: Volume, path: Path, kind: str) -> dict[str, str | int]:
         """Store a file as a blob, and return its descriptor."""
         blob = await self._content.begin(volume.namespace, volume.image.rpartition(":")[0])
         try:
@@ -148,7 +148,7 @@ class FolderStore:
 @contextmanager
 def _translate_errors(volume: Volume) -> Iterator[None]:
     try:
-        with disk_errors(volume.name):
+        with translate_disk_errors(volume.name):
             yield
     except DiskTooFull as error:
         raise VolumeStorageFull(f"volume {volume.name!r}: {error}") from error

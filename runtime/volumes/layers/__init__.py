@@ -1,7 +1,7 @@
 """Data in containers' writable layers: detection, and transfer into volumes.
 
 container_copy.py  fills a volume from the archive of a container's directory
-layer_rules.py     detects databases and upload directories among the files in a container's writable layer
+data_detection.py  detects databases and upload directories among the files in a container's writable layer
 layer_scans.py     scans the writable layers of this node's containers for data, for a status query or a deploy
 transfers.py       copies files from a stopped container's writable layer into the new volumes of its successor
 """

@@ -13,19 +13,19 @@ from typing import IO, Any, cast
 
 import trio
 
-from consensus.model.data_paths import is_within
+from consensus.model.database_data_paths import is_within
 from runtime.engine.base import HOLDER_IMAGE, Engine, VolumeState
-from runtime.engine.docker.volume_access import is_reachable
+from runtime.engine.docker.volume_permissions import is_reachable
 from runtime.volumes.archives.archive import translate_archive_errors, unpack_tar, walk_archive
-from runtime.volumes.copying.engine_copy import HELPER_MOUNT_PATH, helper_container
-from runtime.volumes.directories import replace_contents
-from runtime.volumes.disk_errors import disk_errors
-from runtime.volumes.thread_streams import ThreadReader, produce_in_thread
+from runtime.volumes.copying.engine_volume_copy import HELPER_MOUNT_PATH, open_helper_container
+from runtime.volumes.directory_replacement import replace_contents
+from runtime.volumes.disk_errors import translate_disk_errors
+from runtime.volumes.thread_streams import BlockingChunkReader, produce_in_thread
 
 Admit = Callable[[tarfile.TarInfo], bool]
 
 
-async def fill_volume(
+async def unpack_archive_into_volume(
     engine: Engine,
     volume: VolumeState,
     archive: AsyncIterator[bytes],
@@ -38,8 +38,8 @@ async def fill_volume(
     An interrupted copy can be repeated. Paths in `skipped` are left out. `labels` mark the helper container that is
     needed if the daemon cannot reach the engine's directories. Raises EngineError and VolumeError.
     """
-    source = cast(IO[bytes], ThreadReader(archive, gathers=True))
-    with disk_errors(volume.name):
+    source = cast(IO[bytes], BlockingChunkReader(archive, gathers=True))
+    with translate_disk_errors(volume.name):
         if os.geteuid() == 0 and is_reachable(volume):
             unpack = partial(unpack_tar, plain=source, admit=partial(_rebase_member, path, skipped, "."))
             await trio.to_thread.run_sync(replace_contents, Path(volume.path), unpack)
@@ -47,7 +47,7 @@ async def fill_volume(
         await engine.ensure_image(HOLDER_IMAGE)
         repack = partial(_repack_tar, source, partial(_rebase_member, path, skipped, HELPER_MOUNT_PATH.lstrip("/")))
         async with (
-            helper_container(engine, volume, f"{volume.name}.to", labels) as writer,
+            open_helper_container(engine, volume, f"{volume.name}.to", labels) as writer,
             produce_in_thread(repack) as chunks,
         ):
             await engine.write_files(writer, "/", chunks)

@@ -13,7 +13,7 @@ import structlog
 import trio
 from msgspec import Struct, field
 
-from runtime.container_access import ContainerGone, EngineTrouble, LayerData, LayerRequest
+from runtime.container_access import ContainerGone, EngineTrouble, LayerData, WritableLayerScanRequest
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import EngineError
 from runtime.supervision.error_boundary import catch_and_report
@@ -49,7 +49,7 @@ class LayerScanner:
         self._limit = trio.CapacityLimiter(_MAX_PARALLEL_SCANS)
         self._requests, self._requested = trio.open_memory_channel[_Scan](math.inf)
 
-    async def find(self, request: LayerRequest) -> list[LayerData]:
+    async def get_scan_result(self, request: WritableLayerScanRequest) -> list[LayerData]:
         """Wait up to `request.wait_s` for a scan, and return the latest result. Raises GatewayError if none exists."""
         container = self._find_container(request.task_id)
         if container is None:
@@ -77,14 +77,14 @@ class LayerScanner:
         started_at_s = trio.current_time()
         try:
             with catch_and_report("scan of a container's files"), trio.move_on_after(_SCAN_TIMEOUT_S):
-                await self._read(scan)
+                await self._detect_layer_data(scan)
         finally:
             now_s = trio.current_time()
             scan.due_at_s = now_s + _CACHE_TIME_FACTOR * (now_s - started_at_s)
             scan.done.set()
 
-    async def _read(self, scan: _Scan) -> None:
-        from runtime.volumes.layers.layer_rules import find_layer_data
+    async def _detect_layer_data(self, scan: _Scan) -> None:
+        from runtime.volumes.layers.data_detection import find_layer_data
 
         async with self._limit:
             try:

@@ -10,17 +10,17 @@ from collections.abc import AsyncIterator, Callable, Collection, Mapping
 import structlog
 
 from consensus.commands import FinishDataTransfer
-from consensus.model.data_paths import is_within
 from consensus.model.data_transfer import DataTransfer, TransferredPath
-from consensus.model.namespace import short
-from consensus.model.wait import AwaitsWriter
+from consensus.model.database_data_paths import is_within
+from consensus.model.namespace import strip_namespace
+from consensus.model.task_wait_reasons import AwaitsWriter
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.data_transfers import find_pending_transfer
 from consensus.replica.state_machine import StateMachine
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import ContainerNotFound, EngineError, EngineUnavailable, NoSuchFile
-from runtime.volumes.cleaner import VolumeCleaner
+from runtime.volumes.copy_reconciler import VolumeCopyReconciler
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.results import VolumeBusy, VolumeError
 
@@ -30,14 +30,19 @@ _UNTRUNCATED_CHANGES_LIMIT = 1000
 """A list with fewer changes than this cannot have been truncated, even if its paths have the maximum length."""
 
 
-class DataTransfers:
+class ContainerToVolumeCopier:
     """Runs the container-to-volume data transfers on this node.
 
     Methods raise VolumeBusy if the caller must retry later. `own` holds the labels of this node's containers.
     """
 
     def __init__(
-        self, engine: Engine, volumes: VolumeProvider, cleaner: VolumeCleaner, fsm: StateMachine, own: Mapping[str, str]
+        self,
+        engine: Engine,
+        volumes: VolumeProvider,
+        cleaner: VolumeCopyReconciler,
+        fsm: StateMachine,
+        own: Mapping[str, str],
     ) -> None:
         self._engine = engine
         self._volumes = volumes
@@ -45,7 +50,7 @@ class DataTransfers:
         self._fsm = fsm
         self._own = own
 
-    async def wait_for_data(
+    async def wait_for_pending_transfers(
         self, task_id: str, volumes: Collection[str], waiting: Callable[[str, AwaitsWriter], None]
     ) -> None:
         """Wait until any pending transfers into `volumes` have finished.
@@ -63,11 +68,11 @@ class DataTransfers:
                 return
             if row.task_id not in state.tasks and not await self._engine.list({**self._own, labels.TASK: row.task_id}):
                 # The node was lost, and has rejoined without the container.
-                await self._record(row)
+                await self._record_transfer_end(row)
                 continue
             paths = ", ".join(each.path for each in row.paths)
             waiting(f"waits for the copy of {paths} from {row.task_id}", AwaitsWriter(row.task_id))
-            await self._fsm.watch.wait_past(index)
+            await self._fsm.watch.wait_past_index(index)
             has_waited = True
 
     async def copy_before_removal(self, container_id: str, engine_id: str) -> None:
@@ -88,39 +93,39 @@ class DataTransfers:
     async def _copy_all_paths(self, row: DataTransfer, engine_id: str) -> None:
         for each in row.paths:
             try:
-                await self._copy(row, each, engine_id)
+                await self._copy_path_to_volume(row, each, engine_id)
             except (VolumeBusy, EngineUnavailable, ContainerNotFound):
                 raise
             except (EngineError, VolumeError, OSError) as error:
-                name = short(each.volume)
+                name = strip_namespace(each.volume)
                 problem = f"{each.path} cannot be copied into volume {name}: {error}"
                 log.warning("data_transfer_failed", task=row.task_id, reason=problem)
-                await self._record(row, problem)
+                await self._record_transfer_end(row, problem)
                 # Suggest deleting the volume only if this transfer was to fill it, since it then holds no other data.
                 is_empty = row.fills_volume(each.volume)
                 discard = f"hivemind volume rm --force {each.volume}" if is_empty else f"docker rm {engine_id[:12]}"
                 raise VolumeBusy(f"{problem}; the container is kept, unless you give up with `{discard}`") from error
-        await self._record(row)
+        await self._record_transfer_end(row)
 
-    async def _copy(self, row: DataTransfer, item: TransferredPath, engine_id: str) -> None:
+    async def _copy_path_to_volume(self, row: DataTransfer, item: TransferredPath, engine_id: str) -> None:
         name, state = item.volume, self._fsm.state
         if name not in state.volumes:
             return  # A user has deleted the volume, and with it the data.
         copy = find_live_copy(state, name, row.node_id)
         if copy is not None and copy.line == item.line:
-            with self._volumes.uses.starting([name]):
+            with self._volumes.uses.guard_container_start([name]):
                 await self._fill_from_container(
                     row, item.path, engine_id, await self._volumes.ensure_engine_volume(name)
                 )
             return
-        if item.line is None and await self._is_unchanged(engine_id, item.path):
+        if item.line is None and await self._is_container_path_unchanged(engine_id, item.path):
             return
         # The volume already has other data, so fill a spare copy. The cleaner reports an unrecorded copy as retained.
         spare = self._volumes.new_name(name)
-        self._cleaner.filling(spare)
+        self._cleaner.mark_copy_filling(spare)
         try:
             await self._fill_from_container(
-                row, item.path, engine_id, await self._volumes.create_copy(name, spare, like=name)
+                row, item.path, engine_id, await self._volumes.create_empty_copy(name, spare, like=name)
             )
         except (EngineError, VolumeError, OSError):
             if await self._volumes.find_copy(spare) is not None:
@@ -129,7 +134,7 @@ class DataTransfers:
         finally:
             self._cleaner.filled(spare)
 
-    async def _is_unchanged(self, engine_id: str, path: str) -> bool:
+    async def _is_container_path_unchanged(self, engine_id: str, path: str) -> bool:
         """Return whether the container has certainly written nothing below `path`, apart from its mounts."""
         changes = await self._engine.list_changes(engine_id)
         return len(changes) < _UNTRUNCATED_CHANGES_LIMIT and not any(
@@ -137,12 +142,12 @@ class DataTransfers:
         )
 
     async def _fill_from_container(self, row: DataTransfer, path: str, engine_id: str, target: VolumeState) -> None:
-        from runtime.volumes.layers.container_copy import fill_volume
+        from runtime.volumes.layers.container_copy import unpack_archive_into_volume
 
         try:
             # The trailing slash makes the engine follow a symbolic link, and reject a file.
             async with self._engine.read_files(engine_id, f"{path}/") as pieces:
-                await fill_volume(
+                await unpack_archive_into_volume(
                     self._engine, target, _CancellableChunks(pieces, self._fsm, row), path, row.skipped, self._own
                 )
         except NoSuchFile:
@@ -151,9 +156,9 @@ class DataTransfers:
         else:
             log.info("data_transferred", task=row.task_id, path=path, volume=target.name)
 
-    async def _record(self, row: DataTransfer, problem: str = "") -> None:
+    async def _record_transfer_end(self, row: DataTransfer, problem: str = "") -> None:
         command = FinishDataTransfer(row.node_id, row.task_id, row.deployment_id, problem)
-        await self._volumes.record(row.paths[0].volume, command)
+        await self._volumes.commit_volume_command(row.paths[0].volume, command)
 
 
 class _CancellableChunks(AsyncIterator[bytes]):

@@ -8,12 +8,12 @@ from weakref import WeakValueDictionary
 
 import trio
 
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.volume_group import CLOCK_RATIO, VolumeGroup
 from consensus.queries.volumes.durable_responses import list_groups_delaying_responses
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
 from runtime.volumes.mirrors.services import POLL_TICKET, TAKE_TICKET, Ticket, TicketRequest
 from runtime.volumes.results import VolumeError, VolumeUnreachable
 
@@ -48,7 +48,7 @@ class ReplicationBarrier:
     `caught_up` returns once the local cluster state is up to date. Before that, the state may lack volumes.
     """
 
-    def __init__(self, fsm: StateMachine, nodes: Nodes, caught_up: Callable[[], Awaitable[None]]) -> None:
+    def __init__(self, fsm: StateMachine, nodes: NodeRpc, caught_up: Callable[[], Awaitable[None]]) -> None:
         self._caught_up = caught_up
         self._is_current = trio.Event()
         self._fsm = fsm
@@ -86,15 +86,19 @@ class ReplicationBarrier:
                         nursery.start_soon(confirm, group)
                 for name, since_s in intact_since.items():
                     if since_s > began_s:
-                        raise NotConfirmed(f"volume {short(name)} has failed over, or its machine has restarted")
+                        raise NotConfirmed(
+                            f"volume {strip_namespace(name)} has failed over, or its machine has restarted"
+                        )
                 if groups := list_unconfirmed():
-                    await trio.sleep(pauses.next_s())
+                    await trio.sleep(pauses.next_delay_s())
             return
         if not groups:
             raise NotConfirmed("this node has not reached a leader since its start")
         late = (list_unconfirmed() or groups)[0]
         cause = problems.get(late.id, "")
-        raise NotConfirmed(f"volume {short(late.volumes[0])} was not replicated within {TIMEOUT_S:g} s{cause}")
+        raise NotConfirmed(
+            f"volume {strip_namespace(late.volumes[0])} was not replicated within {TIMEOUT_S:g} s{cause}"
+        )
 
     async def _wait_for_group_replication(self, group: VolumeGroup) -> float:
         """Wait for the group's writes so far to be replicated. Return the time since which no write has been lost.
@@ -108,10 +112,10 @@ class ReplicationBarrier:
             while progress.confirmed_s < ticket.at_s:
                 if progress.failures != failures:
                     raise VolumeUnreachable(f"node {group.writer} does not acknowledge writes")
-                await self._poll(group.writer, ticket, progress)
+                await self._poll_writer_progress(group.writer, ticket, progress)
             return progress.intact_since_s
 
-    async def _poll(self, writer: str, ticket: Ticket, progress: _ConfirmationProgress) -> None:
+    async def _poll_writer_progress(self, writer: str, ticket: Ticket, progress: _ConfirmationProgress) -> None:
         try:
             confirmed = await self._nodes.call(writer, POLL_TICKET, ticket)
         except VolumeError:

@@ -12,8 +12,8 @@ from collections.abc import Callable
 import structlog
 
 from consensus.commands import ForgetMirrors, ReportCopies
-from consensus.model.copy_record import FoundCopy
 from consensus.model.namespace import DEFAULT, split
+from consensus.model.volume_copies import FoundCopy
 from consensus.model.volume_group import mirror_id
 from consensus.replica.background_proposals import try_propose, try_propose_all
 from consensus.replica.proposer import Proposer
@@ -33,7 +33,7 @@ def list_used_keys(state: State, node_id: str) -> set[str]:
     return {key for group in groups for key in group.keys.values()}
 
 
-def list_discarded_keys(state: State, node_id: str) -> set[str]:
+def list_discarded_volume_keys(state: State, node_id: str) -> set[str]:
     """Return the keys of the volumes whose snapshots the cluster has asked the node to remove."""
     return {order.key for order in state.mirror_discards.values() if order.node_id == node_id}
 
@@ -55,7 +55,7 @@ class MirrorCleaner:
 
     async def clean(self) -> bool:
         """Run one cleanup pass, and return whether nothing is left to do. Raises OSError or PoolUnavailable."""
-        ordered = list_discarded_keys(self._state(), self._node_id)
+        ordered = list_discarded_volume_keys(self._state(), self._node_id)
         found: list[str] = []
         if self._store.pool.exists:
             await self._store.open()
@@ -63,7 +63,7 @@ class MirrorCleaner:
         left = set(found) - list_used_keys(self._state(), self._node_id)
         for key in sorted(left):
             with catch_and_report(f"copy {key}"):
-                async with self._store.hold([key]):
+                async with self._store.take_ownership([key]):
                     if await self._remove(key):
                         left.remove(key)
         done = sorted(ordered - left - list_used_keys(self._state(), self._node_id))

@@ -40,7 +40,7 @@ class NestedSubvolume(OSError):
     """A subvolume contains another subvolume, which snapshots would omit."""
 
 
-def is_unchanged(source: SnapshotSource, snapshot: Snapshot) -> bool:
+def is_unchanged_since_snapshot(source: SnapshotSource, snapshot: Snapshot) -> bool:
     """Return whether the source, as of the last transaction, still matches `snapshot`.
 
     `snapshot` must be from the current boot, because log replay after a crash changes files without a trace.
@@ -76,7 +76,7 @@ def try_consistent_snapshots(
         snapshots = {**unchanged, **taken}
         last = max(snapshot.info.otransid for snapshot in snapshots.values())
         is_kept = all(
-            (key in taken and snapshot.info.otransid == last) or is_unchanged(sources[key], snapshot)
+            (key in taken and snapshot.info.otransid == last) or is_unchanged_since_snapshot(sources[key], snapshot)
             for key, snapshot in snapshots.items()
         )
         return snapshots if is_kept else None
@@ -116,7 +116,7 @@ def _snapshot_together(pairs: list[tuple[Path, Path]]) -> None:
 def _require_no_nested_subvolume(subvolume: Path) -> None:
     if not btrfs.is_subvolume(subvolume):
         raise OSError(f"the data is missing: {subvolume} is not a btrfs subvolume")
-    if not btrfs.has_nested(subvolume):
+    if not btrfs.has_nested_subvolumes(subvolume):
         return
     inner = next(btrfs.find_subvolumes(subvolume), subvolume)
     raise NestedSubvolume(

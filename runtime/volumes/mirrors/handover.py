@@ -14,25 +14,29 @@ import structlog
 import trio
 
 from consensus.commands import CancelHandover, FinishHandover, StopForHandover
-from consensus.log.features import VERIFIED_POOLS
-from consensus.model.namespace import short
+from consensus.log.feature_levels import VERIFIED_POOLS
+from consensus.model.namespace import strip_namespace
 from consensus.model.volume_group import Handover, VolumeGroup
-from consensus.queries.stacks.operations import find_move_conflict
-from consensus.queries.volumes.volume_groups import find_initializing_replica, is_damaged, list_placed_group_tasks
+from consensus.queries.stacks.operation_conflicts import find_move_conflict
+from consensus.queries.volumes.volume_groups import (
+    find_initializing_replica,
+    has_damaged_data_on_node,
+    list_placed_group_tasks,
+)
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backoff import Backoff
-from runtime.peers.nodes import Nodes
-from runtime.volumes.cleaner import VolumeCleaner
-from runtime.volumes.mirrors.continuity import Continuity
-from runtime.volumes.mirrors.images import PULL_IMAGES
+from runtime.peers.rpc import NodeRpc
+from runtime.volumes.copy_reconciler import VolumeCopyReconciler
+from runtime.volumes.mirrors.image_prefetch import PULL_IMAGES
 from runtime.volumes.mirrors.lag_clock import read_stamp
-from runtime.volumes.mirrors.rounds import Rounds
 from runtime.volumes.mirrors.sender import DeliveredRound, ReplicationLink
 from runtime.volumes.mirrors.services import PREPARE, VERIFY_REPLICAS, PrepareRequest
+from runtime.volumes.mirrors.snapshot_rounds import SnapshotRounds
 from runtime.volumes.mirrors.store import MirrorStore
-from runtime.volumes.mounting.uses import VolumeUsageTracker
+from runtime.volumes.mirrors.write_loss_tracker import WriteLossTracker
+from runtime.volumes.mounting.usage_tracker import VolumeUsageTracker
 from runtime.volumes.results import VolumeBusy, VolumeError
 from runtime.waiting import wait_first
 
@@ -55,7 +59,7 @@ class _GivenUp(Exception):
     """The move cannot succeed and is abandoned. The message gives the reason."""
 
 
-class HandoverSteps:
+class HandoverRunner:
     """Executes `handover` for the volume group `group`, replicating over `link`.
 
     `engine_names` holds the engine name of each volume's live copy.
@@ -66,16 +70,16 @@ class HandoverSteps:
         group: VolumeGroup,
         handover: Handover,
         link: ReplicationLink,
-        rounds: Rounds,
+        rounds: SnapshotRounds,
         engine_names: Mapping[str, str],
         *,
         fsm: StateMachine,
         proposer: Proposer,
-        nodes: Nodes,
+        nodes: NodeRpc,
         uses: VolumeUsageTracker,
-        cleaner: VolumeCleaner,
+        cleaner: VolumeCopyReconciler,
         store: MirrorStore,
-        continuity: Continuity,
+        continuity: WriteLossTracker,
     ) -> None:
         self._group = group
         self._handover = handover
@@ -93,8 +97,8 @@ class HandoverSteps:
     async def run(self) -> None:
         """Complete or cancel the move. The caller cancels this task when the handover leaves the cluster state."""
         try:
-            if not self._is_stopping():
-                await self._copy()
+            if not self._is_group_stopping():
+                await self._copy_and_request_stop()
             await self._wait_for_tasks_to_stop()
             await self._switch_writer_with_retries()
         except _GivenUp as error:
@@ -103,35 +107,35 @@ class HandoverSteps:
             while not (await try_propose(self._proposer, cancel)).is_accepted:  # noqa: ASYNC110 (a leader may appear at any time)
                 await trio.sleep(_RETRY_S)
 
-    def _is_stopping(self) -> bool:
+    def _is_group_stopping(self) -> bool:
         group = self._fsm.state.volume_groups.get(self._group.id)
         return group is not None and group.is_stopping
 
-    async def _copy(self) -> None:
+    async def _copy_and_request_stop(self) -> None:
         """Copy images and data to the target node, and then ask the cluster to stop the tasks."""
-        await self._pull_images()
-        await self._verify_target()
+        await self._pull_images_on_target()
+        await self._verify_target_replica()
         stop = StopForHandover(self._group.id, self._group.epoch, self._handover.since_s)
         reported = ""
-        while not self._is_stopping():
+        while not self._is_group_stopping():
             for _ in range(MAX_ROUNDS):
-                if (await self._deliver(COPYING_TIMEOUT_S)).duration_s <= SHORT_ROUND_S:
+                if (await self._deliver_round(COPYING_TIMEOUT_S)).duration_s <= SHORT_ROUND_S:
                     break
             # An update may have changed the images during a long initial copy.
-            await self._pull_images()
+            await self._pull_images_on_target()
             if problem := (await try_propose(self._proposer, stop)).problem:
                 if problem != reported:
                     log.info("move_waits", volumes=self._group.volumes, reason=problem)
                 reported = problem
-                await self._wait_until_stoppable()
+                await self._wait_until_apps_may_stop()
 
-    async def _verify_target(self) -> None:
+    async def _verify_target_replica(self) -> None:
         """Check the target's replica for damage, and rebuild it if needed. Skipped at shutdown for lack of time."""
         if self._handover.reason == "shutdown" or not await self._list_damaged_replicas():
             return
         # The reply to the first round requests the rebuild, and the second round delivers it.
         for _ in range(2):
-            await self._deliver(COPYING_TIMEOUT_S)
+            await self._deliver_round(COPYING_TIMEOUT_S)
         if damaged := await self._list_damaged_replicas():
             raise _GivenUp(self._describe_damage(damaged))
 
@@ -146,14 +150,12 @@ class HandoverSteps:
             return []
 
     def _describe_damage(self, volumes: list[str]) -> str:
-        return (
-            f"the replica of volume {short(volumes[0])} on node {self._handover.to} is damaged: see `hivemind alert ls`"
-        )
+        return f"the replica of volume {strip_namespace(volumes[0])} on node {self._handover.to} is damaged: see `hivemind alert ls`"
 
-    async def _wait_until_stoppable(self) -> None:
+    async def _wait_until_apps_may_stop(self) -> None:
         await trio.sleep(SHORT_ROUND_S)
         while self._must_delay_app_stop():
-            await self._fsm.watch.wait_past(self._fsm.watch.index)
+            await self._fsm.watch.wait_past_index(self._fsm.watch.index)
 
     def _must_delay_app_stop(self) -> bool:
         state = self._fsm.state
@@ -161,7 +163,7 @@ class HandoverSteps:
         has_run = any(task.run for task in list_placed_group_tasks(state, group))
         return has_run or bool(find_initializing_replica(state, group) or find_move_conflict(state, group))
 
-    async def _pull_images(self) -> None:
+    async def _pull_images_on_target(self) -> None:
         give_up_s = trio.current_time() + COPYING_TIMEOUT_S
         pauses = Backoff(first_s=_RETRY_S, last_s=COPYING_TIMEOUT_S / 4)
         while True:
@@ -170,9 +172,9 @@ class HandoverSteps:
             except VolumeError as error:
                 if trio.current_time() >= give_up_s:
                     raise _GivenUp(str(error)) from error
-            await trio.sleep(pauses.next_s())
+            await trio.sleep(pauses.next_delay_s())
 
-    async def _deliver(self, patience_s: float) -> DeliveredRound:
+    async def _deliver_round(self, patience_s: float) -> DeliveredRound:
         """Send a round with all writes so far. Raises _GivenUp if the link fails or is silent for `patience_s`."""
         link, began_s = self._link, trio.current_time()
         delivered: list[DeliveredRound] = []
@@ -199,7 +201,7 @@ class HandoverSteps:
     async def _wait_for_tasks_to_stop(self) -> None:
         """Wait for the group's tasks to stop. There is no timeout, since a database may need a long grace period."""
         while list_placed_group_tasks(self._fsm.state, self._group):
-            await self._fsm.watch.wait_past(self._fsm.watch.index)
+            await self._fsm.watch.wait_past_index(self._fsm.watch.index)
 
     async def _switch_writer_with_retries(self) -> None:
         give_up_s = trio.current_time() + STOPPING_TIMEOUT_S
@@ -219,7 +221,7 @@ class HandoverSteps:
     def _lock_volumes(self) -> Iterator[None]:
         """Lock the volumes against container starts, restores and syncs. Raises VolumeBusy."""
         volumes = self._group.volumes
-        if busy := [name for name in volumes if self._uses.is_changing(name)]:
+        if busy := [name for name in volumes if self._uses.is_being_replaced_or_synced(name)]:
             raise VolumeBusy(f"volume {busy[0]!r} is being restored, or a deploy is copying files to it")
         with ExitStack() as stack:
             for name in volumes:
@@ -236,18 +238,20 @@ class HandoverSteps:
         May also raise VolumeError or OSError.
         """
         group = self._group
-        if damaged := [name for name in group.volumes if is_damaged(self._fsm.state, [name], self._handover.to)]:
+        if damaged := [
+            name for name in group.volumes if has_damaged_data_on_node(self._fsm.state, [name], self._handover.to)
+        ]:
             return self._describe_damage(damaged)
         for name in group.volumes:
             await self._uses.require_unused(name)
             # Record this before the round, so that a write that starts during the round keeps this copy from being
             # removed.
-            self._uses.record_sent(name, self._engine_names[name])
+            self._uses.record_copy_sent(name, self._engine_names[name])
         # Sync first: a snapshot may miss a page that was modified again while the kernel was writing it back.
         await self._store.sync(trio.current_time())
         since = read_stamp()
-        last = await self._deliver(STOPPING_TIMEOUT_S)
-        is_still = (await self._deliver(STOPPING_TIMEOUT_S)).round == last.round
+        last = await self._deliver_round(STOPPING_TIMEOUT_S)
+        is_still = (await self._deliver_round(STOPPING_TIMEOUT_S)).round == last.round
         if not (is_still and await self._rounds.record_own(last.round, group.keys, group.epoch, since)):
             return f"a program on node {group.writer} still writes to the volumes, although their apps are stopped"
         request = PrepareRequest(

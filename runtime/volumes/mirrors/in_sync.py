@@ -22,8 +22,8 @@ from msgspec import Struct
 
 from consensus.commands import SetInSync
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.volumes.copy_records import is_lost_or_removed
-from consensus.queries.volumes.durable_responses import requires_mirror
+from consensus.queries.volumes.copy_records import is_node_lost_or_removed
+from consensus.queries.volumes.durable_responses import must_wait_without_mirror
 from consensus.queries.volumes.volume_groups import has_lost_writer, list_placed_group_tasks
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
@@ -81,7 +81,7 @@ class InSyncMirrors:
         self._changed = trio.Event()
         self._has_ticket = trio.Event()
 
-    def issue_ticket(self) -> Ticket:
+    def issue_write_ticket(self) -> Ticket:
         """Return a ticket that represents all writes so far, and trigger their replication."""
         self._tickets.append(trio.current_time())
         self._has_ticket.set()
@@ -93,15 +93,15 @@ class InSyncMirrors:
         Raises VolumeUnreachable.
         """
         with trio.move_on_after(POLL_S):
-            while ticket.run == self._run and self._compute_confirmed_s() < ticket.at_s:
+            while ticket.run == self._run and self._compute_confirmed_until_s() < ticket.at_s:
                 await self._changed.wait()
         intact_s = await self._deps.measure_intact(self._group.keys.values())
         if ticket.run != self._run or self._find_group() is None:
             raise VolumeUnreachable(f"node {self._group.writer} has restarted, or no longer writes the volumes")
-        confirmed_s = self._compute_confirmed_s()
+        confirmed_s = self._compute_confirmed_until_s()
         return Confirmed(confirmed_s if confirmed_s >= ticket.at_s else None, intact_s)
 
-    def notify(self) -> None:
+    def notify_link_changed(self) -> None:
         """Wake the waiting tasks after a link's state has changed."""
         self._changed.set()
         self._changed = trio.Event()
@@ -112,7 +112,7 @@ class InSyncMirrors:
             nursery.start_soon(self._request_rounds)
             while True:
                 if (group := self._find_group()) is not None:
-                    self._await_caught_up_mirrors(group)
+                    self._add_caught_up_to_awaited(group)
                     await self._update_in_sync_set(group)
                 self._drop_finished_tickets()
                 await trio.sleep(_TICK_S)
@@ -129,18 +129,20 @@ class InSyncMirrors:
     def _find_link(self, node_id: str) -> ReplicationLink | None:
         return self._deps.find_link(self._group.id, self._group.epoch, node_id)
 
-    def _get_confirmed_s(self, node_id: str) -> float:
+    def _get_mirror_confirmed_until_s(self, node_id: str) -> float:
         link = self._find_link(node_id)
         return -math.inf if link is None else link.confirmed_s
 
-    def _compute_confirmed_s(self) -> float:
+    def _compute_confirmed_until_s(self) -> float:
         """Return the time up to which writes may be acknowledged."""
         if self._awaited:
-            return min(map(self._get_confirmed_s, self._awaited))
-        return -math.inf if requires_mirror(self._deps.fsm.state, self._group.namespace) else trio.current_time()
+            return min(map(self._get_mirror_confirmed_until_s, self._awaited))
+        return (
+            -math.inf if must_wait_without_mirror(self._deps.fsm.state, self._group.namespace) else trio.current_time()
+        )
 
     def _drop_finished_tickets(self) -> None:
-        until_s = max(self._compute_confirmed_s(), trio.current_time() - _TICKET_TTL_S)
+        until_s = max(self._compute_confirmed_until_s(), trio.current_time() - _TICKET_TTL_S)
         while self._tickets and self._tickets[0] <= until_s:
             self._tickets.popleft()
 
@@ -162,7 +164,7 @@ class InSyncMirrors:
             for link in filter(None, map(self._find_link, self._awaited)):
                 link.hurry()
             with trio.move_on_after(POLL_S):
-                while self._compute_confirmed_s() < began_s:
+                while self._compute_confirmed_until_s() < began_s:
                     await self._changed.wait()
             self._drop_finished_tickets()
             ended_s = trio.current_time()
@@ -175,41 +177,41 @@ class InSyncMirrors:
 
     # -- the in-sync record
 
-    def _await_caught_up_mirrors(self, group: VolumeGroup) -> None:
+    def _add_caught_up_to_awaited(self, group: VolumeGroup) -> None:
         """Add the mirrors that keep up to the set that responses wait for. If a mirror is required and that set is
         empty, add slower ones.
         """
         state, now_s = self._deps.fsm.state, trio.current_time()
-        is_stuck = not self._awaited and requires_mirror(state, group.namespace)
+        is_stuck = not self._awaited and must_wait_without_mirror(state, group.namespace)
         for node_id in group.mirror_ids:
             link = self._find_link(node_id)
-            if node_id in self._awaited or link is None or link.problem or is_lost_or_removed(state, node_id):
+            if node_id in self._awaited or link is None or link.problem or is_node_lost_or_removed(state, node_id):
                 continue
             if now_s - link.confirmed_s < (MAX_WAIT_S if is_stuck else CAUGHT_UP_S):
                 self._awaited[node_id] = now_s
                 link.hurry()
 
     async def _update_in_sync_set(self, group: VolumeGroup) -> None:
-        recorded = group.in_sync_ids
+        recorded = group.in_sync_mirror_ids
         complete = [
             node_id
             for node_id in group.mirror_ids
             if node_id in self._awaited
-            and (node_id in recorded or self._get_confirmed_s(node_id) >= self._awaited[node_id])
+            and (node_id in recorded or self._get_mirror_confirmed_until_s(node_id) >= self._awaited[node_id])
         ]
         failed = {node_id for node_id in self._awaited if self._should_drop_mirror(group, node_id)}
-        if failed.issuperset(complete) and requires_mirror(self._deps.fsm.state, group.namespace):
+        if failed.issuperset(complete) and must_wait_without_mirror(self._deps.fsm.state, group.namespace):
             # Responses would wait anyway, so keep these mirrors eligible to take over.
             failed.difference_update(complete)
         wanted = [node_id for node_id in complete if node_id not in failed]
-        if (failed or wanted != recorded) and await self._record(group, wanted):
+        if (failed or wanted != recorded) and await self._propose_in_sync_set(group, wanted):
             for node_id in sorted(failed):
                 if node_id in group.mirror_ids:
                     log.warning("replica_out_of_sync", volumes=group.volumes, node=node_id)
                 del self._awaited[node_id]
-            self.notify()
+            self.notify_link_changed()
 
-    async def _record(self, group: VolumeGroup, node_ids: Collection[str]) -> bool:
+    async def _propose_in_sync_set(self, group: VolumeGroup, node_ids: Collection[str]) -> bool:
         """Record `node_ids` as the in-sync mirrors.
 
         Return whether all other mirrors are now barred from automatic promotion.
@@ -222,10 +224,13 @@ class InSyncMirrors:
         """Return whether responses should stop waiting for a mirror. An in-sync mirror is never dropped unless a
         response is waiting for it.
         """
-        is_down, is_recorded = is_lost_or_removed(self._deps.fsm.state, node_id), node_id in group.in_sync_ids
+        is_down, is_recorded = (
+            is_node_lost_or_removed(self._deps.fsm.state, node_id),
+            node_id in group.in_sync_mirror_ids,
+        )
         if node_id not in group.mirror_ids or (is_down and not is_recorded):
             return True
-        confirmed_s, now_s = self._get_confirmed_s(node_id), trio.current_time()
+        confirmed_s, now_s = self._get_mirror_confirmed_until_s(node_id), trio.current_time()
         if (oldest_s := next((at_s for at_s in self._tickets if at_s > confirmed_s), None)) is None:
             return False
         waited_s, link = now_s - max(oldest_s, self._awaited[node_id]), self._find_link(node_id)

@@ -38,7 +38,7 @@ def advance_stamp(stamp: Stamp, writer_s: float) -> Stamp:
     return Stamp(stamp.boot_id, stamp.boot_s + passed_s, stamp.wall_s + passed_s)
 
 
-def measure_age(stamp: Stamp, now: Stamp) -> float:
+def measure_stamp_age_s(stamp: Stamp, now: Stamp) -> float:
     """Return an upper bound on the seconds from `stamp` to `now`, or UNKNOWN_AGE_S if it cannot be determined.
 
     The wall clock may be set back, and the boot clock stops in a paused virtual machine, so the larger difference is

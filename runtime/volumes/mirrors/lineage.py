@@ -1,8 +1,8 @@
 """Names a writer's snapshots so that it can detect when a mirror has data that the writer has lost.
 
-A name encodes the writer's copy of the volume, the run (the `Rounds` instance, which is new after each restart) that
-took the snapshot, and the snapshot's sequence number in that run. The writer stores the highest number of each run. A
-snapshot of its own copy with a higher number proves that its disk was rolled back. This module does no I/O.
+A name encodes the writer's copy of the volume, the run (the `SnapshotRounds` instance, which is new after each restart)
+that took the snapshot, and the snapshot's sequence number in that run. The writer stores the highest number of each
+run. A snapshot of its own copy with a higher number proves that its disk was rolled back. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ have newer data, and retains a needless copy.
 _NAME = re.compile(r"([0-9a-f]{8})([0-9a-f]{8})([0-9a-f]{8})[0-9a-f]{8}")
 
 
-def new_run_id() -> str:
+def new_writer_run_id() -> str:
     return secrets.token_hex(4)
 
 
@@ -28,10 +28,10 @@ def name_snapshot(engine_name: str, run: str, number: int) -> str:
 
     It ends in random digits, since a machine restored from a snapshot repeats numbers.
     """
-    return f"{_compute_lineage_mark(engine_name)}{run}{number:08x}{secrets.token_hex(4)}"
+    return f"{_hash_engine_volume_name(engine_name)}{run}{number:08x}{secrets.token_hex(4)}"
 
 
-def update_highest_numbers(taken: Mapping[str, int], names: Iterable[str]) -> dict[str, int]:
+def update_highest_snapshot_numbers(taken: Mapping[str, int], names: Iterable[str]) -> dict[str, int]:
     """Return `taken`, the highest sequence number of each run, updated with the snapshots in `names`."""
     runs = dict(taken)
     for _, run, number in (match.groups() for match in map(_NAME.fullmatch, names) if match):
@@ -46,10 +46,10 @@ def is_forgotten(taken: Mapping[str, int], engine_name: str, name: str) -> bool:
     match = _NAME.fullmatch(name)
     return (
         match is not None
-        and match[1] == _compute_lineage_mark(engine_name)
+        and match[1] == _hash_engine_volume_name(engine_name)
         and int(match[3], 16) > taken.get(match[2], 0)
     )
 
 
-def _compute_lineage_mark(engine_name: str) -> str:
+def _hash_engine_volume_name(engine_name: str) -> str:
     return hashlib.sha256(engine_name.encode()).hexdigest()[:8]

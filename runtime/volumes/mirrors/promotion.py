@@ -13,16 +13,16 @@ import structlog
 import trio
 
 from consensus.commands import ReportCopies, ReportReversion
-from consensus.log.features import COMPARED_AGES
-from consensus.model.copy_record import FoundCopy, copy_id, make_unique_engine_name
-from consensus.model.namespace import short
+from consensus.log.feature_levels import COMPARED_AGES
+from consensus.model.namespace import strip_namespace
+from consensus.model.volume_copies import FoundCopy, copy_id, make_unique_engine_name
 from consensus.queries.volumes.durable_responses import has_durable_routes
 from runtime.engine.errors import EngineError
-from runtime.volumes.cleaner import VolumeCleaner
-from runtime.volumes.mirrors.continuity import Continuity
-from runtime.volumes.mirrors.lag_clock import measure_age, read_stamp
+from runtime.volumes.copy_reconciler import VolumeCopyReconciler
+from runtime.volumes.mirrors.lag_clock import measure_stamp_age_s, read_stamp
 from runtime.volumes.mirrors.services import KeepRequest, MirrorStatus, PrepareRequest
 from runtime.volumes.mirrors.store import MirrorStore, StoredRound
+from runtime.volumes.mirrors.write_loss_tracker import WriteLossTracker
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.pool.pool import PoolUnavailable
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere
@@ -41,7 +41,7 @@ class MirrorPromoter:
         self,
         store: MirrorStore,
         provider: VolumeProvider,
-        cleaner: VolumeCleaner,
+        cleaner: VolumeCopyReconciler,
         complete: ApplyLaterWrites | None = None,
     ) -> None:
         self._complete = complete
@@ -50,25 +50,25 @@ class MirrorPromoter:
         self._cleaner = cleaner
         self._one_at_a_time = trio.Lock()
 
-    async def report(self, keys: list[str]) -> dict[str, MirrorStatus]:
+    async def report_newest_rounds(self, keys: list[str]) -> dict[str, MirrorStatus]:
         """Handle MIRROR_STATUS: return the newest complete round for each volume key."""
-        await self._open()
+        await self._open_store()
         now, rounds = read_stamp(), {key: self._store.get_round(key) for key in keys}
         return {
             key: MirrorStatus(
                 round=held.id,
                 epoch=held.epoch,
                 data_at_s=held.data_at_s,
-                age_s=measure_age(held.since, now),
+                age_s=measure_stamp_age_s(held.since, now),
                 snapshot=held.snapshot,
             )
             for key, held in rounds.items()
             if held is not None
         }
 
-    async def prepare(self, request: PrepareRequest) -> dict[str, str]:
+    async def prepare_writable_volumes(self, request: PrepareRequest) -> dict[str, str]:
         """Handle PREPARE: create writable volumes from the requested round, and return their engine names."""
-        await self._open()
+        await self._open_store()
         group, node_id = self._provider.state().volume_groups.get(request.group), self._provider.node_id
         if group is None or group.epoch != request.epoch or node_id not in group.mirror_ids:
             raise VolumeBusy(f"node {node_id} is no longer assigned a replica of the volumes")
@@ -82,7 +82,7 @@ class MirrorPromoter:
         attempt = f"{group.epoch} {group.failover and group.failover.id} {group.handover and group.handover.since_s}"
         with self._store.pin(self._store.get_folder(key) / held.snapshot for key, held in rounds.items()):
             if has_durable_routes(self._provider.state(), group.namespace):
-                await Continuity(self._store).begin(rounds, request.intact_s)
+                await WriteLossTracker(self._store).record_takeover(rounds, request.intact_s)
             is_last = group.failover is None
             return {
                 held.volume: await self.create_volume(key, held, attempt, is_last=is_last)
@@ -94,7 +94,7 @@ class MirrorPromoter:
 
         All volumes of the group are retained, since they belong together.
         """
-        await self._open()
+        await self._open_store()
         provider = self._provider
         state = provider.state()
         group = state.volume_groups.get(request.group)
@@ -115,9 +115,9 @@ class MirrorPromoter:
         if any(copy_id(copy.engine_name) not in state.kept_copies for copy in found):
             log.warning("newer_copy_kept", volumes=group.volumes, writer=request.writer)
             if is_known:
-                evidence = f"node {provider.node_id} has newer data of volume {short(group.volumes[0])}"
-                await provider.record(group.volumes[0], ReportReversion(request.writer, evidence))
-            await provider.record(group.volumes[0], ReportCopies(provider.node_id, found=tuple(found)))
+                evidence = f"node {provider.node_id} has newer data of volume {strip_namespace(group.volumes[0])}"
+                await provider.commit_volume_command(group.volumes[0], ReportReversion(request.writer, evidence))
+            await provider.commit_volume_command(group.volumes[0], ReportCopies(provider.node_id, found=tuple(found)))
 
     async def create_volume(self, key: str, held: StoredRound, occasion: str, *, is_last: bool = False) -> str:
         """Create an engine volume from a round, and return its name. The same arguments return the same volume.
@@ -128,7 +128,7 @@ class MirrorPromoter:
         provider, seed = self._provider, f"{key} {held.snapshot} {occasion}"
         name = make_unique_engine_name(provider.cluster_id, provider.node_id, held.volume, seed, pooled=True)
         async with self._one_at_a_time:
-            self._cleaner.filling(name)
+            self._cleaner.mark_copy_filling(name)
             try:
                 with self._translate_errors():
                     source = self._store.get_folder(key) / held.snapshot
@@ -139,7 +139,7 @@ class MirrorPromoter:
                 self._cleaner.filled(name)
         return name
 
-    async def _open(self) -> None:
+    async def _open_store(self) -> None:
         if self._store.pool.exists:
             with self._translate_errors():
                 await self._store.open()

@@ -16,9 +16,9 @@ from consensus.store.state import State
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError
-from runtime.volumes.mirrors.health import PoolHealth
+from runtime.volumes.mirrors.btrfs_processes import ProgramFailed, start_receive
 from runtime.volumes.mirrors.lag_clock import advance_stamp, read_stamp
-from runtime.volumes.mirrors.programs import ProgramFailed, start_receive
+from runtime.volumes.mirrors.pool_health import PoolHealth
 from runtime.volumes.mirrors.store import MirrorStore, StoredRound, lock_folder
 from runtime.volumes.mirrors.wire import SLICE_BYTES, Follow, Offer, Part, ReplicationStream, Reply, SliceEnd
 from runtime.volumes.pool import btrfs
@@ -38,7 +38,7 @@ class _Refused(Exception):
     """The sender is not the group's writer in this node's state, or its round is unusable."""
 
 
-class Receiver:
+class ReplicationReceiver:
     """Receives replication streams, and records each complete round.
 
     `state` returns the local cluster state. `is_following` returns whether this node still follows a group's writer,
@@ -67,15 +67,15 @@ class Receiver:
         with suppress(PeerError, FrameError):
             try:
                 follow = msgspec.convert(body, Follow)
-                self._check_writer(peer, follow)
-                async with self._store.hold(follow.keys.values()):
+                self._require_sender_is_writer(peer, follow)
+                async with self._store.take_ownership(follow.keys.values()):
                     await self._receive_rounds(peer, follow, wire)
             except (_Refused, OSError, PoolUnavailable, msgspec.ValidationError) as error:
                 blames_stream = isinstance(error, ProgramFailed) and error.blames_stream
                 problem = str(error).removeprefix(f"[Errno {errno.ENOSPC}] ")
                 await wire.send(Reply(stamp=read_stamp(), problem=problem, blames_stream=blames_stream))
 
-    def _check_writer(self, peer: str, follow: Follow) -> None:
+    def _require_sender_is_writer(self, peer: str, follow: Follow) -> None:
         group = self._state().volume_groups.get(follow.group)
         if group is None or (group.writer, group.epoch, group.keys) != (peer, follow.epoch, follow.keys):
             raise _Refused(f"node {peer} is not known as the writer of these volumes")
@@ -83,9 +83,9 @@ class Receiver:
             raise _Refused("this node is not assigned a replica")
 
     async def _receive_rounds(self, peer: str, follow: Follow, wire: ReplicationStream) -> None:
-        self._check_writer(peer, follow)
+        self._require_sender_is_writer(peer, follow)
         await self._store.open()
-        held = {key: await self._store.list_complete(key) for key in follow.keys.values()}
+        held = {key: await self._store.prune_partial_and_list(key) for key in follow.keys.values()}
         while True:
             rounds = [self._store.get_round(key) for key in held]
             is_current = all(each is not None and each.epoch == follow.epoch for each in rounds)
@@ -95,13 +95,13 @@ class Receiver:
                 Reply(stamp=read_stamp(), held=held, is_current=is_current, is_binding=is_binding, damaged=damaged)
             )
             offer = await wire.receive(Offer)
-            self._check_writer(peer, follow)
+            self._require_sender_is_writer(peer, follow)
             try:
-                with self._health.rebuilding([name for name, key in follow.keys.items() if key in offer.rebuilt]):
+                with self._health.track_rebuild([name for name, key in follow.keys.items() if key in offer.rebuilt]):
                     await self._receive_snapshots(offer, held, wire)
-                    await self._verify_rebuilt(offer, wire)
-                    self._check_writer(peer, follow)
-                    held = await self._record(follow, offer, held)
+                    await self._verify_rebuilt_replicas(offer, wire)
+                    self._require_sender_is_writer(peer, follow)
+                    held = await self._record_received_round(follow, offer, held)
             except Exception:
                 # Whatever the cause, free the space of the partial round. `serve` reports the error.
                 await self._remove_partial_round(follow)
@@ -111,7 +111,7 @@ class Receiver:
         group = self._state().volume_groups.get(follow.group)
         return frozenset(() if group is None else (group.keys[name] for name in self._health.list_due_rebuilds(group)))
 
-    async def _verify_rebuilt(self, offer: Offer, wire: ReplicationStream) -> None:
+    async def _verify_rebuilt_replicas(self, offer: Offer, wire: ReplicationStream) -> None:
         """Verify full copies by reading them back from disk, before they replace damaged replicas."""
         for part in offer.parts:
             if part.key in offer.rebuilt:
@@ -173,7 +173,9 @@ class Receiver:
             return error
         return None
 
-    async def _record(self, follow: Follow, offer: Offer, held: dict[str, list[str]]) -> dict[str, list[str]]:
+    async def _record_received_round(
+        self, follow: Follow, offer: Offer, held: dict[str, list[str]]
+    ) -> dict[str, list[str]]:
         """Record a round whose snapshots are durable, delete those that it replaces, and return the remaining ones."""
         volumes = {key: volume for volume, key in follow.keys.items()}
         since = advance_stamp(offer.stamp, offer.after_s)
@@ -190,7 +192,7 @@ class Receiver:
         }
         earlier = [self._store.get_round(key) for key in rounds]
         if all(each is not None and (each.id, each.epoch) == (offer.round, follow.epoch) for each in earlier):
-            self._store.refresh(rounds)
+            self._store.refresh_round_timestamps(rounds)
             return held
         intact = {key: names if key not in offer.rebuilt else [] for key, names in held.items()}
         kept = {
@@ -206,6 +208,6 @@ class Receiver:
         """Free the space of a failed round now, since the writer may not come back and the pool may be full."""
         try:
             for key in follow.keys.values():
-                await self._store.list_complete(key)
+                await self._store.prune_partial_and_list(key)
         except OSError as error:
             log.warning("unfinished_copy_not_removed", volumes=sorted(follow.keys), reason=str(error))

@@ -18,12 +18,12 @@ from consensus.model.volume_group import SYNC_INTERVAL_S
 from runtime.backoff import Backoff
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
+from runtime.volumes.mirrors.btrfs_processes import ProgramFailed, start_send
 from runtime.volumes.mirrors.consistent_snapshots import NestedSubvolume, Snapshot
 from runtime.volumes.mirrors.lag_clock import Stamp
-from runtime.volumes.mirrors.programs import ProgramFailed, start_send
-from runtime.volumes.mirrors.rounds import Rounds, SnapshotRound
 from runtime.volumes.mirrors.services import KEEP_ROUND, KeepRequest
+from runtime.volumes.mirrors.snapshot_rounds import SnapshotRound, SnapshotRounds
 from runtime.volumes.mirrors.wire import IDLE_S, SERVICE, Follow, Offer, Part, ReplicationStream, Reply, SliceEnd
 from runtime.volumes.pool.pool import PoolUnavailable
 from runtime.volumes.results import VolumeError
@@ -79,10 +79,10 @@ class ReplicationLink:
 
     def __init__(
         self,
-        nodes: Nodes,
+        nodes: NodeRpc,
         node_id: str,
         follow: Follow,
-        rounds: Rounds,
+        rounds: SnapshotRounds,
         period_s: float,
         get_interval_s: Callable[[], float],
         on_change: Callable[[], None],
@@ -142,7 +142,7 @@ class ReplicationLink:
             if self.delivered is not before:
                 pauses.reset()
             wasted_s = min(self._sent_bytes / _BYTES_PER_SECOND_OF_PAUSE, _MAX_PAUSE_AFTER_DATA_S)
-            await trio.sleep(max(pauses.next_s(), wasted_s))
+            await trio.sleep(max(pauses.next_delay_s(), wasted_s))
 
     async def _replicate_until_failure(self) -> None:
         """Send rounds over one connection until the mirror fails. Errors from this node's pool are propagated."""
@@ -161,7 +161,7 @@ class ReplicationLink:
         except (PeerError, FrameError) as error:
             self._record_failure(f"node {self.node_id} does not respond: {error}")
         if self.failed_s - self.failing_s >= UNREACHABLE_AFTER_S:
-            await self._rounds.give_way(self.node_id)
+            await self._rounds.free_snapshots_if_pool_full(self.node_id)
 
     def _start_response_timer(self) -> None:
         self.unanswered_since_s = min(self.unanswered_since_s, trio.current_time())
@@ -203,7 +203,7 @@ class ReplicationLink:
                 await self._hurry.wait()
 
     async def _send_round(self, wire: ReplicationStream, taken: SnapshotRound) -> None:
-        offer = self._make_offer(taken)
+        offer = self._build_round_offer(taken)
         self._start_response_timer()
         await wire.send(offer)
         is_full = False
@@ -228,13 +228,18 @@ class ReplicationLink:
         self.problem, self.needs_person, self._bad_streams, self._sent_bytes = "", False, 0, 0
         self._notify()
 
-    def _make_offer(self, taken: SnapshotRound) -> Offer:
+    def _build_round_offer(self, taken: SnapshotRound) -> Offer:
         # Only a stamp that arrived before the round was taken is certainly older than its data.
         while len(self._stamps) > 1 and self._stamps[1][0] <= taken.at_s:
             self._stamps.popleft()
         arrived_s, stamp = self._stamps[0]
         parts = (
-            Part(key, each.path.name, each.info.uuid, not self._rounds.has_snapshot(self.node_id, key, each.path.name))
+            Part(
+                key,
+                each.path.name,
+                each.info.uuid,
+                not self._rounds.mirror_has_snapshot(self.node_id, key, each.path.name),
+            )
             for key, each in sorted(taken.snapshots.items())
         )
         return Offer(

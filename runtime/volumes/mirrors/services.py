@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from runtime.peers.nodes import NOTHING, Service
+from runtime.peers.rpc import NOTHING, Service
 from runtime.volumes.gateway import VOLUME_ERRORS
 
 

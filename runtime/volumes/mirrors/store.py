@@ -25,8 +25,8 @@ import msgspec
 import trio
 from msgspec import Struct
 
-from consensus import durable
-from runtime.folders import read_entries
+from consensus import atomic_files
+from runtime.directory_listing import read_entries
 from runtime.volumes.mirrors.lag_clock import Stamp
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import StoragePool
@@ -62,13 +62,14 @@ class ReceivedSnapshots(Struct, frozen=True):
     round: StoredRound | None = None
 
 
-class _KeyOwner(Struct, eq=False):
+class _VolumeKeyLockHolder(Struct, eq=False):
     scope: trio.CancelScope
     done: trio.Event
 
 
 class MirrorStore:
-    """Manages the replication snapshots in the storage pool. Call `hold` on a key before changing its snapshots.
+    """Manages the replication snapshots in the storage pool. Call `take_ownership` on a key before changing its
+    snapshots.
 
     Attributes:
         received: the record of completely received snapshots, by volume key; empty before `open`. Its timestamps may be
@@ -83,7 +84,7 @@ class MirrorStore:
         self._record_lock = trio.Lock()
         self._sync_lock = trio.Lock()
         self._synced_at_s = -float("inf")
-        self._holders: dict[str, _KeyOwner] = {}
+        self._holders: dict[str, _VolumeKeyLockHolder] = {}
         self._pins: Counter[Path] = Counter()
 
     async def open(self) -> None:
@@ -93,7 +94,7 @@ class MirrorStore:
         await self.pool.open()
         async with self._record_lock:
             if not self._is_open:
-                self.received = await self.run_blocking(_read_record, self.get_folder(_RECORD))
+                self.received = await self.run_blocking(_read_received_snapshots, self.get_folder(_RECORD))
                 self._is_open = True
 
     async def run_blocking(self, function: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
@@ -117,8 +118,8 @@ class MirrorStore:
                 errno.EBADMSG, f"the sync history is damaged: {error}", str(self._get_lineage_path(key))
             ) from error
 
-    async def write_taken(self, key: str, taken: Mapping[str, int]) -> None:
-        await self.run_blocking(durable.write, self._get_lineage_path(key), msgspec.json.encode(taken))
+    async def write_lineage_record(self, key: str, taken: Mapping[str, int]) -> None:
+        await self.run_blocking(atomic_files.write, self._get_lineage_path(key), msgspec.json.encode(taken))
 
     def _get_lineage_path(self, key: str) -> Path:
         return self.get_folder(f".taken-{key}")
@@ -132,7 +133,7 @@ class MirrorStore:
         return sorted(name for name in names if not name.startswith("."))
 
     @asynccontextmanager
-    async def hold(self, keys: Collection[str]) -> AsyncIterator[None]:
+    async def take_ownership(self, keys: Collection[str]) -> AsyncIterator[None]:
         """Take exclusive ownership of the keys for the block.
 
         This cancels the block of any earlier holder, and a later holder may cancel this one.
@@ -140,7 +141,7 @@ class MirrorStore:
         while earlier := next((self._holders[key] for key in keys if key in self._holders), None):
             earlier.scope.cancel()
             await earlier.done.wait()
-        holder = _KeyOwner(trio.CancelScope(), trio.Event())
+        holder = _VolumeKeyLockHolder(trio.CancelScope(), trio.Event())
         self._holders.update(dict.fromkeys(keys, holder))
         try:
             with holder.scope:
@@ -172,12 +173,12 @@ class MirrorStore:
                 self._synced_at_s = began_s
             return self._synced_at_s
 
-    async def list_complete(self, key: str) -> list[str]:
+    async def prune_partial_and_list(self, key: str) -> list[str]:
         """Delete partly received snapshots, and return the names of the complete ones, oldest first."""
         folder, entry = self.get_folder(key), self.received.get(key, ReceivedSnapshots())
         pinned = [path.name for path in self._pins if path.parent == folder]
         whole = await self.run_blocking(_delete_partial_snapshots, folder, (*entry.snapshots, *pinned))
-        await self._forget(key, set(entry.snapshots) - set(whole))
+        await self._remove_from_record(key, set(entry.snapshots) - set(whole))
         return whole
 
     async def record(self, rounds: Mapping[str, StoredRound], kept: Mapping[str, Collection[str]]) -> None:
@@ -190,9 +191,9 @@ class MirrorStore:
             earlier = self.received.get(key, ReceivedSnapshots()).snapshots
             names = [name for name in earlier if name in kept[key] and name != held.snapshot]
             changes[key] = ReceivedSnapshots((*names, held.snapshot), held)
-        await self._write(changes)
+        await self._write_record_changes(changes)
 
-    def refresh(self, rounds: Mapping[str, StoredRound]) -> None:
+    def refresh_round_timestamps(self, rounds: Mapping[str, StoredRound]) -> None:
         """Update the recorded rounds' timestamps in memory only. After a restart, the rounds look older again."""
         fresh = {key: ReceivedSnapshots(self.received[key].snapshots, held) for key, held in rounds.items()}
         self.received = {**self.received, **fresh}
@@ -203,7 +204,7 @@ class MirrorStore:
         The snapshots are kept as parents for incremental sends.
         """
         if changes := {key: ReceivedSnapshots(self.received[key].snapshots) for key in keys if self.get_round(key)}:
-            await self._write(changes)
+            await self._write_record_changes(changes)
 
     async def prune(self, key: str, kept: Collection[str]) -> None:
         """Delete all snapshots of a key except `kept`, pinned snapshots and the recorded round."""
@@ -211,7 +212,7 @@ class MirrorStore:
         names = await self.run_blocking(os.listdir, folder)
         spared = {*kept, *([] if held is None else [held.snapshot])}
         doomed = [name for name in names if name not in spared and not self._pins[folder / name]]
-        await self._forget(key, doomed)
+        await self._remove_from_record(key, doomed)
         for name in doomed:
             await self.run_blocking(btrfs.delete_subvolume, folder / name)
 
@@ -223,27 +224,27 @@ class MirrorStore:
         if key in self.received:
             # Clear the round in memory first, so that no PREPARE starts while the record is being written.
             self.received = {**self.received, key: ReceivedSnapshots()}
-            await self._write({key: None})
+            await self._write_record_changes({key: None})
         for path in (self._get_lineage_path(key), self.get_continuity_path(key)):
             await self.run_blocking(path.unlink, True)
-        await self.run_blocking(_remove_folder, folder)
+        await self.run_blocking(_remove_snapshot_folder, folder)
         return True
 
-    async def _forget(self, key: str, names: Collection[str]) -> None:
+    async def _remove_from_record(self, key: str, names: Collection[str]) -> None:
         """Remove snapshots from the record, so that a later one with the same name is not assumed to be complete."""
         entry = self.received.get(key, ReceivedSnapshots())
         if any(name in names for name in entry.snapshots):
             held = None if entry.round is None or entry.round.snapshot in names else entry.round
-            await self._write(
+            await self._write_record_changes(
                 {key: ReceivedSnapshots(tuple(name for name in entry.snapshots if name not in names), held)}
             )
 
-    async def _write(self, changes: Mapping[str, ReceivedSnapshots | None]) -> None:
+    async def _write_record_changes(self, changes: Mapping[str, ReceivedSnapshots | None]) -> None:
         def merge() -> dict[str, ReceivedSnapshots]:
             return {key: entry for key, entry in {**self.received, **changes}.items() if entry is not None}
 
         async with self._record_lock:
-            await self.run_blocking(durable.write, self.get_folder(_RECORD), msgspec.json.encode(merge()))
+            await self.run_blocking(atomic_files.write, self.get_folder(_RECORD), msgspec.json.encode(merge()))
             self.received = merge()
 
 
@@ -261,7 +262,7 @@ def lock_folder(folder: Path) -> Iterator[int]:
         os.close(descriptor)
 
 
-def _read_record(path: Path) -> dict[str, ReceivedSnapshots]:
+def _read_received_snapshots(path: Path) -> dict[str, ReceivedSnapshots]:
     try:
         return msgspec.json.decode(path.read_bytes(), type=dict[str, ReceivedSnapshots])
     except FileNotFoundError:
@@ -283,7 +284,7 @@ def _delete_partial_snapshots(folder: Path, recorded: Collection[str]) -> list[s
     return sorted(whole, key=whole.__getitem__)
 
 
-def _remove_folder(folder: Path) -> None:
+def _remove_snapshot_folder(folder: Path) -> None:
     if folder.exists():
         for path in folder.iterdir():
             with suppress(FileNotFoundError):

@@ -24,7 +24,7 @@ import msgspec
 import trio
 from msgspec import Meta, Struct
 
-from runtime.network.bulk import SocketWait, Steps, transfer, with_idle_timeout
+from runtime.network.bulk_transfer import SocketWait, Steps, run_transfer_in_threads, with_idle_timeout
 from runtime.peers.channel import PeerStream
 from runtime.peers.framing import MAX_FRAME_BYTES, FrameError, send_frame
 from runtime.volumes.mirrors.lag_clock import Stamp
@@ -132,11 +132,11 @@ class ReplicationStream:
 
         May also raise TooSlowError after IDLE_S.
         """
-        return await transfer(self._send_slice(source))
+        return await run_transfer_in_threads(self._send_slice(source))
 
     async def receive_slice(self, target: trio.socket.SocketType) -> bool:
         """Forward a slice's data to `target`, and return whether it accepted all of it. The slice is always drained."""
-        return await transfer(self._receive_slice(target))
+        return await run_transfer_in_threads(self._receive_slice(target))
 
     async def _read(self, size: int) -> bytes:
         data = bytearray()
@@ -182,7 +182,7 @@ class ReplicationStream:
             while left:
                 piece = yield from self._receive_some(left)
                 left -= len(piece)
-                is_open = is_open and (yield from _write(target, piece))
+                is_open = is_open and (yield from _write_to_socket(target, piece))
 
     def _receive_some(self, most: int) -> Steps[memoryview]:
         if not self._unread:
@@ -197,7 +197,7 @@ def _decode_length(data: bytes) -> int:
     return size
 
 
-def _write(target: trio.socket.SocketType, data: memoryview) -> Steps[bool]:
+def _write_to_socket(target: trio.socket.SocketType, data: memoryview) -> Steps[bool]:
     """Write `data` to `target`. Return False if the reader has closed its end."""
     while data:
         try:

@@ -13,7 +13,7 @@ import trio
 from msgspec import Struct
 
 from consensus.commands import ReportMirror
-from consensus.model.copy_record import is_pooled
+from consensus.model.volume_copies import is_pooled
 from consensus.model.volume_group import Handover, Mirror, VolumeGroup
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.durable_responses import find_sync_interval_s
@@ -23,18 +23,18 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
-from runtime.peers.nodes import Nodes
-from runtime.supervision.workers import Work, Workers
-from runtime.volumes.cleaner import VolumeCleaner
-from runtime.volumes.mirrors.continuity import Continuity
+from runtime.peers.rpc import NodeRpc
+from runtime.supervision.workers import KeyedTaskSet, Work
+from runtime.volumes.copy_reconciler import VolumeCopyReconciler
 from runtime.volumes.mirrors.freezer import find_freezer_files
-from runtime.volumes.mirrors.handover import HandoverSteps
-from runtime.volumes.mirrors.rounds import Rounds
+from runtime.volumes.mirrors.handover import HandoverRunner
 from runtime.volumes.mirrors.sender import ReplicationLink
+from runtime.volumes.mirrors.snapshot_rounds import SnapshotRounds
 from runtime.volumes.mirrors.store import MirrorStore
-from runtime.volumes.mirrors.tickets import WriteConfirmationServer
 from runtime.volumes.mirrors.wire import Follow
-from runtime.volumes.mounting.uses import VolumeUsageTracker
+from runtime.volumes.mirrors.write_confirmation import WriteConfirmationServer
+from runtime.volumes.mirrors.write_loss_tracker import WriteLossTracker
+from runtime.volumes.mounting.usage_tracker import VolumeUsageTracker
 
 
 class WriterDeps(Struct, frozen=True, kw_only=True):
@@ -42,17 +42,17 @@ class WriterDeps(Struct, frozen=True, kw_only=True):
 
     fsm: StateMachine
     proposer: Proposer
-    nodes: Nodes
+    nodes: NodeRpc
     engine: Engine
     store: MirrorStore
     uses: VolumeUsageTracker
-    cleaner: VolumeCleaner
+    cleaner: VolumeCopyReconciler
     tickets: WriteConfirmationServer
-    continuity: Continuity
+    continuity: WriteLossTracker
     period_s: float
 
 
-def map_live_copies(state: State, group: VolumeGroup) -> dict[str, str] | None:
+def map_live_engine_volume_names(state: State, group: VolumeGroup) -> dict[str, str] | None:
     """Return the engine names of the group's live copies by volume, or None unless all are in the writer's pool."""
     copies = [find_live_copy(state, name, group.writer) for name in group.volumes]
     names = {
@@ -63,7 +63,7 @@ def map_live_copies(state: State, group: VolumeGroup) -> dict[str, str] | None:
     return names if len(names) == len(copies) else None
 
 
-class GroupWriter:
+class VolumeGroupReplicator:
     """Replicates one volume group, for as long as its epoch, its keys and `engine_names` stay the same.
 
     Attributes:
@@ -87,26 +87,28 @@ class GroupWriter:
     async def run(self) -> None:
         """Run until cancelled."""
         store, keys = self._deps.store, self.group.keys
-        subvolumes = {key: store.pool.get_subvolume(self._engine_names[name]) for name, key in keys.items()}
+        subvolumes = {key: store.pool.get_subvolume_path(self._engine_names[name]) for name, key in keys.items()}
         is_exact = partial(self._deps.tickets.is_serving, self.group.id, self.group.epoch)
         # The block is cancelled if another task, acting on an older state, takes ownership of one of the volume keys.
         while True:
-            async with store.hold(subvolumes), trio.open_nursery() as nursery:
-                rounds = Rounds(store, subvolumes, lambda: self.group.mirror_ids, self._find_freezer_files, is_exact)
-                workers, self.links = Workers(nursery), {}
+            async with store.take_ownership(subvolumes), trio.open_nursery() as nursery:
+                rounds = SnapshotRounds(
+                    store, subvolumes, lambda: self.group.mirror_ids, self._find_freezer_files, is_exact
+                )
+                workers, self.links = KeyedTaskSet(nursery), {}
                 while True:
                     self._changed = trio.Event()
-                    workers.update(self._plan(rounds))
+                    workers.update(self._plan_link_workers(rounds))
                     await self._changed.wait()
             await trio.sleep(self._deps.period_s)
 
-    def _plan(self, rounds: Rounds) -> dict[Hashable, tuple[str, Work]]:
+    def _plan_link_workers(self, rounds: SnapshotRounds) -> dict[Hashable, tuple[str, Work]]:
         group, deps = self.group, self._deps
         follow, unit = Follow(group.id, group.epoch, group.keys), f"volume {group.volumes[0]}"
         notify = partial(deps.tickets.notify, group.id, group.epoch)
         self.links = {
             node_id: self.links.get(node_id)
-            or ReplicationLink(deps.nodes, node_id, follow, rounds, deps.period_s, self._get_interval_s, notify)
+            or ReplicationLink(deps.nodes, node_id, follow, rounds, deps.period_s, self._get_sync_interval_s, notify)
             for node_id in group.mirror_ids
         }
         wanted: dict[Hashable, tuple[str, Work]] = {}
@@ -120,7 +122,7 @@ class GroupWriter:
             wanted["no handover"] = unit, rounds.drop_local_round
         return wanted
 
-    def _get_interval_s(self) -> float:
+    def _get_sync_interval_s(self) -> float:
         return find_sync_interval_s(self._deps.fsm.state, self.group)
 
     async def _report_mirror_state(self, link: ReplicationLink) -> None:
@@ -131,9 +133,9 @@ class GroupWriter:
             if is_current is not None and Mirror(link.node_id, not is_current) in group.mirrors:
                 await try_propose(self._deps.proposer, ReportMirror(group.id, group.epoch, link.node_id, is_current))
 
-    async def _hand_over(self, handover: Handover, link: ReplicationLink, rounds: Rounds) -> None:
+    async def _hand_over(self, handover: Handover, link: ReplicationLink, rounds: SnapshotRounds) -> None:
         deps = self._deps
-        await HandoverSteps(
+        await HandoverRunner(
             self.group,
             handover,
             link,

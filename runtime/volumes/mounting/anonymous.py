@@ -16,18 +16,18 @@ import structlog
 import trio
 
 from consensus.commands import AdoptAnonymousVolumes, AnyCommand, ClaimAnonymousVolumes, EndVolumeAdoption
-from consensus.log.features import ANONYMOUS_VOLUMES
+from consensus.log.feature_levels import ANONYMOUS_VOLUMES
 from consensus.model.anonymous_volume import (
     AnonymousMount,
     VolumeAdoption,
-    keeps_image_volumes,
     list_anonymous_paths,
     map_containers_by_name,
+    persists_image_volume_paths,
 )
 from consensus.model.mounts import normalize_path
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from consensus.model.task import Task
-from consensus.model.wait import AwaitsWriter, format_wait_reason
+from consensus.model.task_wait_reasons import AwaitsWriter, format_wait_reason
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
@@ -36,9 +36,9 @@ from consensus.store.anonymous_volumes import find_slot_volumes, list_anonymous_
 from runtime import labels
 from runtime.engine.base import ContainerState, Engine, VolumeState
 from runtime.engine.errors import EngineError, VolumeNotFound
-from runtime.volumes.copying.engine_copy import copy_volume
+from runtime.volumes.copying.engine_volume_copy import copy_volume
 from runtime.volumes.mounting.provider import VolumeProvider
-from runtime.volumes.mounting.scratch import scratch_mounts
+from runtime.volumes.mounting.scratch import list_scratch_mounts
 from runtime.volumes.results import VolumeBusy, VolumeError
 
 log = structlog.get_logger()
@@ -75,7 +75,7 @@ class AnonymousVolumes:
         self._fsm = fsm
         self._proposer = proposer
         self._node_id = node_id
-        self._own = labels.own_labels(cluster_id, node_id)
+        self._own = labels.make_node_ownership_labels(cluster_id, node_id)
         self._containers = containers
         self._has_adopted = False
         self._due = trio.Event()
@@ -84,12 +84,12 @@ class AnonymousVolumes:
 
     # -- new containers
 
-    def claimed(self, task_id: str) -> list[AnonymousMount]:
+    def list_claimed_mounts(self, task_id: str) -> list[AnonymousMount]:
         """Return the anonymous volumes allocated so far to the replica's containers."""
         task = self._find_local_replica(task_id)
         return [] if task is None else list_anonymous_mounts(self._fsm.state, task)
 
-    async def claim(self, container_id: str, image_paths: Sequence[str]) -> None:
+    async def allocate_for_container(self, container_id: str, image_paths: Sequence[str]) -> None:
         """Allocate a container's anonymous volumes, which `claimed` then returns.
 
         `image_paths` are the image's `VOLUME` paths. No request is made if neither the container nor its replica slot
@@ -112,11 +112,13 @@ class AnonymousVolumes:
                 await self._adopt_all()
         elif slot is None or all(mount.container != name for mount in slot.used):
             return
-        await self._record(ClaimAnonymousVolumes(self._node_id, task.id, name, paths))
+        await self._commit_command(ClaimAnonymousVolumes(self._node_id, task.id, name, paths))
         if not self._list_claimed_paths(container_id).issuperset(paths):
             raise VolumeBusy("its anonymous volumes are on another node, where its replacement starts")
 
-    async def wait_for_data(self, task_id: str, volumes: Collection[str], waiting: WaitReasonCallback) -> None:
+    async def wait_for_pending_transfers(
+        self, task_id: str, volumes: Collection[str], waiting: WaitReasonCallback
+    ) -> None:
         """Wait until the data of any adopted volumes among `volumes` has been copied into them.
 
         Raises VolumeBusy if the task should no longer run, or if the data cannot be copied.
@@ -131,14 +133,14 @@ class AnonymousVolumes:
                 raise VolumeBusy(f"container {task_id} is no longer wanted")
             if adoption.volume in self._problems:
                 raise VolumeBusy(self._problems[adoption.volume])
-            holder = self._holder(adoption)
+            holder = self._find_container_using_source(adoption)
             if holder is None:
-                waiting(f"copying the data of its predecessor into volume {short(adoption.volume)}", None)
+                waiting(f"copying the data of its predecessor into volume {strip_namespace(adoption.volume)}", None)
             else:
                 wait = AwaitsWriter(labels.get_parent_task_id(holder.labels.get(labels.TASK, "")))
                 waiting(format_wait_reason(wait), wait)
             with trio.move_on_after(_POLL_S):
-                await self._fsm.watch.wait_past(index)
+                await self._fsm.watch.wait_past_index(index)
 
     # -- containers with volumes that only the engine knows
 
@@ -157,7 +159,7 @@ class AnonymousVolumes:
         sources = set(container.image_volumes.values())
         if any(adoption.source in sources for adoption in state.volume_adoptions.values()):
             return False
-        if task is not None and (task.run or not keeps_image_volumes(state.specs[task.app, task.revision])):
+        if task is not None and (task.run or not persists_image_volume_paths(state.specs[task.app, task.revision])):
             return True
         log.warning("engine_volumes_left", container=container.name, volumes=dict(container.image_volumes))
         return False
@@ -168,7 +170,7 @@ class AnonymousVolumes:
         Such a container may have been created just before the cluster's feature level was raised.
         """
         task = self._find_local_replica(container.labels.get(labels.TASK, "")) if container.image_volumes else None
-        if task is not None and keeps_image_volumes(self._fsm.state.specs[task.app, task.revision]):
+        if task is not None and persists_image_volume_paths(self._fsm.state.specs[task.app, task.revision]):
             self._due.set()
 
     def on_container_removal(self) -> None:
@@ -176,11 +178,11 @@ class AnonymousVolumes:
         if self._fsm.state.volume_adoptions:
             self._due.set()
 
-    def awaits_data(self, volume: str) -> bool:
+    def awaits_adopted_data(self, volume: str) -> bool:
         """Return whether adopted data still has to be copied into `volume`."""
         return volume in self._fsm.state.volume_adoptions
 
-    def is_adopted(self, source: str) -> bool:
+    def is_pending_copy_source(self, source: str) -> bool:
         """Return whether the engine volume `source` holds adopted data that still has to be copied."""
         return any(adoption.source == source for adoption in self._fsm.state.volume_adoptions.values())
 
@@ -191,7 +193,7 @@ class AnonymousVolumes:
         """
         index = self._fsm.watch.index
         while self._fsm.state.feature_level < ANONYMOUS_VOLUMES:
-            index = await self._fsm.watch.wait_past(index)
+            index = await self._fsm.watch.wait_past_index(index)
         while True:
             self._due, complete = trio.Event(), True
             try:
@@ -200,8 +202,8 @@ class AnonymousVolumes:
                 log.info("volumes_not_adopted", reason=str(error))
                 complete = False
             for _, adoption in sorted(self._fsm.state.volume_adoptions.items()):
-                if adoption.node_id == self._node_id and self._holder(adoption) is None:
-                    complete = await self._try_to_copy(adoption) and complete
+                if adoption.node_id == self._node_id and self._find_container_using_source(adoption) is None:
+                    complete = await self._try_copy_adopted_data(adoption) and complete
             with trio.move_on_after(pause_s if complete else min(pause_s, _RETRY_S)):
                 await self._due.wait()
 
@@ -226,27 +228,29 @@ class AnonymousVolumes:
         if settings is None:
             return
         # Earlier versions implemented the anonymous volumes of compose files as scratch directories.
-        scratch = (mount for mount in scratch_mounts(settings, task.id, name) if mount.source in container.writes)
+        scratch = (mount for mount in list_scratch_mounts(settings, task.id, name) if mount.source in container.writes)
         found = {**container.image_volumes, **{normalize_path(mount.target): mount.source for mount in scratch}}
         paths = set(list_anonymous_paths(spec, name, container.image_volumes)) if found else set()
         claimed = state.task_volumes.get(task.id)
         paths -= {mount.path for mount in (() if claimed is None else claimed.mounts) if mount.container == name}
         sources = {path: source for path, source in found.items() if path in paths}
         if sources:
-            await self._record(AdoptAnonymousVolumes(self._node_id, task.id, name, sources))
+            await self._commit_command(AdoptAnonymousVolumes(self._node_id, task.id, name, sources))
 
-    async def _try_to_copy(self, adoption: VolumeAdoption) -> bool:
+    async def _try_copy_adopted_data(self, adoption: VolumeAdoption) -> bool:
         try:
-            await self._copy(adoption)
+            await self._copy_adopted_data(adoption)
         except (EngineError, OSError, VolumeError) as error:
             log.warning("volume_not_copied", volume=adoption.volume, source=adoption.source, reason=str(error))
-            problem = f"volume {short(adoption.volume)} lacks the data of the engine's volume {adoption.source}"
+            problem = (
+                f"volume {strip_namespace(adoption.volume)} lacks the data of the engine's volume {adoption.source}"
+            )
             self._problems[adoption.volume] = f"{problem}: {error}"
             return False
         self._problems.pop(adoption.volume, None)
         return True
 
-    async def _copy(self, adoption: VolumeAdoption) -> None:
+    async def _copy_adopted_data(self, adoption: VolumeAdoption) -> None:
         """Copy an adopted volume's data, record the completion, and only then remove the source volume."""
         name = adoption.volume
         # The engine may not have responded since the daemon started, so the cached container list is not enough.
@@ -255,24 +259,26 @@ class AnonymousVolumes:
             raise VolumeBusy("a container still uses it")
         # If the volume does not exist, a user has deleted it, and with it the data.
         if name in self._fsm.state.volumes:
-            source = await self._require_source_volume(adoption) if self._is_unchanged(adoption) else None
-            with self._volumes.uses.starting([name]):
-                if source is None or not self._is_unchanged(adoption):
+            source = (
+                await self._require_source_volume(adoption) if self._is_unchanged_since_adoption(adoption) else None
+            )
+            with self._volumes.uses.guard_container_start([name]):
+                if source is None or not self._is_unchanged_since_adoption(adoption):
                     log.warning(
                         "engine_volumes_left", volume=name, source=adoption.source, reason="its data was replaced"
                     )
-                    await self._record(EndVolumeAdoption(self._node_id, name))
+                    await self._commit_command(EndVolumeAdoption(self._node_id, name))
                     return
                 target = await self._volumes.ensure_engine_volume(name)
                 await copy_volume(self._engine, source, target, self._own)
             # `docker volume prune` may have removed the source during the copy.
             await self._require_source_volume(adoption)
-        await self._record(EndVolumeAdoption(self._node_id, name))
+        await self._commit_command(EndVolumeAdoption(self._node_id, name))
         with suppress(VolumeNotFound):
             await self._engine.remove_volume(adoption.source)
         log.info("volume_adopted", volume=name, source=adoption.source)
 
-    def _is_unchanged(self, adoption: VolumeAdoption) -> bool:
+    def _is_unchanged_since_adoption(self, adoption: VolumeAdoption) -> bool:
         """Return whether the volume has not been restored, reset or moved since its adoption."""
         copy = find_live_copy(self._fsm.state, adoption.volume, self._node_id)
         return copy is not None and copy.line == adoption.line
@@ -284,7 +290,7 @@ class AnonymousVolumes:
         argument = adoption.volume  # It includes the namespace, as in shop/data, unless the name alone is unique.
         raise VolumeNotFound(f"it was removed; to start empty, `hivemind volume rm --force {argument}`")
 
-    def _holder(self, adoption: VolumeAdoption) -> ContainerState | None:
+    def _find_container_using_source(self, adoption: VolumeAdoption) -> ContainerState | None:
         """Return the container that mounts the source volume, even if stopped, since it may be started again."""
         return next((container for container in self._containers() if adoption.source in container.writes), None)
 
@@ -297,9 +303,9 @@ class AnonymousVolumes:
 
     def _list_claimed_paths(self, container_id: str) -> set[str]:
         name = labels.side_container_name(container_id)
-        return {mount.path for mount in self.claimed(container_id) if mount.container == name}
+        return {mount.path for mount in self.list_claimed_mounts(container_id) if mount.container == name}
 
-    async def _record(self, command: AnyCommand) -> None:
+    async def _commit_command(self, command: AnyCommand) -> None:
         """Commit an anonymous volume command to the cluster. Raises VolumeBusy if that fails."""
         attempt = await try_propose(self._proposer, command)
         if not attempt.is_answered:

@@ -15,23 +15,23 @@ from functools import partial
 import trio
 
 from consensus.commands import ReportPaths
-from consensus.log.features import COMMANDS_SINCE
+from consensus.log.feature_levels import COMMANDS_SINCE
 from consensus.model.node import MAX_HOST_PATHS, Node
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
-from runtime.node.reporter import NodeReporter
-from runtime.peers.nodes import Service
+from runtime.node.node_record_reporter import NodeRecordReporter
+from runtime.peers.rpc import Service
 
 POLL_INTERVAL_S = 2.0
 FIND_PATHS = Service("node.find_paths", list[str], list[str])
 """Peer service that returns which of the given paths exist."""
 
 
-class HostPaths:
+class HostPathMonitor:
     """Tracks whether the host paths that containers mount exist on the engine's machine.
 
     `local` says whether the engine is on this machine. If the daemon cannot see the engine's files, because the engine
@@ -63,7 +63,7 @@ class HostPaths:
     def _have_mounted_paths_changed(self, sources: tuple[Collection[str], ...]) -> bool:
         return any(map(operator.is_not, _list_mounted_host_paths(self._fsm.state), sources))
 
-    async def find(self, paths: list[str]) -> list[str]:
+    async def filter_existing(self, paths: list[str]) -> list[str]:
         """Return the entries of `paths` that exist."""
         return [path for path, exists in (await self._check_paths_exist(paths)).items() if exists]
 
@@ -87,7 +87,7 @@ class HostPaths:
 
 def _list_mounted_host_paths(state: State) -> tuple[Collection[str], ...]:
     """Return the host paths that containers mount directly, and the host paths that they mount as volumes."""
-    return state.list_terms(lookups.SPECS_BY_HOST_PATH), state.list_terms(lookups.VOLUMES_BY_PATH)
+    return state.list_terms(secondary_indexes.SPECS_BY_HOST_PATH), state.list_terms(secondary_indexes.VOLUMES_BY_PATH)
 
 
 def _map_path_existence(paths: list[str]) -> dict[str, bool]:
@@ -104,7 +104,9 @@ def _exists(path: str) -> bool:
     return True
 
 
-def path_reporter(node_id: str, boot_id: str, fsm: StateMachine, proposer: Proposer, paths: HostPaths) -> NodeReporter:
+def make_host_path_reporter(
+    node_id: str, boot_id: str, fsm: StateMachine, proposer: Proposer, paths: HostPathMonitor
+) -> NodeRecordReporter:
     """Create the reporter that sends changes in `paths` to the cluster."""
 
     def due(node: Node) -> ReportPaths | None:
@@ -112,4 +114,4 @@ def path_reporter(node_id: str, boot_id: str, fsm: StateMachine, proposer: Propo
             return None
         return ReportPaths(node_id, boot_id=boot_id, found=dict(paths.found))
 
-    return NodeReporter(node_id, boot_id, fsm, proposer, due=due, changed=paths.changed)
+    return NodeRecordReporter(node_id, boot_id, fsm, proposer, due=due, changed=paths.changed)

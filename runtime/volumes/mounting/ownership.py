@@ -5,10 +5,10 @@ from __future__ import annotations
 import io
 import tarfile
 
-from consensus.queries.volumes.data_transfers import find_stored_source, list_added_mounts
-from runtime.engine.access import Access
+from consensus.queries.volumes.data_transfers import find_stored_source, list_mounts_not_in_stack_files
 from runtime.engine.base import Engine
 from runtime.engine.errors import NoSuchFile
+from runtime.engine.volume_permissions import DirectoryPermissions
 from runtime.volumes.mounting.provider import VolumeProvider
 
 _MAX_PASSWD_BYTES = 1 << 20
@@ -27,26 +27,28 @@ async def chown_added_volumes(
     if task is None or engine.name == "process":
         return
     spec = state.specs[task.app, task.revision]
-    added = list_added_mounts(find_stored_source(state, spec.namespace), spec)
+    added = list_mounts_not_in_stack_files(find_stored_source(state, spec.namespace), spec)
     found = (volumes.find(mount.resolve_for_replica(task.slot).name) for mount in added)
     names = [each.name for each in found if each is not None and each.type == "local" and not each.snapshot]
-    if names and (uid := await _find_uid(engine, engine_id)):
+    if names and (uid := await _find_container_uid(engine, engine_id)):
         for name in names:
-            await engine.set_access(await volumes.ensure_engine_volume(name), Access(owner=uid), image=image)
+            await engine.set_access(
+                await volumes.ensure_engine_volume(name), DirectoryPermissions(owner=uid), image=image
+            )
 
 
-async def _find_uid(engine: Engine, engine_id: str) -> int | None:
+async def _find_container_uid(engine: Engine, engine_id: str) -> int | None:
     """Return the container's UID, or None if the image lacks the user name, which makes the start fail."""
     user = (await engine.inspect_setup(engine_id)).user.partition(":")[0]
     if user in ("", "root"):
         return 0
-    if (uid := _parse_id(user)) is not None:
+    if (uid := _parse_numeric_uid(user)) is not None:
         return uid
     accounts = (line.split(":") for line in (await _read_passwd(engine, engine_id)).splitlines())
-    return next((_parse_id(fields[2]) for fields in accounts if fields[0] == user and len(fields) > 2), None)
+    return next((_parse_numeric_uid(fields[2]) for fields in accounts if fields[0] == user and len(fields) > 2), None)
 
 
-def _parse_id(text: str) -> int | None:
+def _parse_numeric_uid(text: str) -> int | None:
     return int(text) if text.isascii() and text.isdecimal() and len(text) <= 10 and int(text) < 2**31 else None
 
 

@@ -20,7 +20,10 @@ from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
 from consensus.commands import AnyCommand, ClaimCopy, RenewCopy, ReportCopies
-from consensus.model.copy_record import (
+from consensus.model.mounts import VolumeMount
+from consensus.model.namespace import DEFAULT, split
+from consensus.model.volume import Volume
+from consensus.model.volume_copies import (
     CopyName,
     DumpLoad,
     LiveCopy,
@@ -28,24 +31,21 @@ from consensus.model.copy_record import (
     make_legacy_engine_name,
     make_unique_engine_name,
 )
-from consensus.model.mounts import VolumeMount
-from consensus.model.namespace import DEFAULT, split
-from consensus.model.volume import Volume
-from consensus.queries.backups.recovery import describe_missing_data
+from consensus.queries.backups.recovery_options import describe_missing_data
 from consensus.queries.volumes.copy_records import find_live_copy, tracks_volume_copies
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
-from consensus.store import lookups
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import ContainerNotFound, EngineError, InvalidSpec
+from runtime.ssrf_protection import UserUrlGuard
 from runtime.supervision.problems import end_problem, record_problem
-from runtime.user_urls import UserUrls
-from runtime.volumes.directories import is_interrupted, undo_interrupted_overwrite
-from runtime.volumes.inventory import CREATED_LABEL, IDENTIFIED_LABEL, NAMESPACE_LABEL, is_legacy_data
-from runtime.volumes.mounting.mounts import driver_options, needs_engine_volume
-from runtime.volumes.mounting.uses import ALIVE, VolumeUsageTracker
+from runtime.volumes.directory_replacement import is_interrupted, undo_interrupted_overwrite
+from runtime.volumes.inventory import CREATED_LABEL, IDENTIFIED_LABEL, NAMESPACE_LABEL, is_legacy_volume_data
+from runtime.volumes.mounting.engine_mounts import build_local_driver_options, needs_engine_volume
+from runtime.volumes.mounting.usage_tracker import ALIVE, VolumeUsageTracker
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.pool.volumes import PooledVolumes, PoolFailed
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere
@@ -87,17 +87,17 @@ class VolumeProvider:
         proposer: Proposer,
         mounts: Callable[[str], Collection[str]],
         unseal: Callable[[bytes], bytes] | None = None,
-        urls: UserUrls | None = None,
+        urls: UserUrlGuard | None = None,
         pool: StoragePool | None = None,
         provide_folder: ProvideFolder | None = None,
     ) -> None:
         self._provide_folder = provide_folder
         self._pooled = None if pool is None else PooledVolumes(pool, engine)
-        self._urls = urls or UserUrls()
+        self._urls = urls or UserUrlGuard()
         self._unseal = unseal
         self._engine = engine
         self._proposer = proposer
-        self._own = labels.own_labels(cluster_id, node_id)
+        self._own = labels.make_node_ownership_labels(cluster_id, node_id)
         self._without_quota: set[str] = set()
         self.cluster_id = cluster_id
         self.node_id = node_id
@@ -109,7 +109,7 @@ class VolumeProvider:
         """Return the cluster's volume with this name, or None."""
         return self.state().volumes.get(name)
 
-    async def provide(self, mounts: Iterable[VolumeMount]) -> dict[str, str]:
+    async def provide_for_container(self, mounts: Iterable[VolumeMount]) -> dict[str, str]:
         """Make volumes available for a new container, and return their engine names by volume name.
 
         Volumes that need no engine volume are omitted. Raises the same errors as `ensure_engine_volume`.
@@ -132,20 +132,20 @@ class VolumeProvider:
                 raise InvalidSpec(f"volume {name}: this node cannot download the project's files")
             return await self._provide_folder(volume)
         if not tracks_volume_copies(self.state()):
-            return await recover_interrupted(name, await self._provide_legacy(name))
+            return await undo_interrupted_restore_or_sync(name, await self._provide_under_legacy_name(name))
         if volume is not None and volume.is_remote:
             # An engine volume's options cannot change, so a new server address needs a new engine volume.
-            address = await self._resolve_server(volume) if volume.is_guarded else ""
+            address = await self._resolve_allowed_server_ip(volume) if volume.is_guarded else ""
             if self.find(name) != volume:
                 raise _data_replaced_error(name)
             seed = f"{volume.created_at_s!r}@{address}" if address else repr(volume.created_at_s)
-            return await self._create(name, self._unique_name(name, seed), address=address)
+            return await self._create_engine_volume(name, self._make_unique_engine_name(name, seed), address=address)
         try:
-            return await recover_interrupted(name, await self._provide_copy(name))
+            return await undo_interrupted_restore_or_sync(name, await self._ensure_live_copy(name))
         except PoolFailed as error:
             raise VolumeBusy(f"waits for volume {name!r}: {error}") from error
 
-    async def check(self, engine_id: str, mounts: Iterable[VolumeMount]) -> None:
+    async def verify_mounts_before_start(self, engine_id: str, mounts: Iterable[VolumeMount]) -> None:
         """Verify before a start that the container mounts the current data of its local volumes.
 
         Otherwise the engine would create any missing volume as an empty one. Raises the same errors as
@@ -169,7 +169,11 @@ class VolumeProvider:
         if copy is not None:
             return await self.find_copy(copy.engine_name)
         found = await self._find_legacy_engine_volume(name)
-        if found is None or not tracks_volume_copies(self.state()) or is_legacy_data(self.state(), found, self.node_id):
+        if (
+            found is None
+            or not tracks_volume_copies(self.state())
+            or is_legacy_volume_data(self.state(), found, self.node_id)
+        ):
             return found
         return None
 
@@ -179,9 +183,9 @@ class VolumeProvider:
         Volumes created by the engine itself or with `docker volume create` lack Hivemind's labels, and are omitted. So
         are pooled volumes while the pool is unavailable.
         """
-        return {**await self.list_plain(), **(await self.list_pooled() or {})}
+        return {**await self.list_unpooled(), **(await self.list_pooled() or {})}
 
-    async def list_plain(self) -> Mapping[str, VolumeState]:
+    async def list_unpooled(self) -> Mapping[str, VolumeState]:
         """Return the subset of `list_local_volumes` that is outside the storage pool."""
         listed = await self._engine.list_volumes({})
         volumes = [each for each in listed if labels.VOLUME in each.labels and not is_pooled(each.name)]
@@ -198,33 +202,35 @@ class VolumeProvider:
         """Return the copy `engine_name`, or None if this node lacks it. Raises PoolFailed if that is unknown."""
         if is_pooled(engine_name) and self._pooled is not None:
             return (await self._pooled.list()).get(engine_name)
-        return (await self.list_plain()).get(engine_name)
+        return (await self.list_unpooled()).get(engine_name)
 
     def new_name(self, name: str, *, pooled: bool = False) -> str:
         """Generate an engine name for a new copy that is filled before the cluster records it."""
         return make_unique_engine_name(self.cluster_id, self.node_id, name, secrets.token_hex(16), pooled=pooled)
 
-    async def create_copy(self, name: str, engine_name: str, *, like: str) -> VolumeState:
+    async def create_empty_copy(self, name: str, engine_name: str, *, like: str) -> VolumeState:
         """Create an empty copy under a name from `new_name`, with the settings of the volume `like`."""
-        return await self._create(name, engine_name, like=like)
+        return await self._create_engine_volume(name, engine_name, like=like)
 
     async def create_from(self, name: str, engine_name: str, source: Path, *, like: str) -> VolumeState:
         """Create the pooled copy `engine_name` as a writable snapshot of the subvolume `source`.
 
         It has the settings of the volume `like`, and is durable on return. An existing copy is returned as it is.
         """
-        return await self._create_pooled(name, engine_name, like, source)
+        return await self._create_pooled_volume(name, engine_name, like, source)
 
     async def apply_size_limits(self, pooled: Mapping[str, VolumeState]) -> None:
         """Apply each volume's current size limit to its live copy among `pooled`."""
         state = self.state()
         for found in pooled.values():
             # Do not use the label: a retained copy may have become the data of another volume.
-            copies = (state.live_copies[key] for key in state.find(lookups.LIVE_COPIES_BY_ENGINE_NAME, found.name))
+            copies = (
+                state.live_copies[key] for key in state.find(secondary_indexes.LIVE_COPIES_BY_ENGINE_NAME, found.name)
+            )
             name = next((copy.volume for copy in copies if copy.node_id == self.node_id), "")
             if (volume := state.volumes.get(name)) is not None:
                 try:
-                    await self._require_pool().limit(found, volume.size_bytes)
+                    await self._require_pool().set_size_limit(found, volume.size_bytes)
                 except PoolFailed as error:
                     log.warning("volume_not_limited", volume=name, reason=str(error))
                     record_problem("volume_not_limited", str(error), subject=name)
@@ -238,11 +244,11 @@ class VolumeProvider:
         else:
             await self._engine.remove_volume(engine_name)
 
-    async def renew(self, name: str, found: VolumeState, load: DumpLoad | None = None) -> None:
+    async def confirm_copy_is_live(self, name: str, found: VolumeState, load: DumpLoad | None = None) -> None:
         """Have the cluster confirm that the copy is live, before its contents are replaced. Raises VolumeBusy."""
-        await self.record(name, RenewCopy(name, self.node_id, found.name, load))
+        await self.commit_volume_command(name, RenewCopy(name, self.node_id, found.name, load))
 
-    async def _provide_copy(self, name: str) -> VolumeState:
+    async def _ensure_live_copy(self, name: str) -> VolumeState:
         """Return the volume's live copy, first creating it and recording it in the cluster if necessary.
 
         No container may start before the cluster has recorded the copy. Otherwise the node could be replaced after a
@@ -250,21 +256,21 @@ class VolumeProvider:
         """
         if find_live_copy(self.state(), name, self.node_id) is None:
             legacy = await self.existing(name)
-            await self.record(name, ClaimCopy(name, self.node_id, "" if legacy is None else legacy.name))
+            await self.commit_volume_command(name, ClaimCopy(name, self.node_id, "" if legacy is None else legacy.name))
         copy = self._require_live_copy(name)
         if copy.status == "new":
-            found: VolumeState | None = await self._create(name, copy.engine_name)
+            found: VolumeState | None = await self._create_engine_volume(name, copy.engine_name)
         else:
             found = await self.find_copy(copy.engine_name)
             if found is not None and is_pooled(found.name):
-                await self._require_pool().offer(found, self._require_volume(name).size_bytes)
+                await self._require_pool().expose_to_engine(found, self._require_volume(name).size_bytes)
         names = (CopyName(name, copy.engine_name),)
         if found is None:
-            await self._report_missing(copy, names)
+            await self._report_missing_copy(copy, names)
             raise VolumeNotHere(describe_missing_data(self.state(), self._require_volume(name), self.node_id))
         if copy.status != "present":
-            await self.record(name, ReportCopies(self.node_id, present=names))
-        if not labels.is_own(found.labels, self.cluster_id, self.node_id):
+            await self.commit_volume_command(name, ReportCopies(self.node_id, present=names))
+        if not labels.belongs_to_this_node(found.labels, self.cluster_id, self.node_id):
             await self._reject_unmanaged_writers(name, found)
         if self._require_live_copy(name).engine_name != found.name:
             raise _data_replaced_error(name)
@@ -282,10 +288,10 @@ class VolumeProvider:
             raise _data_replaced_error(name)
         return volume
 
-    async def _report_missing(self, copy: LiveCopy, names: tuple[CopyName, ...]) -> None:
+    async def _report_missing_copy(self, copy: LiveCopy, names: tuple[CopyName, ...]) -> None:
         if copy.status != "missing":
             try:
-                await self.record(copy.volume, ReportCopies(self.node_id, absent=names))
+                await self.commit_volume_command(copy.volume, ReportCopies(self.node_id, absent=names))
             except VolumeBusy as error:
                 # The cleaner reports it later. The task's message must name the missing data, not the missing leader.
                 log.warning("missing_volume_not_reported", volume=copy.volume, reason=str(error))
@@ -296,14 +302,14 @@ class VolumeProvider:
         Containers from this machine's previous node identity or cluster may still be running, and using the copy.
         """
         for container in await self._engine.list({}):
-            is_own = labels.is_own(container.labels, self.cluster_id, self.node_id)
+            is_own = labels.belongs_to_this_node(container.labels, self.cluster_id, self.node_id)
             if not is_own and container.status in ALIVE and found.name in container.writes:
                 raise VolumeBusy(
                     f"waits for volume {name!r}: container {container.name}, which this node does not manage, still"
                     f" writes to it; remove that container on node {self.node_id}"
                 )
 
-    async def record(self, name: str, command: AnyCommand) -> None:
+    async def commit_volume_command(self, name: str, command: AnyCommand) -> None:
         """Commit a command about a volume's data to the cluster. Raises VolumeBusy unless it is accepted."""
         attempt = await try_propose(self._proposer, command)
         if not attempt.is_accepted:
@@ -314,21 +320,26 @@ class VolumeProvider:
         volumes = await self._engine.list_volumes({**self._own, labels.VOLUME: name})
         return next((each for each in volumes if IDENTIFIED_LABEL not in each.labels and not each.on_demand), None)
 
-    async def _provide_legacy(self, name: str) -> VolumeState:
+    async def _provide_under_legacy_name(self, name: str) -> VolumeState:
         """Provide the volume under its legacy engine name.
 
         Below feature level 4, the node may be downgraded to an older version, which must find the volume by that name.
         """
-        found = await self._create(name, make_legacy_engine_name(self.cluster_id, self.node_id, name), legacy=True)
-        if labels.is_own(found.labels, self.cluster_id, self.node_id) and found.labels.get(labels.VOLUME) == name:
+        found = await self._create_engine_volume(
+            name, make_legacy_engine_name(self.cluster_id, self.node_id, name), legacy=True
+        )
+        if (
+            labels.belongs_to_this_node(found.labels, self.cluster_id, self.node_id)
+            and found.labels.get(labels.VOLUME) == name
+        ):
             return found
         # The name collides with that of another node's volume on this engine.
-        return await self._create(name, self._unique_name(name, ""), legacy=True)
+        return await self._create_engine_volume(name, self._make_unique_engine_name(name, ""), legacy=True)
 
-    def _unique_name(self, name: str, seed: str) -> str:
+    def _make_unique_engine_name(self, name: str, seed: str) -> str:
         return make_unique_engine_name(self.cluster_id, self.node_id, name, seed)
 
-    async def _resolve_server(self, volume: Volume) -> str:
+    async def _resolve_allowed_server_ip(self, volume: Volume) -> str:
         """Resolve the volume's server to an allowed IP address. Raises InvalidSpec if there is none."""
         host = (volume.server or "").strip("[]")
         try:
@@ -353,18 +364,18 @@ class VolumeProvider:
             " volume again"
         )
 
-    async def _create(
+    async def _create_engine_volume(
         self, name: str, engine_name: str, *, like: str = "", legacy: bool = False, address: str = ""
     ) -> VolumeState:
         """Create an engine volume, or return the existing one with that name. `address` is the validated IP address of
         a network volume's server.
         """
         if is_pooled(engine_name):
-            return await self._create_pooled(name, engine_name, like)
+            return await self._create_pooled_volume(name, engine_name, like)
         volume, own = self.find(like or name), self._make_labels(name, like, legacy=legacy)
         if volume is not None and volume.is_guarded and not address:
             raise _data_replaced_error(name)
-        options = dict(driver_options(self._decrypt_passwords(volume), address))
+        options = dict(build_local_driver_options(self._decrypt_passwords(volume), address))
         try:
             return await self._engine.create_volume(engine_name, labels=own, options=options)
         except InvalidSpec as error:
@@ -378,10 +389,12 @@ class VolumeProvider:
         del options["size"]
         return await self._engine.create_volume(engine_name, labels=own, options=options)
 
-    async def _create_pooled(self, name: str, engine_name: str, like: str, source: Path | None = None) -> VolumeState:
+    async def _create_pooled_volume(
+        self, name: str, engine_name: str, like: str, source: Path | None = None
+    ) -> VolumeState:
         pooled, volume = self._require_pool(), self.find(like or name)
         found = await pooled.create(engine_name, self._make_labels(name, like), source)
-        await pooled.offer(found, None if volume is None else volume.size_bytes)
+        await pooled.expose_to_engine(found, None if volume is None else volume.size_bytes)
         return found
 
     def _require_pool(self) -> PooledVolumes:
@@ -401,7 +414,7 @@ class VolumeProvider:
         return own
 
 
-async def recover_interrupted(name: str, found: VolumeState) -> VolumeState:
+async def undo_interrupted_restore_or_sync(name: str, found: VolumeState) -> VolumeState:
     """Roll back any restore or sync that a crash interrupted, and return `found`. Raises VolumeBusy."""
     directory = Path(found.path)
     if has_unfinished_sync(directory):
@@ -425,7 +438,7 @@ def _get_live_engine_name(state: Callable[[], State], node_id: str, volume: str)
 def _select_volumes_with_data(volumes: Iterable[VolumeState]) -> dict[str, VolumeState]:
     # The process engine also lists directories that were copied or renamed by hand, but containers never mount those.
     local = (each for each in volumes if not each.on_demand and not _is_hand_copied_directory(each))
-    return {each.name: each for each in local if not _has_vanished(each.path)}
+    return {each.name: each for each in local if not _is_volume_directory_gone(each.path)}
 
 
 def _is_hand_copied_directory(volume: VolumeState) -> bool:
@@ -433,7 +446,7 @@ def _is_hand_copied_directory(volume: VolumeState) -> bool:
     return os.path.basename(folder) != volume.name and os.path.exists(os.path.join(folder, "volume.json"))
 
 
-def _has_vanished(directory: str) -> bool:
+def _is_volume_directory_gone(directory: str) -> bool:
     """Return whether an engine volume's directory is gone. False if the daemon cannot see the engine's files."""
     volume_folder = os.path.dirname(directory)
     all_volumes = os.path.dirname(volume_folder)

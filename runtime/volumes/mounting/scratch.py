@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping
 from msgspec import Struct
 
 from consensus.model.mounts import HasMounts, ScratchMount
-from consensus.model.quantity import memory_bytes
+from consensus.model.sizes_and_durations import memory_bytes
 from runtime import labels
 from runtime.engine.base import Mount
 
@@ -31,7 +31,7 @@ class ScratchVolume(Struct, frozen=True):
     options: Mapping[str, str]
 
 
-def scratch_volumes(container: HasMounts, task_id: str, name: str = "") -> Iterator[ScratchVolume]:
+def list_scratch_volumes(container: HasMounts, task_id: str, name: str = "") -> Iterator[ScratchVolume]:
     """Yield the scratch volumes to create before the container. `name` identifies a sidecar or init container, and is
     empty for the main container.
     """
@@ -43,7 +43,7 @@ def scratch_volumes(container: HasMounts, task_id: str, name: str = "") -> Itera
         yield ScratchVolume(_name_anonymous_volume(task_id, name, i), None, {})
 
 
-def scratch_mounts(container: HasMounts, task_id: str, name: str = "") -> Iterator[Mount]:
+def list_scratch_mounts(container: HasMounts, task_id: str, name: str = "") -> Iterator[Mount]:
     """Yield the engine mounts for a container's scratch directories and anonymous volumes.
 
     `name` identifies a sidecar or init container, and is empty for the main container.
@@ -54,7 +54,7 @@ def scratch_mounts(container: HasMounts, task_id: str, name: str = "") -> Iterat
                 kind="tmpfs",
                 source="",
                 target=mount.mount_path,
-                size_bytes=_size_bytes(mount),
+                size_bytes=_parse_size_limit_bytes(mount),
                 executable=mount.executable,
                 mode=_choose_permission_bits(mount),
                 uid=mount.uid or 0,
@@ -68,7 +68,7 @@ def scratch_mounts(container: HasMounts, task_id: str, name: str = "") -> Iterat
 
 
 def _name_anonymous_volume(task_id: str, container: str, index: int) -> str:
-    return labels.scratch_name(task_id, f"{container}A{index}")
+    return labels.make_scratch_volume_name(task_id, f"{container}A{index}")
 
 
 def _is_tmpfs(mount: ScratchMount) -> bool:
@@ -77,7 +77,7 @@ def _is_tmpfs(mount: ScratchMount) -> bool:
 
 def _name_scratch_volume(mount: ScratchMount, task_id: str, container: str, index: int) -> str:
     # User-given names have no capital letters, so this generated name never collides with one.
-    return labels.scratch_name(task_id, mount.name or f"{container}S{index}")
+    return labels.make_scratch_volume_name(task_id, mount.name or f"{container}S{index}")
 
 
 def _choose_permission_bits(mount: ScratchMount) -> int:
@@ -91,11 +91,11 @@ def _choose_permission_bits(mount: ScratchMount) -> int:
     return 0o1777 if mount.name is None else 0o777
 
 
-def _size_bytes(mount: ScratchMount) -> int | None:
+def _parse_size_limit_bytes(mount: ScratchMount) -> int | None:
     return None if mount.size is None else memory_bytes(mount.size)
 
 
 def _make_tmpfs_options(mount: ScratchMount, mode: int) -> dict[str, str]:
-    size_bytes = _size_bytes(mount)
+    size_bytes = _parse_size_limit_bytes(mount)
     size = "" if size_bytes is None else f",size={size_bytes}"
     return {"type": "tmpfs", "device": "tmpfs", "o": f"mode={mode:o}{size}"}

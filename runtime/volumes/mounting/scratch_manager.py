@@ -9,10 +9,10 @@ import trio
 
 from consensus.model.mounts import HasMounts
 from runtime import labels
-from runtime.engine.access import Access
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError, InvalidSpec, VolumeInUse, VolumeNotFound
-from runtime.volumes.mounting.scratch import scratch_volumes
+from runtime.engine.volume_permissions import DirectoryPermissions
+from runtime.volumes.mounting.scratch import list_scratch_volumes
 
 log = structlog.get_logger()
 
@@ -35,13 +35,13 @@ class ScratchController:
     ) -> None:
         self._is_adopted = is_adopted
         self._engine = engine
-        self._own = {**labels.own_labels(cluster_id, node_id), labels.SCRATCH: "yes"}
+        self._own = {**labels.make_node_ownership_labels(cluster_id, node_id), labels.SCRATCH: "yes"}
         self._is_here = is_here
         # The tasks known to have scratch volumes. Other tasks need no cleanup when they end.
         self._tasks: set[str] = set()
         self._ended = trio.Event()
 
-    async def provide(
+    async def create_missing_volumes(
         self, container: HasMounts, task_id: str, *, image: str, fs_group: int | None = None, name: str = ""
     ) -> None:
         """Create any missing scratch volumes for a container. `image` is an image that the engine already has. `name`
@@ -54,14 +54,14 @@ class ScratchController:
             if mount.size is not None and not has_memory:
                 raise InvalidSpec(f"scratch[{i}].size: the process engine cannot limit the size of a directory")
         self._tasks.add(task_id)
-        for wanted in scratch_volumes(container, task_id, name):
+        for wanted in list_scratch_volumes(container, task_id, name):
             own = {**self._own, labels.TASK: task_id}
             options = wanted.options if has_memory else {}
             volume = await self._engine.create_volume(wanted.name, labels=own, options=options)
             if not options and wanted.mode is not None:
-                await self._engine.set_access(volume, Access(mode=wanted.mode, gid=fs_group), image=image)
+                await self._engine.set_access(volume, DirectoryPermissions(mode=wanted.mode, gid=fs_group), image=image)
 
-    def ended(self, task_id: str) -> None:
+    def schedule_task_cleanup(self, task_id: str) -> None:
         """Schedule the removal of a task's volumes, after the task and its containers have left this node."""
         if task_id in self._tasks:
             self._ended.set()
@@ -74,15 +74,15 @@ class ScratchController:
         """
         while True:
             self._ended = trio.Event()
-            with trio.move_on_after(pause_s if not await self._clean() else float("inf")):
+            with trio.move_on_after(pause_s if not await self._remove_ended_tasks_volumes() else float("inf")):
                 await self._ended.wait()
 
     async def remove_all(self) -> None:
         """Remove all scratch volumes. Call this after the node's containers are permanently gone."""
         self._is_here = lambda task_id: False
-        await self._clean()
+        await self._remove_ended_tasks_volumes()
 
-    async def _clean(self) -> bool:
+    async def _remove_ended_tasks_volumes(self) -> bool:
         """Remove the volumes of all tasks that have left this node. Return False if some could not be removed yet."""
         complete = True
         try:

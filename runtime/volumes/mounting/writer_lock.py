@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from typing import Protocol
 
 from runtime.engine.base import ContainerState
-from runtime.volumes.mounting.uses import ALIVE
+from runtime.volumes.mounting.usage_tracker import ALIVE
 
 
 class WriterTask(Protocol):

@@ -2,8 +2,8 @@
 
 btrfs    manages subvolumes and snapshots through the kernel's ioctls
 quotas   size limits of subvolumes
-loop     attaches a file to exactly one loop device
-image    creates, mounts and grows the image file that holds the pool if the disk is not btrfs
+loop_device  attaches a file to exactly one loop device
+image_file  creates, mounts and grows the image file that holds the pool if the disk is not btrfs
 growth   pure: decides how large the image file should be
 balance  reclaims half-empty btrfs chunks when the image file cannot grow
 scrub    verifies all checksums, and reads the error counters

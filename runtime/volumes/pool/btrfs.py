@@ -17,7 +17,7 @@ from uuid import UUID
 
 from msgspec import Struct
 
-from runtime.folders import read_entries
+from runtime.directory_listing import read_entries
 
 WRITE, READ = 1, 2
 """The direction bits of an ioctl: its arguments are passed to the kernel, or returned by it."""
@@ -61,19 +61,21 @@ class SubvolumeInfo(Struct, frozen=True, kw_only=True):
 
 def create_subvolume(path: Path) -> None:
     """Create an empty subvolume. It is durable after `sync`."""
-    call(path.parent, WRITE, 14, _NAME_ARGS.pack(0, _encode_name(path)), about=path)
+    call(path.parent, WRITE, 14, _NAME_ARGS.pack(0, _encode_subvolume_name(path)), about=path)
 
 
 def snapshot(source: Path, target: Path, *, read_only: bool) -> None:
     """Create `target` as a snapshot of the subvolume `source`. It is durable on return."""
     with _open_directory(source) as descriptor:
-        arguments = _SNAPSHOT_ARGS.pack(descriptor, 0, _CREATE_READ_ONLY if read_only else 0, _encode_name(target))
+        arguments = _SNAPSHOT_ARGS.pack(
+            descriptor, 0, _CREATE_READ_ONLY if read_only else 0, _encode_subvolume_name(target)
+        )
         call(target.parent, WRITE, 23, arguments, about=target)
 
 
 def delete_subvolume(path: Path) -> None:
     """Delete a subvolume, including its files and nested subvolumes. The kernel frees the space later."""
-    arguments = _NAME_ARGS.pack(0, _encode_name(path))
+    arguments = _NAME_ARGS.pack(0, _encode_subvolume_name(path))
     try:
         call(path.parent, WRITE, 15, arguments, about=path)
     except OSError as error:
@@ -99,7 +101,7 @@ def find_subvolumes(directory: Path) -> Iterator[Path]:
                 folders.append(Path(entry.path))
 
 
-def has_nested(subvolume: Path) -> bool:
+def has_nested_subvolumes(subvolume: Path) -> bool:
     """Return whether `subvolume` contains other subvolumes, which its snapshots show as empty directories."""
     try:
         return bool(call(subvolume, READ | WRITE, 61, bytes(_CHILDREN_BYTES))[_CHILDREN_COUNT_AT])
@@ -156,7 +158,7 @@ def resize_to_device(path: Path) -> None:
     call(path, WRITE, 3, _NAME_ARGS.pack(0, b"max"))
 
 
-def count_allocated(path: Path) -> int:
+def count_allocated_chunk_bytes(path: Path) -> int:
     """Return the bytes that the file system of `path` has allocated to data and metadata chunks."""
     answer = call(path, READ | WRITE, 20, struct.pack("=2Q", _MAX_SPACES, 0), tail_bytes=24 * _MAX_SPACES)
     return sum(total for kind, total, _ in struct.iter_unpack("=3Q", answer[16:]) if not kind & _GLOBAL_RESERVE)
@@ -188,7 +190,7 @@ def _open_directory(path: Path) -> Iterator[int]:
         os.close(descriptor)
 
 
-def _encode_name(path: Path) -> bytes:
+def _encode_subvolume_name(path: Path) -> bytes:
     name = os.fsencode(path.name)
     if len(name) > 255:
         raise OSError(errno.ENAMETOOLONG, os.strerror(errno.ENAMETOOLONG), str(path))

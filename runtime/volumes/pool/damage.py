@@ -36,7 +36,7 @@ class DamagedFile(Struct, frozen=True):
     version: tuple[int, int]
 
 
-class Damage(Struct, frozen=True):
+class SubvolumeDamage(Struct, frozen=True):
     """The corrupted files of a subvolume. `count` is their total, and `files` lists the first MAX_LISTED."""
 
     files: tuple[DamagedFile, ...]
@@ -49,19 +49,19 @@ class DamageScan:
     If `only` is given, it reads just the files that this earlier result lists.
     """
 
-    def __init__(self, top: Path, only: Damage | None = None) -> None:
+    def __init__(self, top: Path, only: SubvolumeDamage | None = None) -> None:
         self._top = top
         self._only = only
         self._files: list[DamagedFile] = []
         self._count = 0
-        self._steps = self._walk()
+        self._steps = self._walk_and_read_files()
 
     @property
-    def result(self) -> Damage | None:
+    def result(self) -> SubvolumeDamage | None:
         """The damage found so far, or None if all files read so far were intact."""
-        return Damage(tuple(self._files), self._count) if self._count else None
+        return SubvolumeDamage(tuple(self._files), self._count) if self._count else None
 
-    def advance(self) -> bool:
+    def scan_next_step(self) -> bool:
         """Read for about a second, and return whether all files are done. Raises OSError."""
         until_s = time.monotonic() + _STEP_S
         return all(time.monotonic() < until_s for _ in self._steps)
@@ -69,7 +69,7 @@ class DamageScan:
     def close(self) -> None:
         self._steps.close()
 
-    def _walk(self) -> Generator[None, None, None]:
+    def _walk_and_read_files(self) -> Generator[None, None, None]:
         folders: list[tuple[int | None, bytes, list[bytes]]] = [(None, b"", [os.fsencode(self._top)])]
         try:
             with mmap.mmap(-1, _CHUNK_BYTES) as buffer:
@@ -89,7 +89,7 @@ class DamageScan:
                             folders.append((folder, path, []))
                             folders[-1][2].extend(sorted(map(os.fsencode, os.listdir(folder)), reverse=True))
                         else:
-                            yield from _read_file(name, parent, buffer)
+                            yield from _read_with_direct_io(name, parent, buffer)
         finally:
             for descriptor, _, _ in folders:
                 _close(descriptor)
@@ -105,17 +105,17 @@ class DamageScan:
             if error.errno in _DAMAGED:
                 self._count += 1
                 if len(self._files) < MAX_LISTED:
-                    self._files.append(DamagedFile(path, _read_version(self._top, path)))
+                    self._files.append(DamagedFile(path, _read_inode_and_ctime(self._top, path)))
             elif error.errno not in _CHANGED_ERRNOS:
                 raise
 
 
-def have_damaged_files_changed(top: Path, damage: Damage) -> bool:
+def have_damaged_files_changed(top: Path, damage: SubvolumeDamage) -> bool:
     """Return whether a listed file was written, replaced or deleted, which may have repaired it."""
-    return any(_read_version(top, each.path) != each.version for each in damage.files)
+    return any(_read_inode_and_ctime(top, each.path) != each.version for each in damage.files)
 
 
-def _read_version(top: Path, path: bytes) -> tuple[int, int]:
+def _read_inode_and_ctime(top: Path, path: bytes) -> tuple[int, int]:
     try:
         status = os.lstat(os.path.join(os.fsencode(top), path))
     except OSError as error:
@@ -123,7 +123,7 @@ def _read_version(top: Path, path: bytes) -> tuple[int, int]:
     return status.st_ino, status.st_ctime_ns
 
 
-def _read_file(name: bytes, folder: int | None, buffer: mmap.mmap) -> Iterator[None]:
+def _read_with_direct_io(name: bytes, folder: int | None, buffer: mmap.mmap) -> Iterator[None]:
     # Opening a device could have effects, and an app may replace the file at any time.
     handle = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=folder)
     try:

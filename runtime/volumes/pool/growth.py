@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from runtime.node.disks import MIN_FREE_BYTES, MIN_FREE_SHARE, RECOVERY_FACTOR, Disk
+from runtime.node.disks import MIN_FREE_BYTES, MIN_FREE_SHARE, RECOVERY_FACTOR, DiskSpace
 
 _MIB = 1 << 20
 _GIB = 1 << 30
@@ -28,19 +28,19 @@ class GrowthPolicy(Struct, frozen=True, kw_only=True):
     reserve_bytes: int = _GIB
     max_bytes: int | None = None
 
-    def find_max_size(self, size_bytes: int, disk: Disk) -> int:
+    def find_max_size(self, size_bytes: int, disk: DiskSpace) -> int:
         """Return the size up to which a file of `size_bytes` may grow on `disk`."""
         reserve = max(self.reserve_bytes, int(RECOVERY_FACTOR * min(MIN_FREE_SHARE * disk.total, MIN_FREE_BYTES)))
         largest = size_bytes + disk.free - reserve
         if self.max_bytes is not None:
             largest = min(largest, self.max_bytes)
-        return max(size_bytes, _round_down(largest))
+        return max(size_bytes, _round_down_to_growth_step(largest))
 
-    def is_limited_by_max_size(self, size_bytes: int, disk: Disk) -> bool:
+    def is_limited_by_max_size(self, size_bytes: int, disk: DiskSpace) -> bool:
         """Return whether `max_bytes`, rather than `disk`, limits the growth of a file of `size_bytes`."""
         return self.find_max_size(size_bytes, disk) < replace(self, max_bytes=None).find_max_size(size_bytes, disk)
 
-    def choose_size(self, size_bytes: int, disk: Disk, *, free_bytes: int, extra_bytes: int = 0) -> int:
+    def choose_size(self, size_bytes: int, disk: DiskSpace, *, free_bytes: int, extra_bytes: int = 0) -> int:
         """Return the file's next size, which is never below `size_bytes`.
 
         Args:
@@ -54,9 +54,9 @@ class GrowthPolicy(Struct, frozen=True, kw_only=True):
         lacking = headroom + extra_bytes - free_bytes
         if lacking <= 0:
             return size_bytes
-        wanted = _round_down(size_bytes + lacking + headroom // 2) + _STEP_BYTES
+        wanted = _round_down_to_growth_step(size_bytes + lacking + headroom // 2) + _STEP_BYTES
         return min(max(wanted, MIN_POOL_BYTES), self.find_max_size(size_bytes, disk))
 
 
-def _round_down(size_bytes: int) -> int:
+def _round_down_to_growth_step(size_bytes: int) -> int:
     return size_bytes // _STEP_BYTES * _STEP_BYTES

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from consensus.durable import sync_directory
+from consensus.atomic_files import sync_directory
 
 ROOT, FILE = "root", "pool.img"
 _EXTERNAL_DIR_NAME = "hivemind-pool"
@@ -24,12 +24,12 @@ def get_pool_directory(data_dir: Path) -> Path:
     return data_dir.absolute() / "pool"
 
 
-def choose_directory(data_dir: Path, pool_dir: Path | None) -> Path:
+def get_configured_pool_directory(data_dir: Path, pool_dir: Path | None) -> Path:
     """Return the directory that holds the pool once the daemon has applied the setting `pool_dir`."""
     return get_pool_directory(data_dir) if pool_dir is None else pool_dir.absolute() / _EXTERNAL_DIR_NAME
 
 
-def may_have_data(directory: Path) -> bool:
+def pool_may_exist(directory: Path) -> bool:
     """Return whether a pool exists in `directory`, or might exist on a disk that is currently unmounted."""
     return is_broken_link(directory) or (directory / FILE).exists() or (directory / ROOT / "volumes").exists()
 
@@ -39,7 +39,7 @@ def is_broken_link(directory: Path) -> bool:
     return directory.is_symlink() and not directory.exists()
 
 
-def apply_pool_dir(data_dir: Path, pool_dir: Path | None) -> None:
+def link_pool_directory(data_dir: Path, pool_dir: Path | None) -> None:
     """Make the pool's directory a link into `pool_dir`. Without the setting, the pool stays where it is.
 
     Raises:
@@ -48,13 +48,13 @@ def apply_pool_dir(data_dir: Path, pool_dir: Path | None) -> None:
     """
     if pool_dir is None:
         return
-    directory, wanted = get_pool_directory(data_dir), choose_directory(data_dir, pool_dir)
+    directory, wanted = get_pool_directory(data_dir), get_configured_pool_directory(data_dir, pool_dir)
     if directory.resolve() == wanted.resolve():
         return
     if not pool_dir.is_dir():
         raise PoolElsewhere(f"pool_dir: expected an existing directory, got {str(pool_dir)!r}")
-    has_moved = is_broken_link(directory) and may_have_data(wanted)
-    if may_have_data(directory) and not has_moved:
+    has_moved = is_broken_link(directory) and pool_may_exist(wanted)
+    if pool_may_exist(directory) and not has_moved:
         raise PoolElsewhere(
             f"pool_dir: this node's storage pool is in {directory.resolve()}; move it to {wanted} first"
             " (`hivemind help storage-pool` has the steps)"

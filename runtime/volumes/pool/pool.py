@@ -19,12 +19,12 @@ from pathlib import Path
 import structlog
 import trio
 
-from consensus.durable import sync_directory
+from consensus.atomic_files import sync_directory
 from runtime import trees
 from runtime.node import disks
-from runtime.node.disks import Disk
+from runtime.node.disks import DiskSpace
 from runtime.supervision.problems import record_problem
-from runtime.volumes.pool import balance, btrfs, image, location, quotas, support
+from runtime.volumes.pool import balance, btrfs, image_file, location, quotas, support
 from runtime.volumes.pool.growth import MIN_POOL_BYTES, GrowthPolicy
 from runtime.volumes.pool.support import PoolSupport
 
@@ -83,14 +83,14 @@ class StoragePool:
     @property
     def exists(self) -> bool:
         """Whether the pool was ever created, so that it may hold data."""
-        return location.may_have_data(self.directory)
+        return location.pool_may_exist(self.directory)
 
     @property
     def has_failed(self) -> bool:
         """Whether the pool may hold data, but failed to mount or was read-only at the last check."""
         return bool(self._failure) and (self._device is not None or self.exists)
 
-    def get_subvolume(self, engine_name: str) -> Path:
+    def get_subvolume_path(self, engine_name: str) -> Path:
         """Return the path of a pooled volume's data, without accessing the disk."""
         return self.root / "volumes" / engine_name / "data"
 
@@ -114,12 +114,12 @@ class StoragePool:
         """Grow the open pool so that `size_bytes` more fit. Raises OSError, with ENOSPC if they do not."""
         if size_bytes <= self.measure().free:
             await self._grow(size_bytes)
-        if disks.measure(self.root).free < size_bytes:
-            raise OSError(errno.ENOSPC, self._explain_lack(size_bytes))
+        if disks.measure_disk(self.root).free < size_bytes:
+            raise OSError(errno.ENOSPC, self._explain_lack_of_space(size_bytes))
 
-    def _explain_lack(self, size_bytes: int) -> str:
+    def _explain_lack_of_space(self, size_bytes: int) -> str:
         is_capped = self.file.exists() and self._growth.is_limited_by_max_size(
-            self.file.stat().st_size, disks.measure(self.directory)
+            self.file.stat().st_size, disks.measure_disk(self.directory)
         )
         step = "raise that node's `pool_max_size`" if is_capped else f"free or enlarge the disk of {self.directory}"
         return (
@@ -127,24 +127,24 @@ class StoragePool:
             f" {step}, or delete snapshots or kept copies there"
         )
 
-    def measure(self) -> Disk:
+    def measure(self) -> DiskSpace:
         """Return the open pool's total and free space, including how far its file can still grow. Raises OSError."""
-        inside = disks.measure(self.root)
+        inside = disks.measure_disk(self.root)
         if not self.file.exists():
             return inside
         size = self.file.stat().st_size
-        more = self._growth.find_max_size(size, disks.measure(self.directory)) - size
-        return Disk(inside.total + more, inside.free + more)
+        more = self._growth.find_max_size(size, disks.measure_disk(self.directory)) - size
+        return DiskSpace(inside.total + more, inside.free + more)
 
-    async def measure_capacity(self) -> int:
+    async def measure_available_bytes(self) -> int:
         """Return how many more bytes fit, without creating the pool. Raises OSError and PoolUnavailable."""
         if self.exists:
             await self.open()
             return self.measure().free
         nearest = next(path for path in (self.root, *self.root.parents) if path.exists())
-        return self._growth.find_max_size(0, disks.measure(nearest))
+        return self._growth.find_max_size(0, disks.measure_disk(nearest))
 
-    async def set_limit(self, subvolume: Path, limit_bytes: int | None) -> None:
+    async def set_subvolume_size_limit(self, subvolume: Path, limit_bytes: int | None) -> None:
         """Set a subvolume's size limit, or remove it if `limit_bytes` is None. Raises OSError.
 
         Quotas slow down every snapshot, so a limit is passed to the kernel only once the pool's file is nearly as large
@@ -160,7 +160,7 @@ class StoragePool:
                 self._distant_limits[subvolume], limit_bytes = limit_bytes, None
             await trio.to_thread.run_sync(quotas.set_limit, subvolume, limit_bytes)
 
-    async def wait_until_used(self) -> None:
+    async def wait_until_exists_or_needed(self) -> None:
         """Wait until the pool exists or is needed."""
         if not self.exists:
             await self._needed.wait()
@@ -171,7 +171,7 @@ class StoragePool:
 
     async def run(self) -> None:
         """Mount an existing pool, and grow it ahead of need. Without a pool, wait until one is needed."""
-        await self.wait_until_used()
+        await self.wait_until_exists_or_needed()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._quota_loop)
             nursery.start_soon(self._balance_loop)
@@ -188,7 +188,7 @@ class StoragePool:
                 self._record_failure(_READ_ONLY if os.statvfs(self.root).f_flag & os.ST_RDONLY else "")
                 await self._grow(0, fill_holes=is_upkeep)
                 # Writes to the page cache can use up the free space in less than a second.
-                before, allocated = allocated, btrfs.count_allocated(self.root)
+                before, allocated = allocated, btrfs.count_allocated_chunk_bytes(self.root)
                 if allocated > before:
                     hurry_until_s = trio.current_time() + 2 * CHECK_S
                 last_error = ""
@@ -218,7 +218,7 @@ class StoragePool:
             await trio.sleep(_MAINTENANCE_INTERVAL_S)
             if self.is_open and not self._failure:
                 # If the disk itself is btrfs, other programs may need the quotas.
-                maintain = partial(quotas.maintain, self.root, may_disable=self.file.exists())
+                maintain = partial(quotas.maintain_quota_groups, self.root, may_disable=self.file.exists())
                 try:
                     async with self._quota_lock:
                         await trio.to_thread.run_sync(maintain)
@@ -233,7 +233,7 @@ class StoragePool:
             try:
                 if self.exists and not os.path.isdir(self.root / "volumes"):  # noqa: ASYNC240
                     self.mounted_at_s = trio.current_time()
-                self._device, failure = await trio.to_thread.run_sync(self._open), ""
+                self._device, failure = await trio.to_thread.run_sync(self._create_or_mount), ""
             except OSError as error:
                 reason = error.strerror or str(error)
                 failure = failure or (f"{error.filename}: {reason}" if error.filename else reason)
@@ -248,15 +248,15 @@ class StoragePool:
             self._failure = failure
             self.mark_changed()
 
-    def _open(self) -> int:
+    def _create_or_mount(self) -> int:
         """Create or mount the pool, and return the device ID of its directories."""
         # Tasks of the process engine reach their volumes by this path, perhaps as another user.
         self.directory.mkdir(mode=0o700 if self._docker_host else 0o711, parents=True, exist_ok=True)
         self.root.mkdir(exist_ok=True)
-        if not self.file.exists() and support.needs_file(self.root):
+        if not self.file.exists() and support.needs_image_file(self.root):
             self._create_image_file()
         if self.file.exists() and not os.path.ismount(self.root):
-            image.mount(self.file, self.root)
+            image_file.mount(self.file, self.root)
         # A full or read-only pool must open, so that its files can be deleted or saved.
         if self._device is None and (self.root / "tmp").exists():
             try:
@@ -272,10 +272,10 @@ class StoragePool:
         if any(self.root.iterdir()):
             # This happens after a pool is copied from a btrfs disk. Mounting a new pool would hide these files.
             raise OSError(errno.ENOTEMPTY, f"has files, but is not btrfs, and has no {location.FILE}", str(self.root))
-        size = self._growth.choose_size(0, disks.measure(self.directory), free_bytes=0)
+        size = self._growth.choose_size(0, disks.measure_disk(self.directory), free_bytes=0)
         if size < MIN_POOL_BYTES:
             raise OSError(errno.ENOSPC, "the disk has too little free space for a pool", str(self.directory))
-        image.create(self.file, size)
+        image_file.create(self.file, size)
         sync_directory(self.directory.parent)
         log.info("pool_created", file=str(self.file), size_bytes=size)
 
@@ -295,16 +295,16 @@ class StoragePool:
             if not self.file.exists() or not self.is_open:
                 return
             # The file system is smaller than its file if a resize was interrupted.
-            inside, size = disks.measure(self.root), self.file.stat().st_size
+            inside, size = disks.measure_disk(self.root), self.file.stat().st_size
             # Count only unallocated space: statvfs lags by a transaction, and metadata needs its own chunks.
-            free = size - btrfs.count_allocated(self.root)
+            free = size - btrfs.count_allocated_chunk_bytes(self.root)
             wanted = self._growth.choose_size(
-                size, disks.measure(self.directory), free_bytes=free, extra_bytes=extra_bytes
+                size, disks.measure_disk(self.directory), free_bytes=free, extra_bytes=extra_bytes
             )
-            if wanted >= inside.total + _MIB or (fill_holes and image.has_holes(self.file)):
+            if wanted >= inside.total + _MIB or (fill_holes and image_file.has_holes(self.file)):
                 async with self._quota_lock:
                     await trio.to_thread.run_sync(self._apply_deferred_limits, wanted)
-                    await trio.to_thread.run_sync(image.grow, self.file, self.root, wanted)
+                    await trio.to_thread.run_sync(image_file.grow, self.file, self.root, wanted)
             if wanted > size:
                 log.info("pool_grown", size_bytes=wanted)
             elif balance.is_balance_due(size, unallocated_bytes=free, free_bytes=inside.free):

@@ -59,11 +59,13 @@ def read_usage(subvolume: Path) -> QuotaUsage | None:
     limit = _list_limits(subvolume, number, number).get(number)
     if limit is None:
         return None
-    used = [struct.unpack_from("<8xQ", item)[0] for _, item in _search_quotas(subvolume, _INFO_ITEM, number, number)]
+    used = [
+        struct.unpack_from("<8xQ", item)[0] for _, item in _search_quota_tree(subvolume, _INFO_ITEM, number, number)
+    ]
     return QuotaUsage(sum(used), limit)
 
 
-def maintain(root: Path, *, may_disable: bool) -> None:
+def maintain_quota_groups(root: Path, *, may_disable: bool) -> None:
     """Delete stale quota groups, and start a rescan if the quotas are inconsistent.
 
     If `may_disable` is true, quotas are disabled once no limit remains.
@@ -71,7 +73,7 @@ def maintain(root: Path, *, may_disable: bool) -> None:
     flags = _read_quota_status_flags(root)
     if flags is None:
         return
-    groups = [number for number, _ in _search_quotas(root, _INFO_ITEM, _FIRST_SUBVOLUME, _LAST_SUBVOLUME)]
+    groups = [number for number, _ in _search_quota_tree(root, _INFO_ITEM, _FIRST_SUBVOLUME, _LAST_SUBVOLUME)]
     # Before Linux 6.11, each deleted snapshot leaves its group behind, and a replicated volume creates 43,000 a day.
     stale = {number for number in groups if not any(_search_btrfs_tree(root, _ROOT_TREE, number, _ROOT_ITEM, 0, _ANY))}
     if may_disable and _list_limits(root, _FIRST_SUBVOLUME, _LAST_SUBVOLUME).keys() <= stale:
@@ -98,16 +100,20 @@ def _enable_or_disable_quotas(path: Path, command: int) -> None:
 
 def _read_quota_status_flags(path: Path) -> int | None:
     """Return the file system's quota status flags, or None if quotas are disabled."""
-    return next((struct.unpack_from("<16xQ", item)[0] for _, item in _search_quotas(path, _STATUS_ITEM, 0, 0)), None)
+    return next(
+        (struct.unpack_from("<16xQ", item)[0] for _, item in _search_quota_tree(path, _STATUS_ITEM, 0, 0)), None
+    )
 
 
 def _list_limits(path: Path, first: int, last: int) -> dict[int, int]:
     """Return the limits in bytes, by subvolume ID, for the subvolumes that have one."""
-    items = {number: struct.unpack_from("<2Q", item) for number, item in _search_quotas(path, _LIMIT_ITEM, first, last)}
+    items = {
+        number: struct.unpack_from("<2Q", item) for number, item in _search_quota_tree(path, _LIMIT_ITEM, first, last)
+    }
     return {number: limit for number, (flags, limit) in items.items() if flags & _MAX_REFERENCED}
 
 
-def _search_quotas(path: Path, kind: int, first: int, last: int) -> list[tuple[int, bytes]]:
+def _search_quota_tree(path: Path, kind: int, first: int, last: int) -> list[tuple[int, bytes]]:
     try:
         return list(_search_btrfs_tree(path, _QUOTA_TREE, 0, kind, first, last))
     except FileNotFoundError:

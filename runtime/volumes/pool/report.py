@@ -7,12 +7,12 @@ from collections.abc import Callable
 import trio
 
 from consensus.commands import ReportPool
-from consensus.log.features import COMMANDS_SINCE, VERIFIED_POOLS, WRITERS_STAY_UP
+from consensus.log.feature_levels import COMMANDS_SINCE, VERIFIED_POOLS, WRITERS_STAY_UP
 from consensus.model.node import Node
 from consensus.model.volume_group import PoolDamage, StoragePoolReport
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from runtime.node.reporter import NodeReporter
+from runtime.node.node_record_reporter import NodeRecordReporter
 from runtime.volumes.pool.pool import StoragePool
 
 RECHECK_S = 15.0
@@ -26,7 +26,7 @@ def make_pool_reporter(
     proposer: Proposer,
     pool: StoragePool,
     describe_damage: Callable[[], PoolDamage | None],
-) -> NodeReporter:
+) -> NodeRecordReporter:
     """Create the pool's reporter, which proposes a report only when the cluster's record is out of date.
 
     While `describe_damage` returns None, the damage is not yet known, and the cluster's record of it is kept.
@@ -57,9 +57,9 @@ def make_pool_reporter(
 
     async def wait_for_change() -> None:
         if not is_known_to_all():
-            await fsm.watch.wait_past(fsm.watch.index)
+            await fsm.watch.wait_past_index(fsm.watch.index)
             return
         with trio.move_on_after(RECHECK_S if has_problem else float("inf")):
             await changed.wait()
 
-    return NodeReporter(node_id, boot_id, fsm, proposer, due=find_due, changed=wait_for_change)
+    return NodeRecordReporter(node_id, boot_id, fsm, proposer, due=find_due, changed=wait_for_change)

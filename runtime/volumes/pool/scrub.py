@@ -30,7 +30,7 @@ _UNCORRECTABLE = 3
 _CANCEL_S = 5.0
 
 
-def count_errors(root: Path) -> int:
+def count_device_errors(root: Path) -> int:
     """Return the I/O and checksum errors of all devices since their counters were reset. Raises OSError."""
     total = 0
     for device in range(1, _read_filesystem_info(root)[0] + 1):
@@ -79,11 +79,11 @@ def _limit_speed(root: Path) -> Iterator[None]:
             with suppress(OSError):
                 if int(limit.read_text()) in (0, BYTES_PER_SECOND):
                     limit.write_text(str(BYTES_PER_SECOND))
-                    stack.callback(_lift, limit)
+                    stack.callback(_remove_speed_limit, limit)
         yield
 
 
-def _lift(limit: Path) -> None:
+def _remove_speed_limit(limit: Path) -> None:
     with suppress(OSError):  # The pool was unmounted.
         limit.write_text("0")
 

@@ -15,7 +15,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from runtime.volumes.pool import btrfs, image, location, loop
+from runtime.volumes.pool import btrfs, image_file, location, loop_device
 
 _CAP_SYS_ADMIN = 21
 _PROC = Path("/proc")
@@ -48,27 +48,27 @@ def detect_support(directory: Path, docker_host: str) -> PoolSupport:
 def _detect_support(directory: Path, docker_host: str) -> PoolSupport:
     if docker_host and not docker_host.startswith("unix://"):
         return PoolSupport(problem="the container engine is reached over the network, and would not see the pool")
-    if not _may_mount():
+    if not _has_mount_privilege():
         return PoolSupport(problem="the daemon needs root with CAP_SYS_ADMIN, outside a user namespace")
     if location.is_broken_link(directory):
         return PoolSupport(problem=f"{directory.readlink()} is missing: mount its disk")
     existing = next(path for path in (directory, *directory.parents) if path.exists()).resolve()
-    is_file = (directory / location.FILE).exists() or needs_file(directory / location.ROOT)
-    problem = docker_host and _find_engine_problem(docker_host.removeprefix("unix://"), existing, mounts=is_file)
+    is_file = (directory / location.FILE).exists() or needs_image_file(directory / location.ROOT)
+    problem = docker_host and _find_engine_access_problem(docker_host.removeprefix("unix://"), existing, mounts=is_file)
     problem = problem or _find_missing_prerequisite(is_file=is_file)
     return PoolSupport(problem=problem) if problem else PoolSupport("file" if is_file else "path")
 
 
-def needs_file(root: Path) -> bool:
+def needs_image_file(root: Path) -> bool:
     """Return whether a pool at `root`, which need not exist yet, requires an image file. Raises OSError."""
     existing = next(path for path in (root, *root.parents) if path.exists()).resolve()
     if not btrfs.is_btrfs(existing):
         return True
     is_in_use = root.exists() and any(root.iterdir())
-    return not is_in_use and is_below_subvolume(existing, (_PROC / "self/mountinfo").read_text())
+    return not is_in_use and is_mount_root_plain_directory(existing, (_PROC / "self/mountinfo").read_text())
 
 
-def is_below_subvolume(directory: Path, mountinfo: str) -> bool:
+def is_mount_root_plain_directory(directory: Path, mountinfo: str) -> bool:
     """Return whether the mount containing `directory` is rooted at a plain btrfs directory, as a bind mount may be.
 
     `btrfs receive` assumes that the mount point is the root of a subvolume, so it rejects all incremental streams
@@ -79,7 +79,7 @@ def is_below_subvolume(directory: Path, mountinfo: str) -> bool:
     return "subvol" in options and options["subvol"] != fields[3]
 
 
-def _may_mount() -> bool:
+def _has_mount_privilege() -> bool:
     capabilities = re.search(r"^CapEff:\s*(\w+)", (_PROC / "self/status").read_text(), re.MULTILINE)
     users = _PROC / "self/uid_map"
     is_real = not users.exists() or users.read_text().split() == ["0", "0", "4294967295"]
@@ -87,22 +87,22 @@ def _may_mount() -> bool:
 
 
 def _find_missing_prerequisite(*, is_file: bool) -> str:
-    if is_file and not _has_btrfs():
+    if is_file and not _kernel_supports_btrfs():
         return "the kernel has no btrfs"
-    if shutil.which("btrfs") is None or (is_file and shutil.which(image.MKFS) is None):
+    if shutil.which("btrfs") is None or (is_file and shutil.which(image_file.MKFS) is None):
         return "the package btrfs-progs is not installed"
-    if is_file and not loop.CONTROL.exists():
-        return f"the disk is not btrfs, and this machine has no loop devices ({loop.CONTROL})"
+    if is_file and not loop_device.CONTROL.exists():
+        return f"the disk is not btrfs, and this machine has no loop devices ({loop_device.CONTROL})"
     return ""
 
 
-def _has_btrfs() -> bool:
+def _kernel_supports_btrfs() -> bool:
     """Return whether the kernel supports btrfs. The module need not be loaded, since the first mount loads it."""
     is_loaded = "btrfs" in (_PROC / "filesystems").read_text().split()
     return is_loaded or any((_MODULES / os.uname().release / "kernel/fs/btrfs").glob("btrfs.ko*"))
 
 
-def _find_engine_problem(socket_path: str, directory: Path, *, mounts: bool) -> str:
+def _find_engine_access_problem(socket_path: str, directory: Path, *, mounts: bool) -> str:
     """Return why the engine could not access the pool's files in `directory`, or "" if it can.
 
     `mounts` says whether the daemon mounts an image file there.

@@ -18,9 +18,9 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus import durable
-from consensus.model.copy_record import is_pooled
-from runtime.engine.base import Engine, VolumeState, make_bind_options
+from consensus import atomic_files
+from consensus.model.volume_copies import is_pooled
+from runtime.engine.base import Engine, VolumeState, make_bind_volume_options
 from runtime.engine.errors import EngineBusy, EngineError, VolumeInUse, VolumeNotFound
 from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import PoolUnavailable, StoragePool, remove_tree
@@ -34,7 +34,7 @@ class PoolFailed(EngineBusy):
     """The pool cannot be opened, or has rejected a change. Callers treat this as an engine error."""
 
 
-class _Record(Struct, frozen=True):
+class _VolumeMetadata(Struct, frozen=True):
     labels: Mapping[str, str]
     created_at_s: float
 
@@ -63,16 +63,16 @@ class PooledVolumes:
             async with self._lock:
                 return await trio.to_thread.run_sync(self._create, name, labels, source)
 
-    async def limit(self, volume: VolumeState, limit_bytes: int | None) -> None:
+    async def set_size_limit(self, volume: VolumeState, limit_bytes: int | None) -> None:
         """Set the volume's size limit, or remove it if `limit_bytes` is None."""
         with _translate_pool_errors():
-            await self._pool.set_limit(Path(volume.path), limit_bytes)
+            await self._pool.set_subvolume_size_limit(Path(volume.path), limit_bytes)
 
-    async def offer(self, volume: VolumeState, limit_bytes: int | None) -> None:
+    async def expose_to_engine(self, volume: VolumeState, limit_bytes: int | None) -> None:
         """Apply the volume's size limit, and ensure that an engine volume exists through which containers mount it."""
-        await self.limit(volume, limit_bytes)
+        await self.set_size_limit(volume, limit_bytes)
         async with self._lock:
-            options = make_bind_options(volume.path)
+            options = make_bind_volume_options(volume.path)
             found = await self._engine.create_volume(volume.name, labels=volume.labels, options=options)
             if found.path == volume.path:
                 return
@@ -104,7 +104,7 @@ class PooledVolumes:
                 with _translate_pool_errors():
                     await trio.to_thread.run_sync(self._remove, name)
 
-    def _find_folder(self, name: str) -> Path:
+    def _get_volume_folder(self, name: str) -> Path:
         if not is_pooled(name) or "/" in name:
             raise EngineError(f"expected the name of a volume in the storage pool, got {name!r}")
         return self._pool.root / "volumes" / name
@@ -114,7 +114,7 @@ class PooledVolumes:
         for folder in (self._pool.root / "volumes").iterdir():
             try:
                 if is_pooled(folder.name) and (folder / _DATA).is_dir():
-                    found[folder.name] = _read(folder)
+                    found[folder.name] = _read_volume_state(folder)
             except (OSError, msgspec.DecodeError) as error:
                 if folder.exists() and folder.name not in self._damaged:
                     self._damaged.add(folder.name)
@@ -122,12 +122,12 @@ class PooledVolumes:
         return found
 
     def _create(self, name: str, labels: Mapping[str, str], source: Path | None) -> VolumeState:
-        folder = self._find_folder(name)
+        folder = self._get_volume_folder(name)
         if not folder.exists():
             new = self._make_temp_path()
             new.mkdir()
             try:
-                durable.write(new / _RECORD, msgspec.json.encode(_Record(labels, time.time())))
+                atomic_files.write(new / _RECORD, msgspec.json.encode(_VolumeMetadata(labels, time.time())))
                 if source is None:
                     btrfs.create_subvolume(new / _DATA)
                     (new / _DATA).chmod(0o755)
@@ -141,14 +141,14 @@ class PooledVolumes:
         btrfs.sync(folder)
         if not (folder / _DATA).is_dir():
             raise EngineError(f"the data of {folder} is missing")
-        return _read(folder)
+        return _read_volume_state(folder)
 
     def _remove(self, name: str) -> None:
         """Delete a volume's directory, renaming it first so that a crash cannot leave a partial volume.
 
         If the disk is too full for the rename, the directory is deleted in place.
         """
-        folder = self._find_folder(name)
+        folder = self._get_volume_folder(name)
         if not folder.exists():
             return
         try:
@@ -166,8 +166,8 @@ class PooledVolumes:
         return self._pool.root / "tmp" / f"volume-{secrets.token_hex(8)}"
 
 
-def _read(folder: Path) -> VolumeState:
-    record = msgspec.json.decode((folder / _RECORD).read_bytes(), type=_Record)
+def _read_volume_state(folder: Path) -> VolumeState:
+    record = msgspec.json.decode((folder / _RECORD).read_bytes(), type=_VolumeMetadata)
     return VolumeState(
         name=folder.name,
         driver="local",

@@ -9,7 +9,7 @@ import hashlib
 import os
 import stat
 
-from runtime.portable_files import READ_UNFOLLOWED, translate_mode
+from runtime.portable_files import READ_UNFOLLOWED, to_portable_file_mode
 from runtime.volumes.sync.folder_plan import Entry
 
 
@@ -18,7 +18,7 @@ def describe_file(name: str, status: os.stat_result, folder: int | None = None, 
 
     `name` is relative to the directory descriptor `folder`. A regular file is hashed only if `is_read` is true.
     """
-    rest = translate_mode(status.st_mode) & 0o777, status.st_uid, status.st_gid
+    rest = to_portable_file_mode(status.st_mode) & 0o777, status.st_uid, status.st_gid
     if stat.S_ISDIR(status.st_mode):
         return Entry("directory", "", *rest)
     if stat.S_ISLNK(status.st_mode):

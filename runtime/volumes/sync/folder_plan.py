@@ -3,7 +3,7 @@
 Each path is compared in a three-way merge of the folder, the volume and the base, which is the folder's state at the
 last sync. A file that a container has changed is replaced only on the user's explicit request. While any conflict is
 unresolved, nothing is copied, because the files may depend on each other. Groups of files that are known to belong
-together, such as databases ("stores"), are planned by `folder_store_plan`.
+together, such as databases ("stores"), are planned by `database_sync_plan`.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 
 from consensus.model.mounts import Id
-from runtime.volumes.sync.folder_stores import Store
+from runtime.volumes.sync.database_detection import Store
 
 INDEX = "index.json"
 """The member of a sync archive that holds the FolderIndex. All other members are file contents, named by digest."""
@@ -53,7 +53,7 @@ class FolderIndex(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     overwrite: list[str] = []
     keep: list[str] = []
 
-    def check(self) -> None:
+    def validate(self) -> None:
         """Raise ValueError if a path escapes the folder or has no parent entry, or if an entry is invalid."""
         for path, entry in self.entries.items():
             if "\0" in path or not {"", ".", ".."}.isdisjoint(path.split("/")):
@@ -149,7 +149,7 @@ class SyncPlan(Struct, frozen=True, kw_only=True):
     def report(self, recorded: Mapping[str, Entry] | None) -> SyncReport:
         """Return the report for this plan. `recorded` is the base currently stored for the volume."""
         lists = (sorted({*self.copied, *self.modes}), self.removed, self.conflicts, self.left)
-        copied, removed, conflicts, left = cut = tuple(map(_truncate_paths, lists))
+        copied, removed, conflicts, left = cut = tuple(map(_truncate_path_list, lists))
         return SyncReport(
             copied=copied,
             removed=removed,
@@ -196,7 +196,7 @@ def plan_sync(
         else:
             is_untouched = index.read_only and (found is None or found.modified_at_s < created_at_s)
         (copied if is_untouched or is_within(path, index.overwrite) else conflicts).add(path)
-    for path in {parent for each in copied for parent in list_parents(each)} - copied:
+    for path in {parent for each in copied for parent in list_parent_paths(each)} - copied:
         found = look(path)
         if found is None or found.kind != "directory":
             (copied if found is None or is_within(path, index.overwrite) else conflicts).add(path)
@@ -205,7 +205,7 @@ def plan_sync(
     removed, left = _plan_removals(index, known, look)
     others = {path: entry for path, entry in known.items() if not is_within(path, index.parts or [""])}
     return SyncPlan(
-        copied=sorted(path for path in copied if kept.isdisjoint(list_parents(path))),
+        copied=sorted(path for path in copied if kept.isdisjoint(list_parent_paths(path))),
         removed=sorted({*removed, *stores.removed}),
         conflicts=sorted(conflicts - kept),
         left=left,
@@ -241,7 +241,7 @@ def is_within(path: str, tops: Iterable[str]) -> bool:
     return any(not top or path == top or path.startswith(f"{top}/") for top in tops)
 
 
-def list_parents(path: str) -> list[str]:
+def list_parent_paths(path: str) -> list[str]:
     parts = path.split("/")
     return ["/".join(parts[:count]) for count in range(1, len(parts))]
 
@@ -256,7 +256,7 @@ def has_same_content(one: Entry | None, other: Entry | None) -> bool:
     return (one.kind, one.content) == (other.kind, other.content)
 
 
-def _truncate_paths(paths: list[str]) -> list[str]:
+def _truncate_path_list(paths: list[str]) -> list[str]:
     room = _MAX_LIST_BYTES
     for count, path in enumerate(paths):
         if (room := room - len(path.encode()) - 4) < 0:

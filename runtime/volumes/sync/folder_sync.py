@@ -23,9 +23,11 @@ import msgspec
 from msgspec.structs import replace
 
 from runtime.volumes.archives.archive import ArchiveError, read_archive
-from runtime.volumes.browsing import open_regular_file
-from runtime.volumes.directories import staging_beside
+from runtime.volumes.directory_replacement import open_sibling_staging_dir
+from runtime.volumes.file_access import open_regular_file
 from runtime.volumes.results import PathMissing, PathRefused, VolumeBusy
+from runtime.volumes.sync.database_detection import HEAD_BYTES, Store
+from runtime.volumes.sync.database_sync_plan import list_database_paths, plan_database_sync
 from runtime.volumes.sync.folder_entries import describe_file
 from runtime.volumes.sync.folder_plan import (
     INDEX,
@@ -37,10 +39,8 @@ from runtime.volumes.sync.folder_plan import (
     SyncReport,
     plan_sync,
 )
-from runtime.volumes.sync.folder_store_plan import list_store_paths, plan_stores
-from runtime.volumes.sync.folder_stores import HEAD_BYTES, Store
+from runtime.volumes.sync.last_sync_record import read_sync_record, write_sync_record
 from runtime.volumes.sync.open_files import has_writer
-from runtime.volumes.sync.sync_base import read_sync_record, write_base
 
 _MAX_INDEX_BYTES = 128 * 1024 * 1024
 """The size limit of a folder's index, which fits about 700,000 files."""
@@ -55,7 +55,7 @@ class SyncGuard(Protocol):
     def stop_writers(self) -> None:
         """Stop all containers that write to the volume, and keep new ones from starting until the sync ends."""
 
-    def protect(self, plan: SyncPlan, index: FolderIndex, volume: VolumeFiles) -> AbstractContextManager[str]:
+    def prepare_undo(self, plan: SyncPlan, index: FolderIndex, volume: VolumeFiles) -> AbstractContextManager[str]:
         """Return a context in which to apply `plan`, having saved what is needed to undo it.
 
         The context yields the message for `SyncReport.kept`.
@@ -72,9 +72,9 @@ def sync_folder(
         VolumeBusy: a container changed one of the files during the sync. That file and later ones were not copied.
         OSError: the disk is full or failed.
     """
-    with staging_beside(directory) as staging:
+    with open_sibling_staging_dir(directory) as staging:
         read_archive(staging, read)
-        index, recorded = _read_index(staging), load_last_sync_entries(directory)
+        index, recorded = _read_folder_index(staging), load_last_sync_entries(directory)
         is_empty, sent = not os.listdir(directory), set(os.listdir(staging))
         base = {} if recorded is None and is_empty else recorded
 
@@ -83,8 +83,8 @@ def sync_folder(
 
         def make_plan() -> tuple[SyncPlan, VolumeFiles]:
             volume = VolumeFiles(directory)
-            stores = plan_stores(index, base, volume, created_at_s=created_at_s, is_sent=is_sent)
-            plan = plan_sync(index, base, volume.check_once, created_at_s=created_at_s, stores=stores)
+            stores = plan_database_sync(index, base, volume, created_at_s=created_at_s, is_sent=is_sent)
+            plan = plan_sync(index, base, volume.read_entry, created_at_s=created_at_s, stores=stores)
             if not (dry_run or plan.conflicts):
                 _verify_uploaded_digests(plan, index, staging)
             return plan, volume
@@ -96,18 +96,18 @@ def sync_folder(
         if dry_run or plan.conflicts:
             return plan.report(recorded)
         is_guarded = plan.changes_files and not is_empty
-        with guard.protect(plan, index, volume) if guard and is_guarded else nullcontext("") as kept:
+        with guard.prepare_undo(plan, index, volume) if guard and is_guarded else nullcontext("") as kept:
             for store in plan.stores.idle:
-                volume.require_store_idle(store)
+                volume.require_database_idle(store)
             apply_plan(plan, index.entries, volume, staging, mounted=index.parts)
             if plan.base != recorded:
                 save_last_sync_entries(directory, plan.base)
         # Older clients print only this field.
-        remarks = (kept, _describe_skipped(plan.stores.skipped))
+        remarks = (kept, _describe_skipped_databases(plan.stores.skipped))
         return replace(plan.report(recorded), kept="; ".join(filter(None, remarks)))
 
 
-def _describe_skipped(skipped: Sequence[FolderDatabase]) -> str:
+def _describe_skipped_databases(skipped: Sequence[FolderDatabase]) -> str:
     names = ", ".join(each.path or "in this folder" for each in skipped[:_MAX_NAMED_DATABASES])
     more = f" and {len(skipped) - _MAX_NAMED_DATABASES} more" if len(skipped) > _MAX_NAMED_DATABASES else ""
     return names and f"skipped the live database{'s' * (len(skipped) > 1)} {names}{more}"
@@ -118,9 +118,9 @@ def compare_with_last_sync(directory: Path, read: IO[bytes]) -> SyncReport:
 
     For volumes that only syncs modify. Raises the same errors as `sync_folder`.
     """
-    with staging_beside(directory) as staging:
+    with open_sibling_staging_dir(directory) as staging:
         read_archive(staging, read)
-        index, recorded = _read_index(staging), load_last_sync_entries(directory)
+        index, recorded = _read_folder_index(staging), load_last_sync_entries(directory)
     return plan_sync(index, recorded or {}, (recorded or {}).get, created_at_s=0.0, stores=DatabaseSyncPlan()).report(
         recorded
     )
@@ -132,16 +132,16 @@ def load_last_sync_entries(directory: Path) -> dict[str, Entry] | None:
 
 
 def save_last_sync_entries(directory: Path, base: Mapping[str, Entry]) -> None:
-    write_base(directory, msgspec.msgpack.encode(base))
+    write_sync_record(directory, msgspec.msgpack.encode(base))
 
 
-def _read_index(staging: Path) -> FolderIndex:
+def _read_folder_index(staging: Path) -> FolderIndex:
     path = _require_staged_file(staging, INDEX, INDEX)
     try:
         if path.stat().st_size > _MAX_INDEX_BYTES:
             raise ValueError(f"expected {_MAX_INDEX_BYTES >> 20} MiB at most")
         index = msgspec.json.decode(path.read_bytes(), type=FolderIndex)
-        index.check()
+        index.validate()
     except ValueError as error:
         raise ArchiveError(f"{INDEX}: {error}") from None
     return index
@@ -212,13 +212,13 @@ class VolumeFiles:
         finally:
             os.close(folder)
 
-    def check_once(self, path: str) -> Entry | None:
-        return self._describe(path, is_read=True)
+    def read_entry(self, path: str) -> Entry | None:
+        return self._build_entry(path, is_read=True)
 
-    def peek(self, path: str) -> Entry | None:
-        return self._describe(path, is_read=False)
+    def read_entry_metadata(self, path: str) -> Entry | None:
+        return self._build_entry(path, is_read=False)
 
-    def _describe(self, path: str, *, is_read: bool) -> Entry | None:
+    def _build_entry(self, path: str, *, is_read: bool) -> Entry | None:
         with _suppress_missing(), self._open_parent_directory(path) as (folder, name):
             if path not in self._seen:
                 self._seen[path] = os.lstat(name, dir_fd=folder)
@@ -240,7 +240,7 @@ class VolumeFiles:
             return os.fdopen(open_regular_file(folder, name, path, os.O_RDONLY), "rb")
 
     def read_head(self, path: str) -> bytes | None:
-        if (found := self.peek(path)) is not None and found.kind == "file":
+        if (found := self.read_entry_metadata(path)) is not None and found.kind == "file":
             with _suppress_missing(), suppress(PathMissing, PathRefused), self.open(path) as file:
                 return file.read(HEAD_BYTES)
         return None
@@ -249,13 +249,15 @@ class VolumeFiles:
         seen = {path: status for path in paths if (status := self._seen.get(path)) is not None}
         return has_writer({basename(path) for path in seen}, {(each.st_dev, each.st_ino) for each in seen.values()})
 
-    def require_store_idle(self, store: Store) -> None:
+    def require_database_idle(self, store: Store) -> None:
         """Raise VolumeBusy if a container has changed the store or opened it for writing since it was inspected."""
         now = VolumeFiles(self.directory)
-        members = list_store_paths(store, now.list_names)
-        files = [path for path in members if (found := now.peek(path)) is not None and found.kind == "file"]
+        members = list_database_paths(store, now.list_names)
+        files = [
+            path for path in members if (found := now.read_entry_metadata(path)) is not None and found.kind == "file"
+        ]
         if (
-            members != list_store_paths(store, self.list_names)
+            members != list_database_paths(store, self.list_names)
             or any(
                 _file_identity(now._seen[path]) != _file_identity(self._seen.get(path, now._seen[path]))
                 for path in files
@@ -267,7 +269,7 @@ class VolumeFiles:
             )
 
     def _stat_if_unchanged(self, path: str, folder: int, name: str) -> os.stat_result | None:
-        """Return the status of `path`, or None if missing. Raises VolumeBusy if it has changed since `check_once`."""
+        """Return the status of `path`, or None if missing. Raises VolumeBusy if it has changed since `read_entry`."""
         try:
             status = os.lstat(name, dir_fd=folder)
         except FileNotFoundError:
@@ -308,12 +310,12 @@ class VolumeFiles:
             old = self._stat_if_unchanged(path, folder, name)
             if old is not None and stat.S_ISREG(old.st_mode) and entry.kind == "file" and not is_exact:
                 if is_mounted:
-                    _write(os.open(name, os.O_WRONLY | _FILE, dir_fd=folder), staging / entry.content)
+                    _overwrite_from_file(os.open(name, os.O_WRONLY | _FILE, dir_fd=folder), staging / entry.content)
                     return
                 entry = Entry("file", entry.content, old.st_mode & 0o777, old.st_uid, old.st_gid)
             new = f".hivemind-{secrets.token_hex(8)}"
             try:
-                _create(new, folder, entry, staging)
+                _create_entry(new, folder, entry, staging)
                 old = self._stat_if_unchanged(path, folder, name)
                 if old is not None and stat.S_ISDIR(old.st_mode):
                     if entry.kind == "directory":
@@ -330,7 +332,7 @@ class VolumeFiles:
                     (os.rmdir if entry.kind == "directory" else os.unlink)(new, dir_fd=folder)
 
 
-def _create(name: str, folder: int, entry: Entry, staging: Path) -> None:
+def _create_entry(name: str, folder: int, entry: Entry, staging: Path) -> None:
     if entry.kind == "link":
         os.symlink(entry.content, name, dir_fd=folder)
         return
@@ -341,7 +343,7 @@ def _create(name: str, folder: int, entry: Entry, staging: Path) -> None:
         descriptor = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=folder)
     try:
         if entry.kind == "file":
-            _write(os.dup(descriptor), staging / entry.content)
+            _overwrite_from_file(os.dup(descriptor), staging / entry.content)
         if os.geteuid() == 0:
             os.fchown(descriptor, entry.uid, entry.gid)
         os.fchmod(descriptor, entry.mode)
@@ -350,7 +352,7 @@ def _create(name: str, folder: int, entry: Entry, staging: Path) -> None:
         os.close(descriptor)
 
 
-def _write(descriptor: int, source: Path) -> None:
+def _overwrite_from_file(descriptor: int, source: Path) -> None:
     """Overwrite an open file with the contents of `source`, and close it."""
     with open(descriptor, "wb") as target, source.open("rb") as contents:
         shutil.copyfileobj(contents, target)

@@ -19,12 +19,12 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus import durable
+from consensus import atomic_files
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeError
-from runtime.volumes.sync.folder_plan import DatabaseSyncPlan, Entry, SyncPlan, list_parents
-from runtime.volumes.sync.folder_store_plan import list_store_paths, walk
-from runtime.volumes.sync.folder_stores import Store, StoreFinder
+from runtime.volumes.sync.database_detection import DatabaseFinder, Store
+from runtime.volumes.sync.database_sync_plan import list_database_paths, walk
+from runtime.volumes.sync.folder_plan import DatabaseSyncPlan, Entry, SyncPlan, list_parent_paths
 from runtime.volumes.sync.folder_sync import VolumeFiles, apply_plan, load_last_sync_entries, save_last_sync_entries
 
 FILES = "files"
@@ -51,7 +51,7 @@ class SyncUndoRecord(Struct, frozen=True, kw_only=True):
     base: dict[str, Entry | None]
 
 
-class _Journal(Struct, frozen=True):
+class _SyncRecoveryJournal(Struct, frozen=True):
     """The crash recovery journal of a sync. `files` is the directory with the files of `changes.replaced`."""
 
     changes: SyncUndoRecord
@@ -64,28 +64,28 @@ def build_undo_record(plan: SyncPlan, entries: Mapping[str, Entry], volume: Volu
     for path in plan.copied:
         paths.update(() if entries[path].kind == "directory" else walk(volume.list_names, path))
     for store in plan.stores.changed:
-        paths |= list_store_paths(store, volume.list_names)
+        paths |= list_database_paths(store, volume.list_names)
     if any("\ud800" <= letter <= "\udfff" for path in paths for letter in path):
         raise VolumeError("a file that would be replaced has a name that is not UTF-8, so it cannot be kept")
-    found = {path: volume.peek(path) for path in sorted(paths)}
+    found = {path: volume.read_entry_metadata(path) for path in sorted(paths)}
     replaced = {
         path: replace(entry, content=path) if entry.kind == "file" else entry
         for path, entry in found.items()
         if entry is not None and entry.kind != "other"
     }
-    parents = sorted({parent for path in replaced for parent in list_parents(path)})
+    parents = sorted({parent for path in replaced for parent in list_parent_paths(path)})
     base = load_last_sync_entries(volume.directory) or {}
     return SyncUndoRecord(
         replaced=replaced,
-        parents={path: entry for path in parents if (entry := volume.peek(path)) is not None},
+        parents={path: entry for path in parents if (entry := volume.read_entry_metadata(path)) is not None},
         added=[path for path in plan.copied if path not in replaced],
-        modes={path: entry for path in plan.modes if (entry := volume.peek(path)) is not None},
+        modes={path: entry for path in plan.modes if (entry := volume.read_entry_metadata(path)) is not None},
         stores=plan.stores.changed,
         base={path: base.get(path) for path in sorted({*base, *plan.base}) if base.get(path) != plan.base.get(path)},
     )
 
 
-def write_partial_copy(changes: SyncUndoRecord, volume: VolumeFiles, target: Path) -> None:
+def write_undo_copy(changes: SyncUndoRecord, volume: VolumeFiles, target: Path) -> None:
     """Durably save `changes` and the files that they replace in the empty directory `target`.
 
     Raises VolumeError if a container has removed a file in the meantime.
@@ -100,7 +100,7 @@ def write_partial_copy(changes: SyncUndoRecord, volume: VolumeFiles, target: Pat
     btrfs.sync(target)
 
 
-def read_changes(partial_copy: Path) -> SyncUndoRecord:
+def read_undo_record(partial_copy: Path) -> SyncUndoRecord:
     """Load the changes recorded in a partial copy. Raises VolumeError if the copy is damaged."""
     try:
         changes = msgspec.json.decode((partial_copy / _CHANGES).read_bytes(), type=SyncUndoRecord)
@@ -117,31 +117,33 @@ def plan_revert(changes: SyncUndoRecord, volume: VolumeFiles) -> tuple[SyncPlan,
     entries = {**changes.modes, **changes.replaced}
     copied = {path for path, entry in changes.replaced.items() if entry.kind != "directory"}
     for path, entry in {**changes.parents, **changes.replaced}.items():
-        if entry.kind == "directory" and not _has_kind(volume, path, "directory"):
+        if entry.kind == "directory" and not _entry_has_kind(volume, path, "directory"):
             entries[path] = entry
             copied.add(path)
     # Containers may have created a WAL since the sync, which would not match the database's restored main file.
-    finder = StoreFinder(volume.list_names, volume.read_head, lambda path: False)
+    finder = DatabaseFinder(volume.list_names, volume.read_head, lambda path: False)
     found = ((path, finder.find_by_main_file(path)) for path in (*changes.replaced, *changes.added))
     stores = list(dict.fromkeys([*changes.stores, *(store for path, store in found if store and store.path == path)]))
-    later = {path for store in stores for path in list_store_paths(store, volume.list_names)}
+    later = {path for store in stores for path in list_database_paths(store, volume.list_names)}
     base = {**(load_last_sync_entries(volume.directory) or {}), **changes.base}
     plan = SyncPlan(
         copied=sorted(copied),
-        removed=sorted(path for path in {*changes.added, *later} - changes.replaced.keys() if volume.peek(path)),
+        removed=sorted(
+            path for path in {*changes.added, *later} - changes.replaced.keys() if volume.read_entry_metadata(path)
+        ),
         conflicts=[],
         left=[],
-        modes=[path for path, entry in changes.modes.items() if _has_kind(volume, path, entry.kind)],
+        modes=[path for path, entry in changes.modes.items() if _entry_has_kind(volume, path, entry.kind)],
         base={path: entry for path, entry in base.items() if entry is not None},
         stores=DatabaseSyncPlan(changed=stores),
     )
     for path in copied:
-        volume.peek(path)
+        volume.read_entry_metadata(path)
     return plan, entries
 
 
-def _has_kind(volume: VolumeFiles, path: str, kind: str) -> bool:
-    return (found := volume.peek(path)) is not None and found.kind == kind
+def _entry_has_kind(volume: VolumeFiles, path: str, kind: str) -> bool:
+    return (found := volume.read_entry_metadata(path)) is not None and found.kind == kind
 
 
 def apply_revert(plan: SyncPlan, entries: Mapping[str, Entry], volume: VolumeFiles, files: Path) -> None:
@@ -151,18 +153,18 @@ def apply_revert(plan: SyncPlan, entries: Mapping[str, Entry], volume: VolumeFil
 
 
 @contextmanager
-def all_or_nothing(directory: Path, changes: SyncUndoRecord, files: Path) -> Iterator[None]:
+def roll_back_on_failure(directory: Path, changes: SyncUndoRecord, files: Path) -> Iterator[None]:
     """Roll back `changes` if the block fails. No writer may run during the block.
 
     After a crash, `roll_back_unfinished` performs the rollback.
     """
     journal = _locate_journal(directory)
     with _lock_parent_directory(directory):
-        durable.write(journal, msgspec.msgpack.encode(_Journal(changes, str(files))))
+        atomic_files.write(journal, msgspec.msgpack.encode(_SyncRecoveryJournal(changes, str(files))))
         try:
             yield
         except BaseException:
-            _roll_back(directory)
+            _roll_back_from_journal(directory)
             raise
         _drop_journal(directory)
 
@@ -183,12 +185,12 @@ def roll_back_unfinished(directory: Path) -> None:
     if has_unfinished_sync(directory):
         with _lock_parent_directory(directory):
             if has_unfinished_sync(directory):
-                _roll_back(directory)
+                _roll_back_from_journal(directory)
 
 
-def _roll_back(directory: Path) -> None:
+def _roll_back_from_journal(directory: Path) -> None:
     journal, volume = (
-        msgspec.msgpack.decode(_locate_journal(directory).read_bytes(), type=_Journal),
+        msgspec.msgpack.decode(_locate_journal(directory).read_bytes(), type=_SyncRecoveryJournal),
         VolumeFiles(directory),
     )
     apply_revert(*plan_revert(journal.changes, volume), volume, Path(journal.files))
@@ -199,7 +201,7 @@ def _drop_journal(directory: Path) -> None:
     # Removals were not flushed individually, so flush them now.
     btrfs.sync(directory)
     _locate_journal(directory).unlink()
-    durable.sync_directory(directory.parent)
+    atomic_files.sync_directory(directory.parent)
 
 
 def _locate_journal(directory: Path) -> Path:

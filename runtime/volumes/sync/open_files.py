@@ -20,12 +20,15 @@ def has_writer(names: Collection[str], files: Collection[tuple[int, int]]) -> bo
     """
     for pid in filter(str.isdecimal, os.listdir("/proc")):
         with suppress(*_GONE_OR_FOREIGN):
-            if any(_writes(f"/proc/{pid}/fd/{number}", names, files) for number in os.listdir(f"/proc/{pid}/fd")):
+            if any(
+                _is_fd_open_for_writing(f"/proc/{pid}/fd/{number}", names, files)
+                for number in os.listdir(f"/proc/{pid}/fd")
+            ):
                 return True
     return False
 
 
-def _writes(link: str, names: Collection[str], files: Collection[tuple[int, int]]) -> bool:
+def _is_fd_open_for_writing(link: str, names: Collection[str], files: Collection[tuple[int, int]]) -> bool:
     with suppress(*_GONE_OR_FOREIGN):
         # Check the name first: stat(2) hangs for files on an unreachable NFS server.
         if os.path.basename(os.readlink(link)) in names and os.lstat(link).st_mode & stat.S_IWUSR:

@@ -11,14 +11,14 @@ import trio.testing
 from quart.testing.connections import WebsocketResponseError
 
 from api.events.feed import EventFeed, EventFilter
-from api.events.sse import EventBody
+from api.events.sse import EventStreamBody
 from api.events.websocket import TOO_SLOW
-from api.events.websocket import run as run_socket
-from api.http.closing import ShutdownSignal
+from api.events.websocket import stream_events as run_socket
 from api.http.errors import InvalidRequest
+from api.http.shutdown_signal import ShutdownSignal
 from consensus.authorization.namespace_scope import EVERYWHERE
 from consensus.model.event import EventType
-from consensus.replica.events import EventLog
+from consensus.replica.event_history import EventLog
 
 ALL = EventFilter(EVERYWHERE)
 
@@ -57,7 +57,7 @@ def sse_events(text: str) -> list[dict[str, Any]]:
 
 async def collect(feed: EventFeed) -> list[dict[str, Any]]:
     events: list[dict[str, Any]] = []
-    while ready := feed.ready():
+    while ready := feed.take_client_events():
         events += [{"type": event.type, "data": event.data, "id": event.id} for event in ready]
     return events
 
@@ -154,7 +154,11 @@ async def test_filters(world: Any) -> None:
 
     async def matching(types: tuple[str, ...] = (), resources: tuple[str, ...] = ()) -> list[dict[str, Any]]:
         return await collect(
-            EventFeed(world.fsm, since="e1.0.0", wanted=EventFilter.of(world.fsm.state, EVERYWHERE, types, resources))
+            EventFeed(
+                world.fsm,
+                since="e1.0.0",
+                wanted=EventFilter.from_query_parameters(world.fsm.state, EVERYWHERE, types, resources),
+            )
         )
 
     assert {e["type"] for e in await matching(("node.joined", "container_started"))} == {
@@ -167,9 +171,11 @@ async def test_filters(world: Any) -> None:
     assert {e["type"] for e in await matching((), ("services",))} == {"service_updated"}
     assert await matching((), ("app/none",)) == []
     for kind in EventType:
-        assert EventFilter.of(world.fsm.state, EVERYWHERE, [kind.value.replace("_", ".", 1)], []).types == {kind.value}
+        assert EventFilter.from_query_parameters(
+            world.fsm.state, EVERYWHERE, [kind.value.replace("_", ".", 1)], []
+        ).types == {kind.value}
     with pytest.raises(InvalidRequest, match="types"):
-        EventFilter.of(world.fsm.state, EVERYWHERE, ["nothing"], [])
+        EventFilter.from_query_parameters(world.fsm.state, EVERYWHERE, ["nothing"], [])
 
 
 async def test_a_client_too_far_behind_gets_a_gap_event_and_then_the_kept_events(world: Any) -> None:
@@ -221,9 +227,9 @@ async def test_expired_credentials_close_the_socket(world: Any) -> None:
 
 async def test_sse_heartbeats_carry_the_position(world: Any) -> None:
     """A client whose filter matches no event must still be able to resume."""
-    wanted = EventFilter.of(world.fsm.state, EVERYWHERE, ("alert_created",), ())
+    wanted = EventFilter.from_query_parameters(world.fsm.state, EVERYWHERE, ("alert_created",), ())
     feed = EventFeed(world.fsm, since=None, wanted=wanted)
-    body = EventBody(feed, ShutdownSignal(), world.cluster, heartbeat_s=0.05, still_allowed=lambda: True)
+    body = EventStreamBody(feed, ShutdownSignal(), world.cluster, heartbeat_s=0.05, still_allowed=lambda: True)
     with trio.fail_after(5):
         start = await body.__anext__()
         await world.deploy(replicas=1)

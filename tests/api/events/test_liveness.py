@@ -12,9 +12,9 @@ from quart.testing.connections import WebsocketResponseError
 
 from api.catalog import all_routes, list_websocket_routes
 from api.events.feed import EventFeed, EventFilter
-from api.events.sse import EventBody
-from api.http.closing import ShutdownSignal
+from api.events.sse import EventStreamBody
 from api.http.request import Request
+from api.http.shutdown_signal import ShutdownSignal
 from consensus.authorization.namespace_scope import EVERYWHERE
 from consensus.log.errors import Unavailable
 from tests.api.valid_requests import prepare_request
@@ -63,8 +63,8 @@ async def test_a_websocket_signals_the_loss_of_the_leader(world, admin, mock_clo
 @pytest.mark.slow
 @pytest.mark.parametrize("route", STREAMS, ids=lambda route: route.path)
 async def test_a_stream_signals_the_loss_of_the_leader(route, monkeypatch) -> None:
-    monkeypatch.setattr("api.http.liveness.CUT_OFF_AFTER_S", 0.01)
-    monkeypatch.setattr("api.http.liveness._MIN_PAUSE_S", 0.01)
+    monkeypatch.setattr("api.http.leader_contact.CUT_OFF_AFTER_S", 0.01)
+    monkeypatch.setattr("api.http.leader_contact._MIN_PAUSE_S", 0.01)
     async with prepare_request(route) as request:
         world, query = request.world, b"follow=true" if route.path.endswith("/logs") else b""
         headers = [(b"authorization", (await world.login())["Authorization"].encode())]
@@ -81,7 +81,7 @@ async def test_a_stream_signals_the_loss_of_the_leader(route, monkeypatch) -> No
 
 async def test_neither_filtered_events_nor_an_election_disturb_heartbeats(world, mock_clock) -> None:
     feed = EventFeed(world.fsm, since=None, wanted=EventFilter(EVERYWHERE, frozenset({"alert_created"})))
-    body = EventBody(feed, ShutdownSignal(), world.cluster, heartbeat_s=15, still_allowed=lambda: True)
+    body = EventStreamBody(feed, ShutdownSignal(), world.cluster, heartbeat_s=15, still_allowed=lambda: True)
     await anext(body)
     lose_leader(world, for_s=2)
     mock_clock.autojump_threshold = 0

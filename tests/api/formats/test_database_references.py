@@ -6,10 +6,10 @@ import json
 
 import pytest
 
-from api.formats.compose.loader.env_file import parse_pasted_variables
+from api.formats.compose.loader.env_file import parse_standalone_env_file
 from api.formats.compose.loader.interpolation import interpolate
 from api.formats.compose.loader.loading import load
-from consensus.model.database_logins import make_url
+from consensus.model.database_connections import make_url
 from consensus.model.database_variables import expand_variable_references, map_database_variables
 
 VARIABLES = map_database_variables({"main-db": ("postgres", "DATABASE_URL")})
@@ -45,6 +45,6 @@ def test_fields_that_cannot_hide_the_password_stay_empty(tmp_path):
 
 def test_pasted_values_keep_their_references_for_the_cluster():
     text = "A=${DATABASE_URL}?$$x\nB='${DATABASE_URL}'\nC=$A/\nDATABASE_URL=own\nD=$DATABASE_URL\n"
-    values, warnings, templates = parse_pasted_variables(text, ["DATABASE_URL"])
+    values, warnings, templates = parse_standalone_env_file(text, ["DATABASE_URL"])
     assert (warnings, templates, values["B"], values["D"]) == ([], ["A", "C"], "${DATABASE_URL}", "own")
     assert [expand_variable_references(values[name], VARIABLES) for name in templates] == [f"{URL}?$x", f"{URL}?$x/"]

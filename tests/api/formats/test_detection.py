@@ -12,17 +12,17 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
-from api.formats.compose import reading
+from api.formats.compose import server_side_parsing
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.stored.reinterpolation import extract_builds
-from api.formats.detection.folder import DetectionError, Folder
+from api.formats.compose.stored.reinterpolation import replace_builds_with_images
+from api.formats.detection.compose_generation import generate_project
 from api.formats.detection.formats import detect_format
-from api.formats.detection.generation import generate_project
+from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
 from consensus.model.build_settings import BuildSettings
-from consensus.model.stack_build import StackBuild
+from consensus.model.stack_build_settings import StackBuild
 from hivemind.deploying.build_context import read_build_context
 from hivemind.deploying.project_files import read_project
-from runtime.builds.base_images import base_images, explain_forbidden_dockerfile, list_context_sources
+from runtime.builds.dockerfile_parser import explain_forbidden_dockerfile, list_base_images, list_context_sources
 
 SAVED_AS = {
     "utf-8": str.encode,
@@ -63,7 +63,9 @@ def generate(folder, variables=None, images=None, **build):
     chosen = StackBuild(**build)
     assert not list(chosen.problems())
     images = images or BuildSettings()
-    return generate_project(Folder(folder), images, variables or {}, settings=chosen, secrets=chosen.secrets)
+    return generate_project(
+        BoundedProjectFolder(folder), images, variables or {}, settings=chosen, secrets=chosen.secrets
+    )
 
 
 def load(folder, monkeypatch):
@@ -210,13 +212,16 @@ def requires(text):
 )
 def test_the_base_image_follows_the_version_files(make, files, image):
     for encode in SAVED_AS.values():
-        assert base_images(generate(make(files, encode)).recipe.dockerfile, {}) == [image]
+        assert list_base_images(generate(make(files, encode)).recipe.dockerfile, {}) == [image]
 
 
 def test_base_images_can_be_configured(make):
     images = BuildSettings(node_image="mirror.test/node:{version}", static_image="nginx:local")
     folder = make({"package.json": package({"build": "vite build"}, ["vite"])})
-    assert base_images(generate(folder, images=images).recipe.dockerfile, {}) == ["mirror.test/node:24", "nginx:local"]
+    assert list_base_images(generate(folder, images=images).recipe.dockerfile, {}) == [
+        "mirror.test/node:24",
+        "nginx:local",
+    ]
 
 
 @pytest.mark.parametrize(
@@ -306,8 +311,8 @@ def test_a_workspace_that_cannot_be_listed_is_copied_whole(make, pattern, count)
 def test_a_large_data_file_is_content(make, name):
     folder = make({name: "", "data.json": '[{"kind": "cat"}'})
     os.truncate(folder / "data.json", 34_000_000)
-    assert detect_format(Folder(folder)) == "dockerfile"
-    assert len(Folder(folder).read_source("data.json")) == 200_000
+    assert detect_format(BoundedProjectFolder(folder)) == "dockerfile"
+    assert len(BoundedProjectFolder(folder).read_for_search("data.json")) == 200_000
 
 
 def test_builds_get_plain_variables_after_the_installation_and_no_secret_ones(make):
@@ -319,8 +324,8 @@ def test_builds_get_plain_variables_after_the_installation_and_no_secret_ones(ma
     assert re.match("VITE_KEY is secret, so the build does not get it.*--build VITE_KEY", generated.warnings[-1])
     files = ComposeFiles(file=generate(folder).compose)
     for name, arguments in (("VITE_NEW", {"VITE_NEW": "1"}), ("OTHER", {})):
-        document = reading.read_project("shop", files, stack_variables={name: "1"}).compose
-        assert extract_builds("shop", document, {name: "1"}) == {"web": arguments}
+        document = server_side_parsing.read_project("shop", files, stack_variables={name: "1"}).compose
+        assert replace_builds_with_images("shop", document, {name: "1"}) == {"web": arguments}
         assert document["services"]["web"]["environment"][name] == "1"
 
 

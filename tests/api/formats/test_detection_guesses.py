@@ -10,13 +10,13 @@ from itertools import product
 
 import pytest
 
-from api.formats.detection.folder import DetectionError, Folder
-from api.formats.detection.generation import generate_project, warn_about_env_file
+from api.formats.detection.compose_generation import generate_project, warn_about_env_file
+from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
 from consensus.model.build_settings import BuildSettings
-from consensus.model.stack_build import StackBuild
+from consensus.model.stack_build_settings import StackBuild
 from hivemind.deploying.events import DeployWarning
-from hivemind.deploying.project_files import ApplicationOptions, read_project
-from runtime.builds.base_images import base_images, list_context_sources, list_instructions
+from hivemind.deploying.project_files import BuildWithoutComposeOptions, read_project
+from runtime.builds.dockerfile_parser import list_base_images, list_context_sources, list_instructions
 from tests.api.formats.test_detection import DJANGO, FASTAPI, PROJECT, SERVER, generate, load, make, package
 
 __all__ = ["make"]
@@ -161,9 +161,9 @@ def test_the_dockerfile_follows_the_project(make, files, text, is_there):
     ],
 )
 def test_the_default_python_has_wheels_for_the_pinned_libraries(make, pins, more, image):
-    assert base_images(generate(make({"main.py": "", "requirements.txt": pins, **more})).recipe.dockerfile, {}) == [
-        image
-    ]
+    assert list_base_images(
+        generate(make({"main.py": "", "requirements.txt": pins, **more})).recipe.dockerfile, {}
+    ) == [image]
 
 
 LISTENS_ON_4000 = [
@@ -212,7 +212,7 @@ def read_warnings(folder, monkeypatch, **choice):
     monkeypatch.chdir(folder)
     events = []
     project, _ = read_project(
-        "shop", [], [], [], report=events.append, environment={}, application=ApplicationOptions(**choice)
+        "shop", [], [], [], report=events.append, environment={}, application=BuildWithoutComposeOptions(**choice)
     )
     return list(project.document["services"]), " ".join(str(each) for each in events if isinstance(each, DeployWarning))
 
@@ -407,7 +407,7 @@ def test_a_development_mode_in_the_env_file_is_named(name, value, is_risky):
 
 def test_the_variables_of_the_env_file_that_a_build_lacks_are_named(make):
     of_file = {"TITLE": "a", "VITE_URL": "b", "SAVED": "c"}
-    generated = generate_project(Folder(make(VITE)), BuildSettings(), {"SAVED": "d"}, of_file)
+    generated = generate_project(BoundedProjectFolder(make(VITE)), BuildSettings(), {"SAVED": "d"}, of_file)
     assert "the build does not get TITLE from .env" in " ".join(generated.warnings)
 
 

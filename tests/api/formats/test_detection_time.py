@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from api.formats.detection.description import InspectionRequest
 from api.formats.detection.inspection import describe_checkout
+from api.formats.detection.inspection_types import InspectionRequest
 from consensus.model.build_settings import BuildSettings
 from tests.support.stack_site import write_files
 

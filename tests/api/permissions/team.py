@@ -7,7 +7,7 @@ from typing import Any
 import yaml
 
 from consensus.commands import AdvanceDeployment
-from consensus.model.deployment import Move
+from consensus.model.deployment import DeploymentAction
 from tests.api.conftest import Client, World
 
 Request = tuple[str, str, Any]
@@ -38,7 +38,7 @@ class Team:
         return answer
 
     async def complete_rollouts(self) -> None:
-        for move in (Move.PROMOTE, Move.COMPLETE):
+        for move in (DeploymentAction.PROMOTE, DeploymentAction.COMPLETE):
             state = self.world.fsm.state
             for key in [app.rollout for app in state.apps.values() if app.rollout]:
                 await self.world.propose(AdvanceDeployment(key, state.deployments[key].version, move))

@@ -14,7 +14,7 @@ from api.admission.host_access.admission import CHECKS
 from consensus import commands
 from consensus.commands.base import CreateRow, DeleteRow, UpdateRow
 from consensus.model.setting import SECTIONS
-from consensus.queries.security.destinations import FIELDS
+from consensus.queries.security.sensitive_destinations import FIELDS
 from consensus.store.tables import TABLES, find_command_table
 from tests.api.test_host_fields import inside
 
@@ -58,7 +58,7 @@ def compare(found: set[str], decided: set[str]) -> None:
 @pytest.mark.slow
 def test_every_command_that_the_api_names_has_a_decision() -> None:
     words = set(re.findall(r"\w+", "".join(read_sources("api").values())))
-    scoped = set(re.findall(r"commands\.(\w+)", (ROOT / "consensus/queries/namespaces.py").read_text()))
+    scoped = set(re.findall(r"commands\.(\w+)", (ROOT / "consensus/queries/namespace_authorization.py").read_text()))
     unchecked = [kind for kind in get_args(commands.AnyCommand) if kind.__name__ in words and kind not in CHECKS]
     scoped |= {
         kind.__name__

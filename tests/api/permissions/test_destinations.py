@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from tests.api.conftest import World
 from tests.api.permissions.team import (
     Team,

@@ -13,7 +13,7 @@ from api.catalog import all_routes
 from api.interfaces.reboots import CHECK_REBOOT, RebootBlockers
 from api.resources.route import Route
 from consensus.authorization.access import NAMESPACED, VERBS, Access
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.queries.nodes.reboots import find_running_reboot
 from tests.api.permissions.team import (
     Request,
@@ -34,7 +34,10 @@ ROUTES = [
     route
     for route in all_routes()
     if not route.reads
-    and (route.need.resource in NAMESPACED or (route.access is Access.SELF and not route.path.startswith(ABOUT_PEOPLE)))
+    and (
+        route.required_permission.resource in NAMESPACED
+        or (route.access is Access.SELF and not route.path.startswith(ABOUT_PEOPLE))
+    )
 ]
 
 

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from consensus import commands
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.catalog_source import CatalogSource
 from consensus.model.cluster_image import ImageVersion
 from tests.api.permissions.team import (

@@ -13,38 +13,38 @@ from consensus.commands.reboot import RebootPosition
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, STACK_LABEL
 from consensus.model.backup import BackupSpec, DirectoryTarget
-from consensus.model.copy_record import CopyName, DumpLoad, copy_id
 from consensus.model.database import ServerImage
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change
-from consensus.model.hook import Hook, Hooks
+from consensus.model.deployment_hook import Hook, Hooks
 from consensus.model.job import JobSpec
-from consensus.model.operation import Activity, Step
+from consensus.model.operation import OperationStage, OperationStep
 from consensus.model.recovery_point import RepositoryAccess
-from consensus.model.restart import RestartPolicy
+from consensus.model.restart_policy import RestartPolicy
 from consensus.model.restore import Restore, RestoreSource, RestoreStatus, VolumeRestore
 from consensus.model.secret import RELEASE_PREFIX, Secret
+from consensus.model.stack_backup_contents import StackContents, encrypt_confidential_fields
 from consensus.model.stack_checkpoint import ReplacedObjects
-from consensus.model.stack_contents import StackContents, seal_contents
 from consensus.model.stack_deploy import DeploySource, StackDeploy, StackDeployStatus
-from consensus.model.strategy import RollingUpdate
+from consensus.model.update_strategy import RollingUpdate
+from consensus.model.volume_copies import CopyName, DumpLoad, copy_id
 from consensus.outcomes import Refusal
-from consensus.queries.alerts import Problem, reconcile_alert
+from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert
 from consensus.queries.backups.restore_progress import SYSTEM
 from consensus.queries.backups.restores import find_newest_restore
 from consensus.queries.backups.stack_backups import explain_delay
 from consensus.queries.nodes.drain import measure_drain_progress
-from consensus.queries.stacks.operations import list_node_conflicts
+from consensus.queries.stacks.operation_conflicts import list_node_conflicts
 from consensus.queries.stacks.stack_deploys import find_newest_deploy
-from consensus.replica.operation_lock import make_operation
-from tests.consensus.apply.test_database import SPEC, make_site
+from consensus.replica.operation_lock import make_operation_row
+from tests.consensus.apply.test_database_reports import SPEC, make_site
 from tests.consensus.making import running, spec
 from tests.consensus.random_commands import _SEALED, _by_someone
 
 STACK = "default"
 MEMBER = {STACK_LABEL: STACK}
 RUNS, WAITS, REFUSED = "runs", "waits", "refused"
-A = Activity
+A = OperationStage
 
 
 class Blocked(Exception):
@@ -192,7 +192,7 @@ def fail_load(site):
 
 
 def finish_restore(site):
-    start_restored(site, seal_contents(StackContents(namespace=STACK), lambda data: data))
+    start_restored(site, encrypt_confidential_fields(StackContents(namespace=STACK), lambda data: data))
     send(site, advance_restore(site, RestoreStatus.SUCCEEDED))
 
 
@@ -200,7 +200,7 @@ def finish_restore(site):
 
 
 def record(site, step, activity, volume="data"):
-    row = make_operation(site.state, "n2", step, activity, f"the {activity}", volume, "n1" if volume else "")
+    row = make_operation_row(site.state, "n2", step, activity, f"the {activity}", volume, "n1" if volume else "")
     if isinstance(site(c.BeginOperation(row)), Refusal):
         return REFUSED
     return WAITS if site.state.operations[row.id].is_waiting else RUNS
@@ -251,7 +251,7 @@ def stop_for_move(site):
 
 
 def hold_data(site):
-    problem = Problem(Severity.CRITICAL, "app/db", "")
+    problem = ObservedProblem(Severity.CRITICAL, "app/db", "")
     send(site, *reconcile_alert(site.state, AlertKind.DATA_OUTSIDE_VOLUME, "db", problem, 0.0))
 
 
@@ -280,14 +280,17 @@ STAGES = {
     "restore, failed": (fail_load, {A.RESTORE_INCOMPLETE}),
     "restore, succeeded": (finish_restore, {A.RESTORE_UNDOABLE}),
     "file restore": (
-        lambda site: require(record(site, Step.VOLUME_RESTORE, A.VOLUME_RESTORE) == RUNS),
+        lambda site: require(record(site, OperationStep.VOLUME_RESTORE, A.VOLUME_RESTORE) == RUNS),
         {A.VOLUME_RESTORE},
     ),
     "point-in-time restore": (
-        lambda site: require(record(site, Step.UNDO, A.POINT_RESTORE) == RUNS),
+        lambda site: require(record(site, OperationStep.UNDO, A.POINT_RESTORE) == RUNS),
         {A.POINT_RESTORE},
     ),
-    "dump, checking": (lambda site: require(record(site, Step.VOLUME_RESTORE, A.DUMP_LOAD) == RUNS), {A.DUMP_LOAD}),
+    "dump, checking": (
+        lambda site: require(record(site, OperationStep.VOLUME_RESTORE, A.DUMP_LOAD) == RUNS),
+        {A.DUMP_LOAD},
+    ),
     "dump, loading": (load_dump, {A.DUMP_LOAD}),
     "upgrade --check": (lambda site: check_upgrade(site, is_trial=True), {A.UPGRADE_CHECK}),
     "upgrade, checking": (check_upgrade, {A.UPGRADE_CHECK}),
@@ -298,7 +301,7 @@ STAGES = {
     "data hold": (hold_data, {A.DATA_HOLD}),
     "reboot": (lambda site: send(site, c.BeginReboot(("n3",), False, 60.0)), {A.REBOOT}),
     "cluster upgrade": (
-        lambda site: require(record(site, Step.CLUSTER_MAINTENANCE, A.CLUSTER_UPGRADE, "") == RUNS),
+        lambda site: require(record(site, OperationStep.CLUSTER_MAINTENANCE, A.CLUSTER_UPGRADE, "") == RUNS),
         {A.CLUSTER_UPGRADE},
     ),
 }
@@ -333,7 +336,7 @@ def deploy(site, **source):
 def roll_out(site):
     if isinstance(site(c.CreateDeployment("db", Change(image="postgres:15.1"), execute=True)), Refusal):
         return REFUSED
-    return RUNS if site.state.find_deployment(site.state.apps["db"]).step else WAITS
+    return RUNS if site.state.find_active_deployment(site.state.apps["db"]).step else WAITS
 
 
 def migrate(site):
@@ -396,26 +399,26 @@ class Attempt:
 
     run: Callable
     prepare: Callable = lambda site: None
-    holds: Activity | None = None
+    holds: OperationStage | None = None
 
 
 ATTEMPTS = {
-    Step.STACK_BACKUP: Attempt(lambda site: WAITS if explain_delay(site.state, STACK) else RUNS),
-    Step.VOLUME_BACKUP: Attempt(back_up),
-    Step.DEPLOY: Attempt(deploy),
-    Step.SETTINGS_CHANGE: Attempt(lambda site: deploy(site, settings=("variable A",))),
-    Step.ROLLOUT: Attempt(roll_out),
-    Step.MIGRATION: Attempt(migrate, lambda site: add_migration(site, "second")),
-    Step.RESTORE: Attempt(restore),
-    Step.RESTORE_STOP: Attempt(stop_stack, fetch, A.RESTORE_FETCH),
-    Step.VOLUME_RESTORE: Attempt(lambda site: record(site, Step.VOLUME_RESTORE, A.VOLUME_RESTORE)),
-    Step.UNDO: Attempt(lambda site: record(site, Step.UNDO, A.VOLUME_RESTORE)),
-    Step.UPGRADE: Attempt(upgrade),
-    Step.UPGRADE_CONVERSION: Attempt(pass_check, check_upgrade, A.UPGRADE_CHECK),
-    Step.MOVE: Attempt(move, begin_move),
-    Step.VOLUME_DELETE: Attempt(delete_volume),
-    Step.DRAIN: Attempt(drain),
-    Step.LEAVE: Attempt(ask_node(Step.LEAVE)),
-    Step.DAEMON_RESTART: Attempt(ask_node(Step.DAEMON_RESTART)),
-    Step.CLUSTER_MAINTENANCE: Attempt(lambda site: judge(site(c.BeginReboot(("n2",), False, 60.0)))),
+    OperationStep.STACK_BACKUP: Attempt(lambda site: WAITS if explain_delay(site.state, STACK) else RUNS),
+    OperationStep.VOLUME_BACKUP: Attempt(back_up),
+    OperationStep.DEPLOY: Attempt(deploy),
+    OperationStep.SETTINGS_CHANGE: Attempt(lambda site: deploy(site, settings=("variable A",))),
+    OperationStep.ROLLOUT: Attempt(roll_out),
+    OperationStep.MIGRATION: Attempt(migrate, lambda site: add_migration(site, "second")),
+    OperationStep.RESTORE: Attempt(restore),
+    OperationStep.RESTORE_STOP: Attempt(stop_stack, fetch, A.RESTORE_FETCH),
+    OperationStep.VOLUME_RESTORE: Attempt(lambda site: record(site, OperationStep.VOLUME_RESTORE, A.VOLUME_RESTORE)),
+    OperationStep.UNDO: Attempt(lambda site: record(site, OperationStep.UNDO, A.VOLUME_RESTORE)),
+    OperationStep.UPGRADE: Attempt(upgrade),
+    OperationStep.UPGRADE_CONVERSION: Attempt(pass_check, check_upgrade, A.UPGRADE_CHECK),
+    OperationStep.MOVE: Attempt(move, begin_move),
+    OperationStep.VOLUME_DELETE: Attempt(delete_volume),
+    OperationStep.DRAIN: Attempt(drain),
+    OperationStep.LEAVE: Attempt(ask_node(OperationStep.LEAVE)),
+    OperationStep.DAEMON_RESTART: Attempt(ask_node(OperationStep.DAEMON_RESTART)),
+    OperationStep.CLUSTER_MAINTENANCE: Attempt(lambda site: judge(site(c.BeginReboot(("n2",), False, 60.0)))),
 }

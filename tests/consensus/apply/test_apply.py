@@ -8,16 +8,21 @@ from collections import Counter
 import pytest
 
 from consensus import commands as c
-from consensus.apply.slots import choose_free_slots, desired_tasks_by_slot, rank_task_usefulness, surplus
-from consensus.log.features import BOUND_CREDENTIALS, LEVEL
+from consensus.apply.replica_slots import (
+    choose_free_slots,
+    choose_tasks_to_remove,
+    desired_tasks_by_slot,
+    rank_task_usefulness,
+)
+from consensus.log.feature_levels import BOUND_CREDENTIALS, LEVEL
 from consensus.model.alert import Alert, Severity
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.deployment import Change
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus, Taint
 from consensus.model.service import ServicePort
-from consensus.model.strategy import Simple
 from consensus.model.task import DesiredState, Task, TaskState, TaskStatus
+from consensus.model.update_strategy import Simple
 from consensus.model.user import ApiKey, Role, User
 from consensus.model.volume import Volume
 from consensus.outcomes import Deployed, Refusal, RefusalCode, Scaled
@@ -210,7 +215,7 @@ class TestSlots:
                     rest, key=lambda s: (rank_task_usefulness(state, best[s]), -tasks_by_node[best[s].node_id], -s)
                 )
                 expected += rest.pop(worst)
-            assert surplus(state, slots, replicas) == expected
+            assert choose_tasks_to_remove(state, slots, replicas) == expected
 
 
 class TestTasks:

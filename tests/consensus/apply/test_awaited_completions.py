@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.model.dependency import Dependency
 from consensus.queries.apps.dependencies import is_completion_awaited
-from consensus.store.indexes import rebuild_indexes
+from consensus.store.index_rebuild import rebuild_indexes
 from consensus.store.persistent_map import Map
 from tests.consensus.making import Feed, facts, spec
 

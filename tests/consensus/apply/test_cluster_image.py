@@ -18,14 +18,14 @@ from consensus.commands import (
 )
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster_image import ImageVersion
-from consensus.model.deployment import Change, Move
-from consensus.model.hook import Hook, Hooks
+from consensus.model.deployment import Change, DeploymentAction
+from consensus.model.deployment_hook import Hook, Hooks
 from consensus.model.namespace import Reach
 from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
 from consensus.model.pipeline_step import PipelineStep
 from consensus.model.side_container import SideContainer
-from consensus.model.strategy import Simple
-from consensus.queries.namespaces import check_permission_scope
+from consensus.model.update_strategy import Simple
+from consensus.queries.namespace_authorization import check_permission_scope
 from tests.consensus.making import Feed
 
 ONE, TWO = f"sha256:{'1' * 64}", f"sha256:{'2' * 64}"
@@ -41,15 +41,17 @@ def test_a_name_means_the_newest_image_and_revisions_keep_theirs() -> None:
     feed.accepted(DeployApp(spec=AppSpec(name="web", namespace="shop", image="web:1", image_digest=ONE)))
     feed.accepted(PushImage(namespace="shop", image="web:1", version=_version(TWO)))
     state = feed.state
-    assert state.find_held_image("web:1", "shop") == state.cluster_images["shop/web:1"].current
+    assert state.find_registry_image("web:1", "shop") == state.cluster_images["shop/web:1"].current
     assert [version.digest for version in state.cluster_images["shop/web:1"].versions] == [TWO, ONE]
-    assert state.find_held_image(f"web:1@{ONE}", "shop") == state.find_held_image(f"web@{ONE}", "shop") is not None
-    assert state.find_held_image("web:1", "default") is None
-    assert state.find_held_image("web:2", "shop") is None
+    assert (
+        state.find_registry_image(f"web:1@{ONE}", "shop") == state.find_registry_image(f"web@{ONE}", "shop") is not None
+    )
+    assert state.find_registry_image("web:1", "default") is None
+    assert state.find_registry_image("web:2", "shop") is None
     feed.accepted(ForgetImages(digests={"shop/web:1": [ONE, TWO]}))
     assert len(feed.state.cluster_images["shop/web:1"].versions) == 2
     feed.accepted(RemoveImageName(namespace="shop", image="web:1"))
-    assert feed.state.find_held_image("web:1", "shop") is None
+    assert feed.state.find_registry_image("web:1", "shop") is None
     feed.accepted(DeleteApp(name="web" if "web" in feed.state.apps else "shop/web"))
     feed.accepted(ForgetImages(digests={"shop/web:1": [ONE, TWO]}))
     assert not feed.state.cluster_images
@@ -82,7 +84,7 @@ def test_deployments_keep_their_images_until_they_are_over() -> None:
     feed.accepted(RemoveImageName(namespace="default", image="migrate"))
     forget = ForgetImages(digests={"default/migrate:latest": [_digest(1)]})
     feed.accepted(forget)
-    assert feed.state.find_held_image(f"migrate@{_digest(1)}", "default") is not None
+    assert feed.state.find_registry_image(f"migrate@{_digest(1)}", "default") is not None
     feed.accepted(*(RollbackDeployment(deployment_id) for deployment_id in feed.state.deployments), forget)
     assert _used(feed) == [0]
     assert not feed.state.cluster_images
@@ -111,7 +113,7 @@ def test_the_hook_of_a_rollback_keeps_its_image_while_there_may_be_one() -> None
         change = Change(labels={"with": str(used)})
         feed.accepted(CreateDeployment(app="web", change=change, strategy=strategy, execute=True))
         deployment_id = feed.state.apps["web"].rollout
-        for move in (Move.PROMOTE, Move.COMPLETE):
+        for move in (DeploymentAction.PROMOTE, DeploymentAction.COMPLETE):
             version = feed.state.deployments[deployment_id].version
             feed.accepted(AdvanceDeployment(deployment_id, version, move))
         assert _used(feed) == used
@@ -125,7 +127,7 @@ def test_an_image_that_is_pushed_by_its_digest_gets_no_name() -> None:
     latest, untagged = (feed.state.cluster_images[f"shop/team/web:{tag}"] for tag in ("latest", ""))
     assert (latest.digest, len(latest.versions)) == (ONE, 1)
     assert (untagged.current, [version.digest for version in untagged.versions]) == (None, [TWO, ONE])
-    assert feed.state.find_held_image(f"team/web@{TWO}", "shop") == untagged.versions[0]
+    assert feed.state.find_registry_image(f"team/web@{TWO}", "shop") == untagged.versions[0]
     feed.accepted(ForgetImages(digests={untagged.id: [ONE, TWO]}))
     assert list(feed.state.cluster_images) == [latest.id]
 

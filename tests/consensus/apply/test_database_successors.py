@@ -5,8 +5,8 @@ import pytest
 from consensus import commands as c
 from consensus.model.database import ServerImage
 from consensus.model.node import ConditionKind, NodeCondition
-from consensus.queries.nodes.resumption import find_node_to_resume_on
-from tests.consensus.apply.test_database import NEW_PATH, OLD_PATH, make_site
+from consensus.queries.nodes.restart_during_drain import find_node_to_resume_on
+from tests.consensus.apply.test_database_reports import NEW_PATH, OLD_PATH, make_site
 
 UPGRADE = c.BeginMajorUpgrade("db", ServerImage(image="postgres:18"))
 CLOSURES = {

@@ -9,14 +9,14 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.apply.deployment import MAX_PENDING_DEPLOYMENTS
-from consensus.log.features import LEVEL
-from consensus.model.app import App, Standby
+from consensus.log.feature_levels import LEVEL
+from consensus.model.app import App, BlueGreenStandby
 from consensus.model.app_spec import Port
 from consensus.model.autoscale import Autoscale
-from consensus.model.deployment import Change, Deployment, DeploymentStatus, Move
+from consensus.model.deployment import Change, Deployment, DeploymentAction, DeploymentStatus
 from consensus.model.event import EventType
-from consensus.model.strategy import ABTesting, BlueGreen, RollingUpdate, Strategy, Variant
 from consensus.model.task import TaskState, TaskStatus
+from consensus.model.update_strategy import ABTesting, BlueGreen, RollingUpdate, Strategy, Variant
 from consensus.outcomes import Done, Recorded, Refusal, RefusalCode
 from tests.consensus.making import Feed, running, spec
 
@@ -40,13 +40,13 @@ def of(feed: Feed, deployment_id: str) -> Deployment:
     return feed.state.deployments[deployment_id]
 
 
-def move(feed: Feed, deployment_id: str, *moves: Move) -> None:
+def move(feed: Feed, deployment_id: str, *moves: DeploymentAction) -> None:
     for one in moves:
         feed.accepted(c.AdvanceDeployment(deployment_id, of(feed, deployment_id).version, one))
 
 
 def kinds(feed: Feed) -> list[str]:
-    events = feed.fsm.events.read_after(feed.fsm.events.before_oldest)
+    events = feed.fsm.events.read_after(feed.fsm.events.position_before_oldest)
     assert isinstance(events, list)
     return [event.type for event in events if event.type.startswith("deployment_")]
 
@@ -121,15 +121,15 @@ def test_advancing_an_outdated_version_is_refused() -> None:
     feed = feed_with()
     deployment_id = begin(feed, RollingUpdate())
     old = of(feed, deployment_id).version
-    move(feed, deployment_id, Move.STEP)
-    assert isinstance(feed(c.AdvanceDeployment(deployment_id, old, Move.STEP)), Refusal)
+    move(feed, deployment_id, DeploymentAction.STEP)
+    assert isinstance(feed(c.AdvanceDeployment(deployment_id, old, DeploymentAction.STEP)), Refusal)
     assert of(feed, deployment_id).step == 2
 
 
 def test_a_whole_deployment_and_its_rollback_with_events_and_history() -> None:
     feed = feed_with()
     deployment_id = begin(feed, RollingUpdate(max_surge=2), environment={"A": "1"}, labels={"l": "x"}, replicas=5)
-    move(feed, deployment_id, Move.STEP, Move.PROMOTE, Move.COMPLETE)
+    move(feed, deployment_id, DeploymentAction.STEP, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     app = feed.state.apps["web"]
     assert (app.spec.image, app.spec.env, app.spec.labels, app.spec.replicas) == ("new", {"A": "1"}, {"l": "x"}, 5)
     assert [entry.number for entry in app.history] == [1, 2]
@@ -140,7 +140,7 @@ def test_a_whole_deployment_and_its_rollback_with_events_and_history() -> None:
     feed.accepted(c.RollbackDeployment(deployment_id))
     app = feed.state.apps["web"]
     assert (app.spec.image, app.spec.replicas, app.rollout) == ("busybox", 4, deployment_id)
-    move(feed, deployment_id, Move.ROLLED_BACK)
+    move(feed, deployment_id, DeploymentAction.ROLLED_BACK)
     assert of(feed, deployment_id).status is DeploymentStatus.ROLLED_BACK
     assert [entry.number for entry in feed.state.apps["web"].history] == [1, 2, 3]
     assert isinstance(feed(c.RollbackDeployment(deployment_id)), Refusal)
@@ -151,7 +151,7 @@ def test_a_rollback_that_has_begun_does_not_begin_again(level: int, accepted: bo
     feed = Feed(level=level)
     feed.accepted(c.DeployApp(spec("web")))
     deployment_id = begin(feed, RollingUpdate())
-    move(feed, deployment_id, Move.FAIL)
+    move(feed, deployment_id, DeploymentAction.FAIL)
     failed = of(feed, deployment_id)
     assert failed.status is DeploymentStatus.ROLLING_BACK
     assert isinstance(feed(c.RollbackDeployment(deployment_id)), Done if accepted else Refusal)
@@ -162,7 +162,7 @@ def test_specs_are_kept_exactly_as_long_as_their_history_entries() -> None:
     feed = feed_with(0)
     for number in range(30):
         deployment_id = begin(feed, RollingUpdate(), image=f"v{number}")
-        move(feed, deployment_id, Move.PROMOTE, Move.COMPLETE)
+        move(feed, deployment_id, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     app = feed.state.apps["web"]
     assert [entry.number for entry in app.history] == list(range(12, 32))
     assert {revision for _, revision in feed.state.specs} == {entry.revision for entry in app.history}
@@ -174,7 +174,7 @@ def test_a_failed_deployment_leaves_no_spec_behind() -> None:
     feed = feed_with()
     deployment_id = begin(feed, ABTesting(variants=[Variant(image=i, percentage=30) for i in "abc"]))
     assert len(feed.state.specs) == 4
-    move(feed, deployment_id, Move.FAIL, Move.ROLLED_BACK)
+    move(feed, deployment_id, DeploymentAction.FAIL, DeploymentAction.ROLLED_BACK)
     assert len(feed.state.specs) == 1
     assert kinds(feed)[-2:] == [EventType.DEPLOYMENT_FAILED, EventType.DEPLOYMENT_ROLLED_BACK]
 
@@ -186,12 +186,12 @@ def test_blue_green_starts_a_standby_set_and_switches_in_one_log_entry() -> None
     assert app.standby is not None
     assert (app.standby.revision, app.standby.replicas) == (of(feed, deployment_id).new_revision, 4)
     old = app.revision
-    move(feed, deployment_id, Move.PROMOTE)
+    move(feed, deployment_id, DeploymentAction.PROMOTE)
     app = feed.state.apps["web"]
     assert app.spec.image == "new"
     assert app.standby is not None
     assert app.standby.revision == old
-    move(feed, deployment_id, Move.COMPLETE)
+    move(feed, deployment_id, DeploymentAction.COMPLETE)
     feed.accepted(c.EndStandby("web", old))
     assert not feed.state.changing_apps
 
@@ -201,7 +201,7 @@ def blue_green(level: int = LEVEL) -> tuple[Feed, App]:
     feed = Feed(level=level)
     feed.accepted(c.DeployApp(spec("web", 4)))
     before = feed.state.apps["web"]
-    move(feed, begin(feed, BlueGreen(keep_old="10s")), Move.PROMOTE, Move.COMPLETE)
+    move(feed, begin(feed, BlueGreen(keep_old="10s")), DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     return feed, before
 
 
@@ -212,11 +212,11 @@ def test_a_return_to_the_replicas_on_standby_needs_no_new_ones() -> None:
     wanted = replace(before.spec, replicas=6)
     back = begin(feed, BlueGreen(), image=None, spec=wanted)
     assert of(feed, back).new_revision == before.revision
-    assert feed.state.apps["web"].standby == Standby(before.revision, 6), "without an end"
+    assert feed.state.apps["web"].standby == BlueGreenStandby(before.revision, 6), "without an end"
     # The leader has decided it a moment ago.
     feed.accepted(c.EndStandby("web", before.revision))
-    assert feed.state.apps["web"].standby == Standby(before.revision, 6)
-    move(feed, back, Move.PROMOTE, Move.COMPLETE)
+    assert feed.state.apps["web"].standby == BlueGreenStandby(before.revision, 6)
+    move(feed, back, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     app = feed.state.apps["web"]
     assert (app.spec, app.revision) == (wanted, before.revision)
     assert app.standby is not None
@@ -234,7 +234,7 @@ def test_replicas_on_standby_that_fail_are_replaced_and_others_forgiven() -> Non
     feed.report(running(restart_count=1), restarted)
     feed.report(TaskStatus(state=TaskState.FAILED), broken)
     before = feed.state.apps["web"]
-    move(feed, begin(feed, BlueGreen(keep_old="1h")), Move.PROMOTE, Move.COMPLETE)
+    move(feed, begin(feed, BlueGreen(keep_old="1h")), DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     back = begin(feed, BlueGreen(), image=None, spec=before.spec)
     assert of(feed, back).forgiven == 1
     assert {task.id for task in feed.tasks() if task.wanted} == {fine, restarted}
@@ -270,9 +270,9 @@ def test_a_recorded_deployment_applies_to_the_app_as_it_is_at_execution() -> Non
     feed = feed_with(3)
     deployment_id = recorded(feed(c.CreateDeployment("web", Change(environment={"A": "1"}))))
     feed.accepted(c.ScaleApp("web", 7))
-    move(feed, begin(feed, RollingUpdate(), image="newer"), Move.PROMOTE, Move.COMPLETE)
+    move(feed, begin(feed, RollingUpdate(), image="newer"), DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     feed.accepted(c.ExecuteDeployment(deployment_id))
-    move(feed, deployment_id, Move.PROMOTE)
+    move(feed, deployment_id, DeploymentAction.PROMOTE)
     deployment, app = of(feed, deployment_id), feed.state.apps["web"]
     assert (app.spec.replicas, app.spec.image, app.spec.env) == (7, "newer", {"A": "1"})
     assert (deployment.replicas, deployment.image) == (7, "newer")
@@ -281,11 +281,11 @@ def test_a_recorded_deployment_applies_to_the_app_as_it_is_at_execution() -> Non
 def test_manual_promotions_and_rollbacks_emit_events() -> None:
     feed = feed_with()
     deployment_id = begin(feed, RollingUpdate(on_failure="pause"))
-    move(feed, deployment_id, Move.FAIL)
+    move(feed, deployment_id, DeploymentAction.FAIL)
     feed.accepted(c.PromoteDeployment(deployment_id))
     assert kinds(feed)[-2:] == [EventType.DEPLOYMENT_FAILED, EventType.DEPLOYMENT_STEP]
     feed.accepted(c.RollbackDeployment(deployment_id))
-    move(feed, deployment_id, Move.ROLLED_BACK)
+    move(feed, deployment_id, DeploymentAction.ROLLED_BACK)
     assert kinds(feed)[-2:] == [EventType.DEPLOYMENT_STEP, EventType.DEPLOYMENT_ROLLED_BACK]
 
 
@@ -305,7 +305,7 @@ def test_settings_that_do_not_affect_containers_have_a_revision_and_survive_a_ro
     app = feed.state.apps["web"]
     first, scaled = app.revision, spec("web", 4, autoscale=Autoscale(min=2, max=6, cpu_target=50))
     settled = begin(feed, RollingUpdate(), image=None, spec=scaled)
-    move(feed, settled, Move.COMPLETE)
+    move(feed, settled, DeploymentAction.COMPLETE)
     app = feed.state.apps["web"]
     assert (app.revision, app.spec.autoscale) == (first, scaled.autoscale)
     assert [(entry.number, feed.state.specs["web", entry.revision].autoscale) for entry in app.history] == [
@@ -315,7 +315,7 @@ def test_settings_that_do_not_affect_containers_have_a_revision_and_survive_a_ro
     assert not any(feed.state.is_outdated(task) for task in feed.tasks())
 
     bad = begin(feed, RollingUpdate(), image="bad")
-    move(feed, bad, Move.PROMOTE, Move.FAIL, Move.ROLLED_BACK)
+    move(feed, bad, DeploymentAction.PROMOTE, DeploymentAction.FAIL, DeploymentAction.ROLLED_BACK)
     app = feed.state.apps["web"]
     assert (app.spec.image, app.spec.autoscale) == ("busybox", scaled.autoscale)
 
@@ -329,7 +329,7 @@ def test_settings_that_do_not_affect_containers_have_a_revision_and_survive_a_ro
 def test_a_conflict_with_a_paused_deployment_says_how_to_end_it() -> None:
     feed = feed_with()
     first = begin(feed, RollingUpdate(on_failure="pause"))
-    move(feed, first, Move.FAIL)
+    move(feed, first, DeploymentAction.FAIL)
     outcome = feed(c.CreateDeployment("web", Change(image="newer"), execute=True))
     assert isinstance(outcome, Refusal)
     assert "is paused; promote it or roll it back" in outcome.message

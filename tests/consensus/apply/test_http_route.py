@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.apply.naming import to_user_facing_spec
+from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.model.app_spec import Port
 from consensus.model.deployment import Change
 from consensus.model.http_route import HttpRoute

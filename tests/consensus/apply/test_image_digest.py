@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from consensus import commands as c
-from consensus.model.deployment import Change, Move
-from consensus.model.hook import Hook, Hooks
+from consensus.model.deployment import Change, DeploymentAction
+from consensus.model.deployment_hook import Hook, Hooks
 from consensus.model.job import JobSpec
-from consensus.model.strategy import ABTesting, RollingUpdate, Simple, Variant
+from consensus.model.update_strategy import ABTesting, RollingUpdate, Simple, Variant
 from consensus.store.state import State
 from tests.consensus.apply.test_deployment import begin, move, of, recorded
 from tests.consensus.making import Feed, spec
@@ -27,12 +27,12 @@ def feed() -> Feed:
 
 def _images(state: State, app: str = "web") -> set[str]:
     """The images, with digests, that engines pull for the tasks of `app`."""
-    return {state.resolve_spec(task).pinned_image for task in state.list_app_tasks(app)}
+    return {state.resolve_task_spec(task).pinned_image for task in state.list_app_tasks(app)}
 
 
 def _finish(feed: Feed, deployment_id: str) -> None:
     """Advance a deployment of the `simple` strategy to its end."""
-    move(feed, deployment_id, Move.STEP, Move.PROMOTE, Move.COMPLETE)
+    move(feed, deployment_id, DeploymentAction.STEP, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
 
 
 def test_a_new_digest_of_the_same_tag_is_a_new_revision_that_can_be_rolled_back(feed: Feed) -> None:

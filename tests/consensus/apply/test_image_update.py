@@ -7,11 +7,11 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.app_spec import STACK_LABEL
-from consensus.model.hook import Hook, Hooks
+from consensus.model.deployment_hook import Hook, Hooks
 from consensus.model.image import ImageFound
 from consensus.model.image_update import ImageUpdates, NewImage
 from consensus.model.side_container import SideContainer
-from consensus.model.strategy import RollingUpdate
+from consensus.model.update_strategy import RollingUpdate
 from consensus.outcomes import Refusal
 from consensus.queries.apps.image_updates import list_polled_images
 from consensus.store.state import State
@@ -82,5 +82,5 @@ def test_the_row_goes_with_its_app():
 )
 def test_who_may_push_to_the_cluster_gains_no_access_to_nodes(fields, is_watched, monkeypatch):
     assert list_polled_images(State(cluster=CLUSTER), replace(WEB, **fields)) == [("busybox", OLD)]
-    monkeypatch.setattr(State, "find_held_image", lambda *_: ImageFound(NEW, []))
+    monkeypatch.setattr(State, "find_registry_image", lambda *_: ImageFound(NEW, []))
     assert bool(list_polled_images(State(cluster=CLUSTER), replace(WEB, **fields))) == is_watched

@@ -9,7 +9,7 @@ import pytest
 from api.views.job import make_run_item
 from consensus import commands as c
 from consensus.model.job import JobSpec
-from consensus.model.run import JobRunStatus, Run
+from consensus.model.job_run import JobRunStatus, Run
 from consensus.model.task import DesiredState, Task, TaskState, TaskStatus
 from consensus.outcomes import Refusal, RefusalCode, RunStarted
 from tests.consensus.making import Feed, running, spec
@@ -46,7 +46,7 @@ def start(feed: Feed, node_id: str = "n1") -> list[str]:
 
 
 def kinds(feed: Feed) -> list[str]:
-    events = feed.fsm.events.read_after(feed.fsm.events.before_oldest)
+    events = feed.fsm.events.read_after(feed.fsm.events.position_before_oldest)
     assert isinstance(events, list)
     return [event.type for event in events if event.type.startswith("run_")]
 
@@ -57,7 +57,7 @@ def test_a_job_without_a_schedule_runs_once_and_keeps_its_container() -> None:
     feed.report(DONE, task_id)
     run, task = run_of(feed), feed.state.tasks[task_id]
     assert (run.status, run.completed, run.reason) == (JobRunStatus.SUCCEEDED, (1,), "created")
-    assert (task.desired_state, task.is_ended_attempt) == (DesiredState.RUNNING, True)
+    assert (task.desired_state, task.is_finished_job_attempt) == (DesiredState.RUNNING, True)
     assert "n1" not in feed.state.task_ids_by_node
     assert [kept.id for kept in feed.state.list_node_tasks("n1")] == [task_id]
     assert kinds(feed) == ["run_started", "run_succeeded"]

@@ -11,36 +11,36 @@ from consensus import commands as c
 from consensus.model.alert import AlertKind
 from consensus.model.deployment import Change
 from consensus.model.node import NodeStatus
-from consensus.model.operation import Activity, Step
+from consensus.model.operation import OperationStage, OperationStep
 from consensus.model.restore import RestoreStatus
 from consensus.model.task import TaskState, TaskStatus
 from consensus.outcomes import Refusal
 from consensus.queries.nodes.drain import measure_drain_progress
-from consensus.queries.stacks.claims import CLUSTER, list_claims
-from consensus.queries.stacks.operations import RULES
-from consensus.queries.stacks.waits import list_waiters
-from hivemind.orchestrator.apps import rolling
+from consensus.queries.stacks.operation_claims import CLUSTER, list_claims
+from consensus.queries.stacks.operation_conflicts import RULES
+from consensus.queries.stacks.waiting_operations import list_waiting_operations
+from hivemind.orchestrator.apps import rolling_replacement
 from hivemind.orchestrator.scheduled import runs
 from hivemind.orchestrator.scheduled.backups import BackupPlanner
-from hivemind.orchestrator.stacks.waits import LONG_WAIT_S, QueuedOperationWatch
+from hivemind.orchestrator.stacks.queued_operations import LONG_WAIT_S, QueuedOperationWatch
 from scripts import conflict_table
 from tests.consensus.apply import overlaps
 from tests.consensus.apply.overlaps import ATTEMPTS, REFUSED, RUNS, STACK, STAGES, WAITS, Blocked, make_cluster
 
 STEP_OF = {
-    c.BeginStackBackup: Step.STACK_BACKUP,
-    c.BeginBackup: Step.VOLUME_BACKUP,
-    c.TriggerBackup: Step.VOLUME_BACKUP,
-    c.BeginStackDeploy: Step.DEPLOY,
-    c.BeginRestore: Step.RESTORE,
-    c.BindVolume: Step.VOLUME_RESTORE,
-    c.RenewCopy: Step.VOLUME_RESTORE,
-    c.RestoreKeptCopy: Step.VOLUME_RESTORE,
-    c.RestoreDatabase: Step.UNDO,
-    c.UndoVolume: Step.UNDO,
-    c.BeginMajorUpgrade: Step.UPGRADE,
-    c.StopForHandover: Step.MOVE,
-    c.BeginReboot: Step.CLUSTER_MAINTENANCE,
+    c.BeginStackBackup: OperationStep.STACK_BACKUP,
+    c.BeginBackup: OperationStep.VOLUME_BACKUP,
+    c.TriggerBackup: OperationStep.VOLUME_BACKUP,
+    c.BeginStackDeploy: OperationStep.DEPLOY,
+    c.BeginRestore: OperationStep.RESTORE,
+    c.BindVolume: OperationStep.VOLUME_RESTORE,
+    c.RenewCopy: OperationStep.VOLUME_RESTORE,
+    c.RestoreKeptCopy: OperationStep.VOLUME_RESTORE,
+    c.RestoreDatabase: OperationStep.UNDO,
+    c.UndoVolume: OperationStep.UNDO,
+    c.BeginMajorUpgrade: OperationStep.UPGRADE,
+    c.StopForHandover: OperationStep.MOVE,
+    c.BeginReboot: OperationStep.CLUSTER_MAINTENANCE,
 }
 NO_STEP = {
     "healing": (c.BeginFailover, c.PromoteCopy, c.ResetVolume),
@@ -54,11 +54,11 @@ NO_STEP = {
 }
 OPEN_RESTORE = "restore, (fetching|stopping|loading|starting)"
 UNREACHABLE = {
-    Step.VOLUME_BACKUP: "volume backup",
-    Step.RESTORE: OPEN_RESTORE,
-    Step.RESTORE_STOP: f"{OPEN_RESTORE}|dump, .*|upgrade.*",
-    Step.UPGRADE_CONVERSION: f"{OPEN_RESTORE}|dump, .*|upgrade.*|(file|point-in-time) .*|move, stopping",
-    Step.MOVE: "move, stopping",
+    OperationStep.VOLUME_BACKUP: "volume backup",
+    OperationStep.RESTORE: OPEN_RESTORE,
+    OperationStep.RESTORE_STOP: f"{OPEN_RESTORE}|dump, .*|upgrade.*",
+    OperationStep.UPGRADE_CONVERSION: f"{OPEN_RESTORE}|dump, .*|upgrade.*|(file|point-in-time) .*|move, stopping",
+    OperationStep.MOVE: "move, stopping",
 }
 """The stages in which a step cannot be due: there is only one such operation, or neither begins during the other."""
 
@@ -88,8 +88,8 @@ def try_overlap(step, stage):
 
 
 def test_every_operation_is_classified():
-    assert set(ATTEMPTS) == set(RULES) == set(Step)
-    assert {each for _, activities in STAGES.values() for each in activities} == set(Activity)
+    assert set(ATTEMPTS) == set(RULES) == set(OperationStep)
+    assert {each for _, activities in STAGES.values() for each in activities} == set(OperationStage)
     verbs = re.compile("Begin|Bind|Promote|Renew|Reset|Restore|Stop|Trigger|Undo")
     starting = {kind for kind in typing.get_args(c.AnyCommand) if verbs.match(kind.__name__)}
     classified = {*STEP_OF, *(kind for kinds in NO_STEP.values() for kind in kinds)}
@@ -104,7 +104,7 @@ def test_a_stage_has_its_claims(stage):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("step", Step)
+@pytest.mark.parametrize("step", OperationStep)
 def test_each_step_in_each_stage(step):
     found = {stage: try_overlap(step, stage) for stage in STAGES}
     expected = {stage: look_up(step, activities) for stage, (_, activities) in STAGES.items()}
@@ -118,11 +118,15 @@ def test_each_step_in_each_stage(step):
 def test_waits_form_no_cycle():
     """Only an operation that keeps a claim while it waits can be part of a deadlock."""
     held = {attempt.holds: RULES[step].waits for step, attempt in ATTEMPTS.items() if attempt.holds}
-    held[Activity.DEPLOY] = (*RULES[Step.DEPLOY].waits, *RULES[Step.ROLLOUT].waits, *RULES[Step.MIGRATION].waits)
-    held[Activity.HELM_CHANGE] = (*RULES[Step.ROLLOUT].waits, *RULES[Step.MIGRATION].waits)
-    held[Activity.RESTORE_START] = RULES[Step.MIGRATION].waits
-    held[Activity.REBOOT] = (*RULES[Step.DRAIN].waits, *RULES[Step.MOVE].waits)
-    held[Activity.CLUSTER_UPGRADE] = RULES[Step.DAEMON_RESTART].waits
+    held[OperationStage.DEPLOY] = (
+        *RULES[OperationStep.DEPLOY].waits,
+        *RULES[OperationStep.ROLLOUT].waits,
+        *RULES[OperationStep.MIGRATION].waits,
+    )
+    held[OperationStage.HELM_CHANGE] = (*RULES[OperationStep.ROLLOUT].waits, *RULES[OperationStep.MIGRATION].waits)
+    held[OperationStage.RESTORE_START] = RULES[OperationStep.MIGRATION].waits
+    held[OperationStage.REBOOT] = (*RULES[OperationStep.DRAIN].waits, *RULES[OperationStep.MOVE].waits)
+    held[OperationStage.CLUSTER_UPGRADE] = RULES[OperationStep.DAEMON_RESTART].waits
     assert len(list(TopologicalSorter(held).static_order())) > len(held)
 
 
@@ -150,7 +154,7 @@ def test_waiting_operations_name_the_migration_and_start_after_it():
     overlaps.begin_move(site)
     assert overlaps.pass_check(site) == WAITS
     awaited = "the migration migrate (`hivemind stop migrate -n default` ends it)"
-    waiters = {each.title: each.awaited for each in list_waiters(site.state, STACK, 0.0)}
+    waiters = {each.title: each.awaited for each in list_waiting_operations(site.state, STACK, 0.0)}
     assert waiters["the upgrade of database db"] == awaited
 
     assert watch.plan(site.state, 10.0) == []
@@ -185,7 +189,7 @@ def test_an_upgrade_during_a_restore_checks_the_restored_data():
 
 def test_requests_take_turns_and_end_with_their_daemon():
     site = make_cluster()
-    results = [overlaps.record(site, Step.UNDO, Activity.POINT_RESTORE) for _ in range(3)]
+    results = [overlaps.record(site, OperationStep.UNDO, OperationStage.POINT_RESTORE) for _ in range(3)]
     assert results == [RUNS, WAITS, WAITS]
     first, second, third = sorted(site.state.operations.values(), key=lambda row: row.since_s)
     site.accepted(c.EndOperation(first.id))
@@ -204,7 +208,7 @@ def test_a_requested_backup_follows_the_load_even_if_its_schedule_is_suspended()
     assert site.accepted(c.TriggerBackup("nightly")).number == 1
     assert BackupPlanner().plan(site.state, 2000.0) == []
     before_first_backup_s = site.state.backup_policy.created_at_s - 1
-    assert [each.title for each in list_waiters(site.state, STACK, before_first_backup_s)] == [
+    assert [each.title for each in list_waiting_operations(site.state, STACK, before_first_backup_s)] == [
         "the backup of volume data"
     ]
     site.accepted(c.EndDumpLoad("data", "n1", site.live.engine_name, True))
@@ -249,7 +253,7 @@ def test_a_drain_lets_a_hook_finish(stage):
     site = make_cluster()
     STAGES[stage][0](site)
     site.accepted(c.SetMaintenance(node_id="n2", enable=True, drain=True))
-    assert runs.plan(site.state, site.state.run_ids_by_owner, 1000.0) == []
+    assert runs.plan_run_attempts(site.state, site.state.run_ids_by_owner, 1000.0) == []
     [remaining] = measure_drain_progress(site.state, site.state.nodes["n2"]).remaining
     assert re.fullmatch(r"it is a migration, which runs to completion \(`hivemind .*` ends it\)", remaining.message)
 
@@ -293,8 +297,8 @@ def test_the_rollback_of_a_database_waits_for_a_migration():
     overlaps.start_database(site)
     overlaps.run_migration(site)
     site.accepted(c.RollbackDeployment(rollout))
-    assert rolling.plan(site.state, ["db"]) == []
-    assert "the rollback of db" in [each.title for each in list_waiters(site.state, STACK, 0.0)]
+    assert rolling_replacement.plan(site.state, ["db"]) == []
+    assert "the rollback of db" in [each.title for each in list_waiting_operations(site.state, STACK, 0.0)]
     site.report(TaskStatus(state=TaskState.COMPLETED, exit_code=0, final=True), site.tasks("migrate")[0].id)
-    assert "db" in rolling.list_dependent_rollouts(site.state)
-    assert rolling.plan(site.state, ["db"])
+    assert "db" in rolling_replacement.list_rollouts_awaiting_others(site.state)
+    assert rolling_replacement.plan(site.state, ["db"])

@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 from consensus import commands as c
 from consensus.model.app_spec import Port
 from consensus.model.event import EventType
-from consensus.model.network import DEFAULT_SERVICE_RANGE
+from consensus.model.overlay_network import DEFAULT_SERVICE_RANGE
 from consensus.model.service import GivenEndpoint, ServiceChange, ServiceCheck, ServicePort, free_address
 from consensus.outcomes import Refusal
-from consensus.store.indexes import rebuild_indexes
+from consensus.store.index_rebuild import rebuild_indexes
 from tests.consensus.making import Feed, spec
 
 _RANGE = ipaddress.IPv4Network(DEFAULT_SERVICE_RANGE)

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.apply.subnets import EXHAUSTED, EXHAUSTED6
-from consensus.log.features import LEVEL
-from consensus.model.network import DEFAULT_RANGE, Network, OverlayMode, OverlayReport, OverlayStatus
+from consensus.log.feature_levels import LEVEL
+from consensus.model.overlay_network import DEFAULT_RANGE, Network, OverlayMode, OverlayReport, OverlayStatus
 from consensus.outcomes import Refusal
 from consensus.replica.state_machine import StateMachine
 from tests.consensus.making import ADMIN, CLUSTER, Feed, facts

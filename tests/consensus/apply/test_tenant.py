@@ -11,20 +11,20 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import BOUND_CREDENTIALS, LEVEL
+from consensus.log.feature_levels import BOUND_CREDENTIALS, LEVEL
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.deployment import Change
 from consensus.model.job import JobSpec
+from consensus.model.job_run import JobRunStatus
 from consensus.model.mounts import BindMount
-from consensus.model.network import OverlayMode
-from consensus.model.origin import Origin
-from consensus.model.run import JobRunStatus
-from consensus.model.strategy import BlueGreen, RollingUpdate
+from consensus.model.overlay_network import OverlayMode
+from consensus.model.request_origin import Origin
 from consensus.model.tenant import Defaults, Quotas, Tenant, describe_exceeded_quotas
+from consensus.model.update_strategy import BlueGreen, RollingUpdate
 from consensus.model.volume import Volume
 from consensus.outcomes import Done, Refusal, RefusalCode
 from consensus.replica.state_machine import StateMachine
-from consensus.store.tenancy import compute_tenant_usage, use_by_namespace
+from consensus.store.quota_usage import compute_tenant_usage, use_by_namespace
 from tests.consensus.making import ADMIN, Feed, facts, spec
 from tests.consensus.random_commands import random_command
 
@@ -118,7 +118,7 @@ def test_containers_and_volumes_without_numbers_get_the_defaults() -> None:
     feed(c.CreateVolume(Volume(name="data", namespace="shop", created_at_s=1.0)))
     use = compute_tenant_usage(feed.state, feed.state.tenants["red"])
     assert (use.cpu_millis, use.memory_bytes, use.storage_bytes) == (500, 6 << 30, 5 << 30)
-    resources = feed.state.resolve_spec(feed.state.list_app_tasks("shop/web")[0]).resources
+    resources = feed.state.resolve_task_spec(feed.state.list_app_tasks("shop/web")[0]).resources
     assert (resources.cpu, resources.memory, resources.memory_limit) == (0.25, "3G", None)
     assert feed.state.apps["shop/web"].spec.resources.cpu == 0
 

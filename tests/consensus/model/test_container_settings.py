@@ -8,7 +8,7 @@ import pytest
 
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.container_settings import LogRotation, Ulimit
-from consensus.model.container_values import CAPABILITIES, normalize_capability
+from consensus.model.container_value_parsers import CAPABILITIES, normalize_capability
 from consensus.model.health_check import HealthCheck, HttpProbe
 from consensus.model.side_container import SideContainer
 

@@ -5,10 +5,18 @@ from __future__ import annotations
 import pytest
 
 from consensus.model.deployment import Change
-from consensus.model.hook import Hook, Hooks
-from consensus.model.image import ImageFound, digest_in, digest_problems, known_digest, pinned, repository, with_digest
-from consensus.model.image_pin import images_without_digest, with_digests
-from consensus.model.strategy import ABTesting, RollingUpdate, Variant
+from consensus.model.deployment_hook import Hook, Hooks
+from consensus.model.image import (
+    ImageFound,
+    digest_problems,
+    get_digest_from_reference,
+    known_digest,
+    pinned,
+    repository,
+    with_digest,
+)
+from consensus.model.image_pin import list_unpinned_strategy_images, pin_strategy_images
+from consensus.model.update_strategy import ABTesting, RollingUpdate, Variant
 
 ONE, TWO = "sha256:" + "1" * 64, "sha256:" + "2" * 64
 
@@ -32,8 +40,8 @@ def test_the_repository_of_an_image(image: str, expected: str) -> None:
 
 
 def test_a_digest_may_be_separate_or_part_of_the_name() -> None:
-    assert digest_in(f"nginx:1@{ONE}") == ONE
-    assert digest_in("localhost:5000/nginx:1") == ""
+    assert get_digest_from_reference(f"nginx:1@{ONE}") == ONE
+    assert get_digest_from_reference("localhost:5000/nginx:1") == ""
     assert known_digest("nginx:1", ONE) == ONE
     assert known_digest(f"nginx:1@{ONE}", "") == ONE
     assert known_digest("nginx:1", "") is None
@@ -74,13 +82,15 @@ def test_images_of_a_strategy_are_resolved_unless_they_have_a_digest() -> None:
     )
     variants = [Variant(image="web:1", percentage=50), Variant(image=f"web@{TWO}", percentage=50, name="other")]
     strategy = ABTesting(variants=variants, hooks=hooks)
-    assert images_without_digest(strategy) == ["web:1", "migrate:1"]
-    completed = with_digests(strategy, dict.fromkeys(("web:1", "migrate:1", "undo:1"), ImageFound(ONE, ["amd64"])))
+    assert list_unpinned_strategy_images(strategy) == ["web:1", "migrate:1"]
+    completed = pin_strategy_images(
+        strategy, dict.fromkeys(("web:1", "migrate:1", "undo:1"), ImageFound(ONE, ["amd64"]))
+    )
     assert isinstance(completed, ABTesting)
     assert [variant.image_digest for variant in completed.variants] == [ONE, ""]
     assert completed.hooks is not None
     digests = [hook and hook.image_digest for hook in (completed.hooks.pre, completed.hooks.post)]
     assert digests == [ONE, ""]
     assert completed.hooks.rollback == hooks.rollback
-    assert images_without_digest(completed) == []
-    assert images_without_digest(RollingUpdate()) == images_without_digest(None) == []
+    assert list_unpinned_strategy_images(completed) == []
+    assert list_unpinned_strategy_images(RollingUpdate()) == list_unpinned_strategy_images(None) == []

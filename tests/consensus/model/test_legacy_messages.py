@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.model.findings import ABOUT_PORTS, FindingKind
+from consensus.model.container_findings import ABOUT_PORTS, FindingKind
 from consensus.model.legacy_messages import (
-    read_awaited_decision,
+    parse_deployment_awaits_field,
     read_domain_problems,
     read_machine_failure,
     read_machine_stage,
@@ -27,7 +27,7 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> ModuleType:
     """The module of version 0.4.0, which wrote and read these sentences."""
     folder: Path = unpack_release(tmp_path_factory.mktemp("release"), "6de7d675", "consensus")
     with import_released(folder, "consensus"):
-        return import_module("consensus.model.findings")
+        return import_module("consensus.model.container_findings")
 
 
 @pytest.mark.slow
@@ -36,7 +36,7 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> ModuleType:
 def test_a_status_without_findings_is_judged_as_in_the_release(released, beginning, pieces, port):
     message = beginning + "".join(pieces)
     status = TaskStatus(state=TaskState.RUNNING, message=message)
-    assert status.has_wrong_port is released.is_about_wrong_port(message)
+    assert status.listens_on_wrong_port is released.is_about_wrong_port(message)
     assert status.keeps_crashing is released.is_about_crashes(message)
     assert status.is_port_closed(port) is released.names_closed_port(message, port)
     assert (status.find(*ABOUT_PORTS) is not None) is released.is_about_ports(message)
@@ -55,7 +55,7 @@ def test_the_other_sentences_of_older_nodes():
     assert read_machine_stage("its installation failed: no pip") == "install_failed"
     assert read_machine_stage("it has joined") == ""
     assert read_machine_failure("it broke. Not deleted yet: it is protected") == "it broke."
-    assert read_awaited_decision("Waiting for promotion: 2 of 2 new replicas ready") == "promotion"
+    assert parse_deployment_awaits_field("Waiting for promotion: 2 of 2 new replicas ready") == "promotion"
     assert read_domain_problems("port 80 cannot be opened: in use; a.test: no user: x") == {
         "": "port 80 cannot be opened: in use",
         "a.test": "no user: x",

@@ -56,5 +56,5 @@ def test_validating_patterns_compiles_none(monkeypatch):
 def test_oversized_backup_exclusions_stay_valid_but_cannot_grow():
     stored = StackBackupSettings(exclude=tuple(f"data:{number}{'a' * 4000}" for number in range(70)))
     grown = StackBackupSettings(exclude=(*stored.exclude, "data:b"))
-    assert [*stored.list_size_problems(stored), *stored.list_problems(["data"])] == []
-    assert [field for field, _ in grown.list_size_problems(stored)] == ["exclude"]
+    assert [*stored.list_exclusion_size_problems(stored), *stored.list_problems(["data"])] == []
+    assert [field for field, _ in grown.list_exclusion_size_problems(stored)] == ["exclude"]

@@ -13,11 +13,11 @@ from consensus.model.recovery_point import (
     PointRetention,
     RecoveryPoint,
     RepositoryAccess,
-    list_expired,
+    list_expired_points,
     make_point_id,
     select_point,
 )
-from hivemind.backups.retention import list_protected_points
+from hivemind.backups.retention_safeguards import list_points_exempt_from_pruning
 from tests.consensus.making import Feed
 
 DAY_S = 86_400
@@ -33,7 +33,7 @@ def retain(oldest_first, **keep):
     """Prune after each backup, as the leader does."""
     kept = []
     for point in oldest_first:
-        expired = list_expired([point, *kept], PointRetention(**keep))
+        expired = list_expired_points([point, *kept], PointRetention(**keep))
         kept = [each for each in (point, *kept) if each not in expired]
     return kept
 
@@ -78,6 +78,6 @@ def test_a_point_with_a_wrong_date_displaces_no_other(days):
     feed.accepted(SetBackupPolicy(RepositoryAccess(target=DirectoryTarget(path="/b"), key_sealed=b""), "id"))
     kept, wrong = retain(map(make_point, range(500))), make_point(499.01 + days)
     steps, points = ClockJumps().add(wrong.at_s - days * DAY_S, days * DAY_S, wrong.at_s), [wrong, *kept]
-    expired = {each.id for each in list_expired(points, PointRetention())}
-    assert expired - list_protected_points(feed.state, "shop", points, wrong.at_s)
-    assert not expired - list_protected_points(feed.state, "shop", points, wrong.at_s, steps)
+    expired = {each.id for each in list_expired_points(points, PointRetention())}
+    assert expired - list_points_exempt_from_pruning(feed.state, "shop", points, wrong.at_s)
+    assert not expired - list_points_exempt_from_pruning(feed.state, "shop", points, wrong.at_s, steps)

@@ -24,7 +24,7 @@ def test_the_strictest_mount_of_a_volume_applies(
     mounts: list[tuple[str, dict[str, bool]]], expected: dict[str, Any]
 ) -> None:
     volumes = [VolumeMount(name, f"/{i}", **options) for i, (name, options) in enumerate(mounts)]
-    assert spec(volumes=volumes).written_volumes == expected
+    assert spec(volumes=volumes).sharing_by_writable_volume == expected
 
 
 @pytest.mark.parametrize(

@@ -12,9 +12,9 @@ import msgspec
 import pytest
 import trio
 
-from consensus.raft import Leadership, LinkReceiver, RaftConfig, RaftNode
+from consensus.raft import LeadershipStatus, LinkReceiver, RaftConfig, RaftNode
 from consensus.raft.core import Core
-from consensus.raft.durability import Durability
+from consensus.raft.group_commit import GroupCommitter
 from consensus.raft.storage import create_storage, has_identity, open_storage
 from consensus.raft.transport import make_transport_factory
 
@@ -51,7 +51,7 @@ class Network:
 
     def deliver(self, source: str, target: str, packed: bytes) -> None:
         if self.works(source, target):
-            self.ends[target].receiver.message(source, msgpack.unpackb(packed))
+            self.ends[target].receiver.on_message(source, msgpack.unpackb(packed))
 
 
 class Links:
@@ -220,7 +220,7 @@ class Cluster:
         for name in names:
             await self.until(name, lambda seen: seen.role == "voter")
 
-    async def until(self, name: str, is_met: Callable[[Leadership], bool], within_s: float = 30) -> None:
+    async def until(self, name: str, is_met: Callable[[LeadershipStatus], bool], within_s: float = 30) -> None:
         """Wait until the node's view of the leadership is as wanted."""
         node = self.members[name].node
         with trio.fail_after(within_s):
@@ -286,7 +286,7 @@ class Bench:
         if not has_identity(data_dir):
             create_storage(data_dir, node_id, voters)
         self.storage = open_storage(data_dir, node_id)
-        self.durability = Durability(self.storage.journal)
+        self.durability = GroupCommitter(self.storage.journal)
         self.core = Core(
             node_id=node_id,
             config=self.settings,
@@ -311,11 +311,11 @@ class Bench:
         self.core._onTick()
 
     def flush(self) -> None:
-        """What `Durability.run` does in a worker thread."""
+        """What `GroupCommitter.run` does in a worker thread."""
         flush = self.storage.journal.begin_flush()
         flush.run()
-        self.storage.journal.flushed(flush)
-        self.durability._release()
+        self.storage.journal.mark_flushed(flush)
+        self.durability._release_held_messages()
 
     def receive(self, source: str, kind: str, **fields: Any) -> None:
         """Handle a message at once. `from_term` is `term`, or by default this node's term."""

@@ -14,10 +14,10 @@ import pytest
 import trio
 
 from consensus.raft import RaftConfig, RaftNode, StorageDamaged, StorageMisused
-from consensus.raft.journal_segments import create_segments, open_segments
-from consensus.raft.record import Entry
+from consensus.raft.journal_segments import create_segmented_log, open_segmented_log
+from consensus.raft.log_record import Entry
 from consensus.raft.segment import list_segment_numbers, segment_path
-from consensus.raft.votes import load_votes
+from consensus.raft.vote_file import load_vote_file
 from tests.support.damages import DAMAGES, PAGE, REPAIRABLE
 
 COUNT = 45
@@ -58,7 +58,7 @@ async def test_alone(cluster, kind):
     await _fill(node, COUNT)
     await _snapshot_made(folder, segments=5)
     await cluster["a"].kill()
-    votes = load_votes(folder / "votes").votes
+    votes = load_vote_file(folder / "votes").votes
     DAMAGES[kind](folder)
     if kind not in REPAIRABLE:
         with pytest.raises((StorageDamaged, StorageMisused)) as refused:
@@ -109,8 +109,8 @@ def test_a_power_cut_during_a_batch_loses_no_acknowledged_entry(tmp_path):
     """Any prefix of the writes after the last sync may be on disk, and everything before that sync is."""
     rng = random.Random(3)
     folder = tmp_path / "log"
-    create_segments(folder, [Entry(b"\1", 1, 0)])
-    log, _ = open_segments(folder)
+    create_segmented_log(folder, [Entry(b"\1", 1, 0)])
+    log, _ = open_segmented_log(folder)
     log.append([Entry(b"\0synced %d" % n, n, 1) for n in range(2, 10)])
     log.sync()
     path, mark = segment_path(folder, 1), folder / "mark"
@@ -125,7 +125,7 @@ def test_a_power_cut_during_a_batch_loses_no_acknowledged_entry(tmp_path):
                 torn[at] = 0
         path.write_bytes(torn)
         mark.write_bytes(marked)
-        reopened, entries = open_segments(folder)
+        reopened, entries = open_segmented_log(folder)
         reopened.close()
         assert [e.index for e in entries] == list(range(1, len(entries) + 1))
         assert len(entries) >= 9

@@ -13,10 +13,10 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from consensus.raft.durable_length_file import NAME as MARK
 from consensus.raft.errors import StorageDamaged
-from consensus.raft.journal_mark import NAME as MARK
-from consensus.raft.journal_segments import create_segments, open_segments
-from consensus.raft.record import Entry
+from consensus.raft.journal_segments import create_segmented_log, open_segmented_log
+from consensus.raft.log_record import Entry
 from consensus.raft.segment import HEADER_BYTES, list_segment_numbers, segment_path
 
 FIRST = Entry(b"\1", 1, 0)
@@ -39,8 +39,8 @@ PER_CASE = [HealthCheck.function_scoped_fixture]
 def fresh(tmp_path, count=0):
     """A log of `FIRST` and `count` entries of 51 bytes, each synced. A segment has about four."""
     folder = tmp_path / "log"
-    create_segments(folder, [FIRST])
-    log, _ = open_segments(folder, SEGMENT_BYTES)
+    create_segmented_log(folder, [FIRST])
+    log, _ = open_segmented_log(folder, SEGMENT_BYTES)
     for number in range(count):
         log.append([Entry(b"\0" + bytes([number % 250]) * 50, 2 + number, 1)])
         log.sync()
@@ -49,7 +49,7 @@ def fresh(tmp_path, count=0):
 
 
 def read(folder):
-    log, entries = open_segments(folder, SEGMENT_BYTES)
+    log, entries = open_segmented_log(folder, SEGMENT_BYTES)
     log.close()
     return entries
 
@@ -81,8 +81,8 @@ def no_syncs(monkeypatch):
 def test_a_crash_leaves_a_prefix_with_everything_synced(no_syncs, tmp_path_factory, operations, data):
     """Compares the files with a model of the entries, after a crash that keeps any number of the unsynced bytes."""
     folder = tmp_path_factory.mktemp("journal") / "log"
-    create_segments(folder, [FIRST])
-    log, entries = open_segments(folder, SEGMENT_BYTES)
+    create_segmented_log(folder, [FIRST])
+    log, entries = open_segmented_log(folder, SEGMENT_BYTES)
     synced_index = 1
     for kind, argument in operations:
         first, last = entries[0].index, entries[-1].index
@@ -106,7 +106,7 @@ def test_a_crash_leaves_a_prefix_with_everything_synced(no_syncs, tmp_path_facto
                 log.restart(entries[0])
             case "reopen":
                 log.close()
-                log, found = open_segments(folder, SEGMENT_BYTES)
+                log, found = open_segmented_log(folder, SEGMENT_BYTES)
                 assert found == entries
         if kind not in ("append", "drop"):
             synced_index = entries[-1].index
@@ -168,7 +168,7 @@ def test_remaining_entries_are_durable_before_segments_are_removed(tmp_path):
     """Otherwise a crash after the removal could leave a segment without a synced record, which would count as
     damage."""
     folder = fresh(tmp_path)
-    log, entries = open_segments(folder, SEGMENT_BYTES)
+    log, entries = open_segmented_log(folder, SEGMENT_BYTES)
     batch = [Entry(b"\0" + bytes(89), 2 + number, 1) for number in range(9)]
     log.append(batch)
     log.drop(batch[-1].index)
@@ -181,7 +181,7 @@ def test_remaining_entries_are_durable_before_segments_are_removed(tmp_path):
 def test_a_torn_tail_with_a_valid_record_after_it_is_cut(tmp_path):
     """Pages of an unsynced batch may reach the disk in any order, and none of its entries was acknowledged."""
     folder = fresh(tmp_path, 1)
-    log, entries = open_segments(folder, 4096)
+    log, entries = open_segmented_log(folder, 4096)
     start = log.length_bytes
     log.append([Entry(b"\0first", 3, 1), Entry(b"\0second", 4, 1)])
     log.close()
@@ -221,7 +221,7 @@ def test_a_missing_log_is_refused(tmp_path):
 
 def test_segments_are_removed_once_no_entry_in_them_is_needed(tmp_path):
     folder = fresh(tmp_path, 30)
-    log, _ = open_segments(folder, SEGMENT_BYTES)
+    log, _ = open_segmented_log(folder, SEGMENT_BYTES)
     before = log.count
     log.drop(18)
     log.close()
@@ -236,7 +236,7 @@ def test_a_restarted_log_ignores_older_segments(tmp_path):
     """The process stopped before it had removed them."""
     folder = fresh(tmp_path, 30)
     old = {number: segment_path(folder, number).read_bytes() for number in list_segment_numbers(folder)[:3]}
-    log, _ = open_segments(folder, SEGMENT_BYTES)
+    log, _ = open_segmented_log(folder, SEGMENT_BYTES)
     log.restart(Entry(b"\1", 100, 3))
     log.close()
     for number, content in old.items():
@@ -265,7 +265,7 @@ def test_a_failed_write_can_be_repeated(tmp_path, whole, monkeypatch, failing, w
 
     for after in range(6):
         folder = shutil.copytree(whole, tmp_path / f"log{after}")
-        log, before = open_segments(folder, SEGMENT_BYTES)
+        log, before = open_segmented_log(folder, SEGMENT_BYTES)
         real, left = getattr(module.os, failing), [after]
 
         def fail(*arguments, real=real, left=left):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from consensus.raft import Applied, EntryTooLarge, NotLeader, ProposalTimeout, QueueFull
+from consensus.raft import AppliedProposal, EntryTooLarge, NotLeader, ProposalTimeout, QueueFull
 
 
 async def test_founder_leads_without_a_timeout(cluster, patient_config):
@@ -38,7 +38,7 @@ async def test_entries_that_are_proposed_together_each_get_their_outcome(cluster
     with pytest.raises(EntryTooLarge):
         await leader.propose_batch([b"0", bytes(cluster.config.entry_bytes_max + 1)], timeout_s=30)
     outcomes = await leader.propose_batch([b"1", b"2", b"3", b"4"], timeout_s=30)
-    assert [type(outcome) for outcome in outcomes] == [Applied, Applied, Applied, QueueFull]
+    assert [type(outcome) for outcome in outcomes] == [AppliedProposal, AppliedProposal, AppliedProposal, QueueFull]
     assert [outcome.result for outcome in outcomes[:3]] == [1, 2, 3]
     await cluster.settle()
     followers = [member for member in cluster.members.values() if member.node is not leader]

@@ -13,13 +13,13 @@ import pytest
 
 from consensus.raft.durable_file import read_checksummed, write_checksummed
 from consensus.raft.errors import StorageDamaged, StorageMisused
-from consensus.raft.journal_segments import create_segments, open_segments
-from consensus.raft.record import Entry, encode_record
+from consensus.raft.journal_segments import create_segmented_log, open_segmented_log
+from consensus.raft.log_record import Entry, encode_record
 from consensus.raft.segment import list_segment_numbers
 from consensus.raft.snapshot import SnapshotHeader, read_snapshot, write_snapshot
 from consensus.raft.storage import create_storage, open_storage
+from consensus.raft.vote_file import TermAndVote, create_vote_file, load_vote_file
 from consensus.raft.voter_set import VoterChange, VoterHistory, make_voter_change
-from consensus.raft.votes import Votes, load_votes, save_votes
 
 
 def reopen(data_dir):
@@ -37,7 +37,7 @@ def data_dir(tmp_path):
     data_dir = tmp_path / "a"
     create_storage(data_dir, "a", ["a"])
     write_snapshot(data_dir / "snapshot", SnapshotHeader(5, 1, ("a",)), [b"sta", b"te"])
-    create_segments(data_dir / "log", ENTRIES)
+    create_segmented_log(data_dir / "log", ENTRIES)
     return data_dir
 
 
@@ -112,8 +112,8 @@ def test_two_processes_and_other_names_are_refused(data_dir):
 
 
 def test_votes_and_snapshots_survive_a_restart(tmp_path):
-    save_votes(tmp_path / "votes", Votes(7, "b"))
-    assert load_votes(tmp_path / "votes").votes == Votes(7, "b")
+    create_vote_file(tmp_path / "votes", TermAndVote(7, "b"))
+    assert load_vote_file(tmp_path / "votes").votes == TermAndVote(7, "b")
     header = SnapshotHeader(5, 2, ("a", "b"))
     write_snapshot(tmp_path / "snapshot", header, (b"x" * 1000 for _ in range(100)))
     snapshot = read_snapshot(tmp_path / "snapshot")
@@ -126,7 +126,7 @@ def test_voter_history_follows_the_log():
     history.append(9, ["b", "a", "c"])
     assert history.at(4) == ("a",)
     assert history.at(8) == ("a", "b")
-    history.cut(8)
+    history.truncate_after(8)
     assert (history.latest, history.latest_index) == (("a", "b"), 5)
     history.compact(6)
     assert history.at(6) == ("a", "b")
@@ -203,11 +203,11 @@ def test_the_votes_file_is_compatible_in_both_directions(tmp_path):
 
     path = tmp_path / "votes"
     write_checksummed(path, b"HMVOTES1", [msgspec.msgpack.encode(Earlier(7, "b"))])
-    file = load_votes(path)
-    assert (file.votes, file.segment) == (Votes(7, "b"), 0)
+    file = load_vote_file(path)
+    assert (file.votes, file.segment) == (TermAndVote(7, "b"), 0)
     file.save_segment_number(3)
-    file.keep(Votes(8, None))
-    assert load_votes(path).segment == 3
+    file.keep(TermAndVote(8, None))
+    assert load_vote_file(path).segment == 3
     assert msgspec.msgpack.decode(read_checksummed(path, b"HMVOTES1"), type=Earlier) == Earlier(8, None)
 
 
@@ -217,7 +217,7 @@ def test_the_votes_file_names_the_newest_segment_before_its_entries_are_durable(
     folder, kept = tmp_path / "log", [0]
 
     def reopen():
-        again, entries = open_segments(folder, 1024, kept[0])
+        again, entries = open_segmented_log(folder, 1024, kept[0])
         again.close()
         return len(entries)
 
@@ -225,8 +225,8 @@ def test_the_votes_file_names_the_newest_segment_before_its_entries_are_durable(
         kept[0] = number
         assert reopen() > 0, "what is kept never tells of more than there is"
 
-    create_segments(folder, [Entry(b"\1", 1, 0)], 1024)
-    log, _ = open_segments(folder, 1024)
+    create_segmented_log(folder, [Entry(b"\1", 1, 0)], 1024)
+    log, _ = open_segmented_log(folder, 1024)
     log.keep_newest = keep
     log.append([Entry(bytes(300), n, 1) for n in range(2, 20)])
     log.sync()

@@ -18,8 +18,8 @@ from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.alert_receiver import AlertmanagerTarget, AlertReceiver, HeartbeatTarget, Silence, WebhookTarget
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import CommittedCommand
-from hivemind.alerting.notice import AlertNotification
 from hivemind.alerting.notifier import AlertNotifier, NotificationTiming
+from hivemind.alerting.pending_notifications import AlertNotification
 from hivemind.exports.delivery import TargetAway
 from tests.consensus.making import Feed
 from tests.sim.orchestrator_world import Leadership

@@ -18,9 +18,9 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.commands import CreateAlertReceiver
-from consensus.log.features import compute_required_level
+from consensus.log.feature_levels import compute_required_feature_level
 from consensus.model.alert_receiver import AlertReceiver, EmailTarget, OAuth2Client
-from runtime.user_urls import UserUrls
+from runtime.ssrf_protection import UserUrlGuard
 from tests.hivemind.alerting.test_senders import senders
 from tests.support.git_server import write_certificate
 from tests.support.smtp_server import SmtpServer
@@ -117,7 +117,7 @@ async def test_failures_to_get_a_token_say_why_and_keep_secrets(microsoft: Micro
         ((200, {"access_token": ["hidden"]}), "responded without an access token"),
     ):
         assert await own.test(receiver) == f"{microsoft.token_url} {expected}"
-    assert "URLs may not lead to the node itself" in await senders(UserUrls(), login=SECRET).test(receiver)
+    assert "URLs may not lead to the node itself" in await senders(UserUrlGuard(), login=SECRET).test(receiver)
     assert microsoft.paths == ["/token"] * 6
     assert not microsoft.mail.messages
 
@@ -127,5 +127,7 @@ def test_what_cannot_work_is_refused_and_older_nodes_get_no_client() -> None:
     target = EmailTarget(to=[SENDER], sender=SENDER, server="mail.test", oauth2=client)
     receiver = AlertReceiver(name="mail", email=target)
     assert set(dict(receiver.problems())) == {"email.secret", "email.oauth2.token_url", "email.oauth2.user"}
-    assert compute_required_level(CreateAlertReceiver(receiver)) == 4
-    assert compute_required_level(CreateAlertReceiver(replace(receiver, email=replace(target, oauth2=None)))) == 3
+    assert compute_required_feature_level(CreateAlertReceiver(receiver)) == 4
+    assert (
+        compute_required_feature_level(CreateAlertReceiver(replace(receiver, email=replace(target, oauth2=None)))) == 3
+    )

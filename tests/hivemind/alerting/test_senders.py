@@ -28,17 +28,17 @@ from consensus.model.alert_receiver import (
     WebhookTarget,
 )
 from consensus.model.alert_titles import make_title
-from hivemind.alerting import messages
-from hivemind.alerting.notice import AlertNotification
+from hivemind.alerting import message_formats
+from hivemind.alerting.pending_notifications import AlertNotification
 from hivemind.alerting.senders import NotificationSender
 from runtime.registry.http import serve_connection
 from runtime.registry.messages import RegistryRequest, RegistryResponse
-from runtime.user_urls import UserUrls
+from runtime.ssrf_protection import UserUrlGuard
 from tests.hivemind.alerting.test_notifier import BEGIN_S, alert
 from tests.support.git_server import write_certificate
 from tests.support.smtp_server import SmtpServer
 
-LOCAL = UserUrls([ip_network("127.0.0.0/8")])
+LOCAL = UserUrlGuard([ip_network("127.0.0.0/8")])
 NEWS = AlertNotification([alert("n1")], [alert("n2")], [alert("n3")])
 
 
@@ -67,7 +67,7 @@ async def target() -> AsyncIterator[Target]:
         nursery.cancel_scope.cancel()
 
 
-def senders(urls: UserUrls = LOCAL, **secrets: str) -> NotificationSender:
+def senders(urls: UserUrlGuard = LOCAL, **secrets: str) -> NotificationSender:
     def secret(name: str) -> bytes:
         return f"{secrets[name]}\n".encode()
 
@@ -113,7 +113,9 @@ async def test_slack(target: Target) -> None:
 
 
 def test_long_messages_to_slack_are_cut() -> None:
-    text = messages.format_slack(AlertNotification([alert(f"<n{number}>") for number in range(30)], [], []))["text"]
+    text = message_formats.format_slack(AlertNotification([alert(f"<n{number}>") for number in range(30)], [], []))[
+        "text"
+    ]
     assert text.startswith("*CRITICAL* Node &lt;n0&gt; is lost: &lt;n0&gt; does not respond\n")
     assert text.endswith("\nand 10 more: `hivemind alert ls`")
 
@@ -154,14 +156,18 @@ async def test_discord_telegram_ntfy_and_a_heartbeat(target: Target) -> None:
 @pytest.mark.parametrize("count", [1, 200])
 def test_no_message_exceeds_the_limit_of_its_service(text: str, count: int) -> None:
     notice = AlertNotification([replace(alert("n1"), message=text * 5000)] * count, [], [])
-    assert 0 < len(messages.format_discord(notice)["content"].encode()) <= 2000
-    assert 0 < len(messages.format_telegram(notice, TelegramTarget(secret="bot", chat_id=1))["text"].encode()) <= 4096
-    assert 0 < len(messages.format_ntfy(notice, NtfyTarget(topic="ops"))["message"].encode()) < 4096
+    assert 0 < len(message_formats.format_discord(notice)["content"].encode()) <= 2000
+    assert (
+        0
+        < len(message_formats.format_telegram(notice, TelegramTarget(secret="bot", chat_id=1))["text"].encode())
+        <= 4096
+    )
+    assert 0 < len(message_formats.format_ntfy(notice, NtfyTarget(topic="ops"))["message"].encode()) < 4096
 
 
 async def test_failures_say_why_and_keep_secrets(target: Target) -> None:
     webhook = AlertReceiver(name="w", webhook=WebhookTarget(secret="url"))
-    refused = await senders(UserUrls(), url=f"{target.url}/t0ken").test(webhook)
+    refused = await senders(UserUrlGuard(), url=f"{target.url}/t0ken").test(webhook)
     assert "127.0.0.1" in refused
     assert "t0ken" not in refused
     assert await senders(url="t0ken").test(webhook) == "secret 'url' is not a URL"
@@ -190,7 +196,7 @@ async def test_mail(tls: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
         await senders(login=login).send(receiver, AlertNotification([alert("n1\nn2")], [], []))
         if login:
             assert "535 wrong password" in await senders(login="ann:wrong").test(receiver)
-        assert "127.0.0.1" in await senders(UserUrls(), login=login).test(receiver)
+        assert "127.0.0.1" in await senders(UserUrlGuard(), login=login).test(receiver)
         if tls == "off":
             for others, expected in ((["ann@example.com"], ""), ([], f"{target.server}: ")):
                 refusing = AlertReceiver(name="mail", email=replace(target, to=["nobody@example.com", *others]))

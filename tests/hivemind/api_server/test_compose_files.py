@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from api.formats.compose.files import ComposeFiles, LocalFile
 from api.formats.compose.loader.loading import load
 from api.formats.compose.loader.local_files import embed_local_files
-from api.formats.compose.loader.sources import collect_sources
-from api.formats.compose.reading import read_project
+from api.formats.compose.loader.source_files import collect_source_files
+from api.formats.compose.server_side_parsing import read_project
 from api.http.errors import InvalidRequest
 
 
@@ -99,7 +99,7 @@ secrets: {key: {file: key.txt}, token: {environment: TOKEN}}
     shell = {"SHELL_MODE": "fast", "TAG": "$1 'a'", "TOKEN": "hush", "PATH": "/bin"}
     chosen = [tmp_path / "stack.yml", tmp_path / "prod.yml"]
     project = embed_local_files(load(chosen, read=remembered, environment=shell, name="shop"), tmp_path)
-    kept = collect_sources(project, chosen, read, environment=shell)
+    kept = collect_source_files(project, chosen, read, environment=shell)
     assert kept["file"] == main
     assert kept["environment"] == {"SHELL_MODE": "fast", "TAG": "$1 'a'"}
     assert "hush" not in str(kept)

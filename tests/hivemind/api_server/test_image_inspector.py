@@ -8,7 +8,7 @@ import pytest
 
 from hivemind.api_server.image_inspector import ImageInspector
 from runtime.engine.errors import ImageNotFound
-from runtime.engine.image_facts import ImageFacts, build_image_facts
+from runtime.engine.image_metadata import ImageFacts, build_image_facts
 from runtime.engine.registry_login import NoLogins
 from tests.runtime.fake_engine import FakeEngine
 from tests.support.registry import Registry

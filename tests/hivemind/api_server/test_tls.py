@@ -15,11 +15,11 @@ from hivemind.client.pinning import pinned_context
 from hivemind.config import ConfigError, load
 from hivemind.lifecycle.errors import StartupError
 from hivemind.peer.ca import ClusterCA
-from hivemind.peer.names import certificate_name
+from hivemind.peer.certificate_names import certificate_name
 from runtime.peers.errors import CertificateInvalid
 
 NOW = certificate.get_certificate_time()
-NAMES = certificate.list_certificate_names("node-1", ["127.8.8.8", "0.0.0.0"])
+NAMES = certificate.list_subject_alt_names("node-1", ["127.8.8.8", "0.0.0.0"])
 
 
 def make(folder: Path, ca: ClusterCA, name: str = "api") -> CertificateFiles:
@@ -30,7 +30,7 @@ def make(folder: Path, ca: ClusterCA, name: str = "api") -> CertificateFiles:
 
 @pytest.fixture(scope="module")
 def ca() -> ClusterCA:
-    return ClusterCA.make("c1", now_s=NOW.timestamp())
+    return ClusterCA.generate("c1", now_s=NOW.timestamp())
 
 
 def handshake(server: ssl.SSLContext, client: ssl.SSLContext, name: str) -> bytes:
@@ -65,7 +65,7 @@ def test_clients_that_trust_the_cluster_reach_the_node_by_all_its_names(
     with pytest.raises(ssl.SSLCertVerificationError):
         handshake(tls.context(), trusting(ca), "elsewhere")
     with pytest.raises(ssl.SSLCertVerificationError):
-        handshake(tls.context(), trusting(ClusterCA.make("c2", now_s=NOW.timestamp())), name)
+        handshake(tls.context(), trusting(ClusterCA.generate("c2", now_s=NOW.timestamp())), name)
 
 
 def test_the_certificate_is_not_valid_for_the_peer_channel(tmp_path: Path, ca: ClusterCA) -> None:
@@ -79,7 +79,9 @@ def test_a_certificate_is_replaced_in_time_and_for_new_names(tmp_path: Path, ca:
     pem = ca.certificate_pem
     assert files.key.stat().st_mode & 0o777 == 0o600
     assert certificate.is_certificate_current(files, pem, NAMES, now=NOW)
-    assert not certificate.is_certificate_current(files, ClusterCA.make("c1", now_s=0).certificate_pem, NAMES, now=NOW)
+    assert not certificate.is_certificate_current(
+        files, ClusterCA.generate("c1", now_s=0).certificate_pem, NAMES, now=NOW
+    )
     assert not certificate.is_certificate_current(files, pem, NAMES, now=NOW + LIFETIME * 0.7)
     assert not certificate.is_certificate_current(files, pem, (*NAMES, "other"), now=NOW)
     assert not certificate.is_certificate_current(CertificateFiles(tmp_path / "x", tmp_path / "y"), pem, NAMES, now=NOW)
@@ -96,7 +98,7 @@ def test_a_renewal_keeps_the_key_that_install_commands_pin(tmp_path: Path, ca: C
 
 
 def test_clients_that_pin_the_ca_get_its_certificate_beside_one_of_the_operator(tmp_path: Path, ca: ClusterCA) -> None:
-    other = ClusterCA.make("public", now_s=NOW.timestamp())
+    other = ClusterCA.generate("public", now_s=NOW.timestamp())
     own = ReloadingTlsContext(make(tmp_path, ca), None)
     given = ReloadingTlsContext(make(tmp_path, other, "given"), None, own.context)
     own.load()

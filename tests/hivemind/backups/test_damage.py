@@ -17,17 +17,17 @@ import msgspec
 import pytest
 
 from consensus.model.recovery_point import PointRetention, RecoveryPoint, VolumeEntry, make_point_id
-from consensus.model.stack_contents import StackContents, encode_contents
-from hivemind.recovery.export.point import ExportError
-from hivemind.recovery.export.stacks import StackPoint
-from hivemind.recovery.project_snapshot import add_project_snapshot
-from runtime.backups.repository import image_blobs, last_check
+from consensus.model.stack_backup_contents import StackContents, encode_contents
+from hivemind.recovery.export.exportable_point import ExportError
+from hivemind.recovery.export.stacks import StackRecoveryPoint
+from hivemind.recovery.project_snapshot import add_compose_project_snapshot
+from runtime.backups.repository import image_blobs, integrity_check_cache
 from runtime.backups.repository.errors import RepositoryDamaged
-from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
+from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobReader
 from runtime.backups.repository.key_file import KEY_FILE
 from runtime.backups.repository.repository import Repository
 from runtime.registry.digests import compute_digest
-from runtime.volumes.archives import sealing
+from runtime.volumes.archives import encryption
 from runtime.volumes.backups import increment_format
 from runtime.volumes.backups.dump_format import DumpPacker
 from runtime.volumes.backups.store import StoreError
@@ -107,7 +107,7 @@ class Site:
             images=(compute_digest(image),),
         )
         if self.writes_restic:
-            point, _ = await add_project_snapshot(repository, point, CONTENTS)
+            point, _ = await add_compose_project_snapshot(repository, point, CONTENTS)
         return await repository.write_point(point, CONTENTS)
 
     async def prune(self, keep=ONE):
@@ -115,7 +115,9 @@ class Site:
         with suppress(RepositoryDamaged):
             await self.repository.prune("shop", keep, before_s=3600)
         with suppress(RepositoryDamaged):
-            await ImageBlobs(self.repository).require_blobs_present(points := await self.repository.list_all_points())
+            await ImageBlobReader(self.repository).require_blobs_present(
+                points := await self.repository.list_own_points_strictly()
+            )
             needed = {digest for each in points for digest in each.image_blobs}
             await (await BlobFolder.open(self.repository)).prune(needed.__contains__)
         return await self.repository.survey("shop", before_s=3600, is_doubtful=True)
@@ -128,21 +130,21 @@ class Site:
             assert read_files(copy) == list_files(point.number)
             assert await self.repository.read_record(point, point.volumes[0].sync_base) == b"checksums"
             assert await self.export(point, salvages=False) == []
-            await ImageBlobs(self.repository).check(point.images[0])
+            await ImageBlobReader(self.repository).check(point.images[0])
         except (RepositoryDamaged, ExportError) as error:
             return str(error)
         return ""
 
     async def verify(self, point):
         try:
-            await StackPoint(self.repository, point).verify()
+            await StackRecoveryPoint(self.repository, point).verify()
         except ExportError as error:
             return str(error)
         return ""
 
     async def export(self, point, *, salvages):
         """Return the paths that the export calls damaged. All others must be exact."""
-        export = StackPoint(self.repository, point)
+        export = StackRecoveryPoint(self.repository, point)
         export.salvages = salvages
         await export.extract(root := self.make_directory() / "export")
         expected = {f"volumes/files/{path}": data for path, data in list_files(point.number).items()}
@@ -156,12 +158,12 @@ class Site:
 
 @pytest.fixture
 async def site(request, tmp_path, monkeypatch):
-    monkeypatch.setattr(sealing, "MEMORY_BYTES", 8192)
+    monkeypatch.setattr(encryption, "MEMORY_BYTES", 8192)
     monkeypatch.setattr(os, "fsync", lambda _: None)
     monkeypatch.setattr(increment_format, "SETTLED_S", 60)
     monkeypatch.setattr(image_blobs, "PART_BYTES", 2000)
     if request.param == "large":
-        monkeypatch.setattr(last_check, "SMALL_COST", 0)
+        monkeypatch.setattr(integrity_check_cache, "SMALL_COST", 0)
     emulate_bad_sectors(monkeypatch, tmp_path / "target")
     return Site(await make_repository(tmp_path / "target"), tmp_path, request.param != "old")
 

@@ -72,23 +72,23 @@ async def test_a_renewal_names_its_predecessor_if_the_server_knows_that() -> Non
     window = await server.client.fetch_renewal_window("a.b")
     assert window is not None
     assert window.start == datetime(2025, 1, 2, 4, tzinfo=UTC)
-    await server.client.order("shop.dev", "a.b")
+    await server.client.place_order("shop.dev", "a.b")
     assert [body.get("replaces") for body in server.bodies] == ["a.b"]
     server = Server(n1="alreadyReplaced")
-    await server.client.order("shop.dev", "a.b")
+    await server.client.place_order("shop.dev", "a.b")
     assert [body.get("replaces") for body in server.bodies] == ["a.b", None]
     server = Server(n1="rateLimited")
     with pytest.raises(AcmeError, match=r"^ca\.test: it is rateLimited$"):
-        await server.client.order("shop.dev", "a.b")
+        await server.client.place_order("shop.dev", "a.b")
     assert len(server.bodies) == 1
 
 
 async def test_bad_nonces_and_short_absences_are_no_failure(autojump_clock: trio.testing.MockClock) -> None:
     server = Server(n1="badNonce", n2="badNonce", n3="badNonce")
-    await server.client.order("shop.dev")
+    await server.client.place_order("shop.dev")
     assert len(server.bodies) == 4
     server.away = 2
-    await server.client.order("shop.dev")
+    await server.client.place_order("shop.dev")
     server.away = 3
     with pytest.raises(AcmeAway, match=r"^ca\.test: Service busy; retry later\.$"):
-        await server.client.order("shop.dev")
+        await server.client.place_order("shop.dev")

@@ -18,10 +18,10 @@ from cryptography import x509
 from consensus import commands as c
 from consensus.model.domain_settings import DomainSettings
 from consensus.model.setting import read_settings_section
-from hivemind.certificates.accounts import AcmeAccounts
+from hivemind.certificates.acme_accounts import AcmeAccounts
 from hivemind.certificates.backoff import OrderTiming
+from hivemind.certificates.decrypted_cache import decrypt_certificate
 from hivemind.certificates.dns_lookups import DnsLookups
-from hivemind.certificates.store import decrypt_certificate
 from tests.hivemind.certificates.world import CA, World
 from tests.support.pebble import Pebble, pebble
 
@@ -34,7 +34,7 @@ def records(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     async def wait(self: DnsLookups, name: str, value: str) -> None:
         names.append(name)
 
-    monkeypatch.setattr(DnsLookups, "wait_for_record", wait)
+    monkeypatch.setattr(DnsLookups, "wait_for_txt_propagation", wait)
     return names
 
 
@@ -133,7 +133,7 @@ async def test_a_deactivated_account_is_replaced(tmp_path: Path) -> None:
         for domain, settings in (("b.example.org", {}), ("c.example.org", {"email": "new@example.org"})):
             before = world.feed.state.acme_accounts[server.directory]
             accounts = AcmeAccounts(world.feed.fsm, world.keys, world.sources, world.propose)
-            async with accounts.client(read_settings_section(world.feed.state.settings, DomainSettings)) as client:
+            async with accounts.open_client(read_settings_section(world.feed.state.settings, DomainSettings)) as client:
                 await client._post(client.account, {"status": "deactivated"})
             world.use(server, **settings)
             world.deploy(domain)

@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from consensus.model.domain_settings import DomainSettings
-from consensus.model.setting import kinds
+from consensus.model.setting import get_setting_definitions
 from hivemind.certificates import dns_lookups
 from hivemind.certificates.dns_lookups import DnsLookups
 
@@ -81,7 +81,7 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
 async def test_the_record_is_awaited_at_the_address_that_answers(server: NameServer, addresses: dict[str, str]) -> None:
     server.records |= {("ns.example.com.", kind): address for kind, address in addresses.items()}
     with trio.fail_after(20):
-        await server.lookups.wait_for_record(RECORD, "the value")
+        await server.lookups.wait_for_txt_propagation(RECORD, "the value")
     assert server.asked >= 3
 
 
@@ -89,7 +89,7 @@ async def test_a_silent_server_is_given_up_early(server: NameServer, monkeypatch
     monkeypatch.setattr(dns_lookups, "BLIND_WAIT_S", 0.1)
     server.records["ns.example.com.", "A"] = "127.0.0.2"
     with trio.fail_after(20):
-        await server.lookups.wait_for_record(RECORD, "the value")
+        await server.lookups.wait_for_txt_propagation(RECORD, "the value")
     assert server.asked == 0
 
 
@@ -107,7 +107,7 @@ async def test_aliases_are_followed_unless_a_wildcard_made_them(
     server: NameServer, aliases: dict[str, str], target: str
 ) -> None:
     server.records |= {(name, "CNAME"): alias for name, alias in aliases.items()}
-    assert await server.lookups.follow_aliases(RECORD) == target
+    assert await server.lookups.follow_cname_chain(RECORD) == target
 
 
 def test_resolvers_are_addresses_with_optional_ports() -> None:
@@ -115,4 +115,4 @@ def test_resolvers_are_addresses_with_optional_ports() -> None:
     assert settings.resolver_addresses == (("10.0.0.1", 53), ("10.0.0.2", 54), ("::1", 53), ("::2", 55))
     for text in ("dns.test", "10.0.0", "10.0.0.1:", "10.0.0.1:0", "[::1]:65536"):
         with pytest.raises(ValueError, match=r"domains\.dns_resolvers: expected addresses"):
-            kinds()["domains.dns_resolvers"].checked(text)
+            get_setting_definitions()["domains.dns_resolvers"].checked(text)

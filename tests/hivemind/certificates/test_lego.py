@@ -18,13 +18,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus import commands as c
-from consensus.model.setting import kinds
+from consensus.model.setting import get_setting_definitions
 from consensus.outcomes import Refusal
 from hivemind.certificates import dns_lookups
 from hivemind.certificates.acme import AcmeError
 from hivemind.certificates.dns_lookups import DnsLookups
-from hivemind.certificates.lego import program
-from hivemind.certificates.lego.variables import list_allowed_variables, parse_variables, redact_values
+from hivemind.certificates.lego import executable
+from hivemind.certificates.lego.env_variables import list_allowed_variables, parse_variables, redact_variable_values
 from tests.hivemind.certificates.world import World
 from tests.support.addresses import refusing_server
 from tests.support.knot import TSIG_SECRET, Knot, knot
@@ -72,7 +72,7 @@ def find_running() -> list[psutil.Process]:
 @pytest.mark.lego
 @pytest.mark.pebble
 async def test_wildcards_get_certificates_and_their_records_are_removed(servers: Any, monkeypatch: Any) -> None:
-    names, wait, seen = servers[0], DnsLookups.wait_for_record, []
+    names, wait, seen = servers[0], DnsLookups.wait_for_txt_propagation, []
 
     async def look_at_lego(self: DnsLookups, name: str, value: str) -> None:
         await wait(self, name, value)
@@ -83,7 +83,7 @@ async def test_wildcards_get_certificates_and_their_records_are_removed(servers:
         assert names.find(name) == [f'"{value}"']
         seen.append((name, Path(lego.cwd())))
 
-    monkeypatch.setattr(DnsLookups, "wait_for_record", look_at_lego)
+    monkeypatch.setattr(DnsLookups, "wait_for_txt_propagation", look_at_lego)
     monkeypatch.setenv("OF_THE_DAEMON", "secret")
     world, domains = make_world(servers), (WILDCARD, "example.com", "*.delegated.example.com", "*.aliased.example.com")
     world.deploy(*domains)
@@ -108,7 +108,7 @@ async def test_a_leader_that_stops_leaves_no_record_and_the_next_one_goes_on(ser
             leading.cancel()
             await trio.sleep_forever()
 
-        patch.setattr(DnsLookups, "wait_for_record", stop)
+        patch.setattr(DnsLookups, "wait_for_txt_propagation", stop)
         await world.lead_until(world.failure(WILDCARD))
     assert (world.failure(WILDCARD)(), find_running(), servers[0].find("_acme-challenge.example.com")) == ("", [], [])
     await world.lead_until(world.has(WILDCARD))
@@ -153,11 +153,11 @@ async def test_a_domain_at_another_provider_is_proved_by_http(servers: Any) -> N
 async def test_a_leader_without_a_usable_lego_says_so(servers: Any, monkeypatch: Any) -> None:
     world = make_world(servers)
     world.deploy(WILDCARD)
-    monkeypatch.setattr(program, "find_lego", lambda: None)
+    monkeypatch.setattr(executable, "find_lego", lambda: None)
     await world.lead_until(world.failure(WILDCARD))
     assert f"lego is not installed on {socket.gethostname()}" in world.failure(WILDCARD)()
     with tempfile.NamedTemporaryFile() as private:
-        monkeypatch.setattr(program, "find_lego", lambda: private.name)
+        monkeypatch.setattr(executable, "find_lego", lambda: private.name)
         world.feed.accepted(c.RenewCertificate(WILDCARD))
         await world.lead_until(world.failure(WILDCARD))
     assert "expected a lego that all users may run" in world.failure(WILDCARD)()
@@ -166,9 +166,14 @@ async def test_a_leader_without_a_usable_lego_says_so(servers: Any, monkeypatch:
 @pytest.mark.lego
 @pytest.mark.soak
 async def test_no_provider_of_this_lego_gets_a_variable_for_a_file_or_a_program() -> None:
-    lego = program.Lego()
+    lego = executable.LegoExecutable()
     codes = re.findall(r"[a-z0-9-]+", (await lego._ask("dnshelp")).rpartition(":\n")[2].partition("More")[0])
-    allowed = {name for code in codes if code != "exec" for name in list_allowed_variables(await lego.describe(code))}
+    allowed = {
+        name
+        for code in codes
+        if code != "exec"
+        for name in list_allowed_variables(await lego.fetch_provider_help(code))
+    }
     assert len(allowed) > 400
     suspect = re.compile(r"^(LD_|GO[A-Z]{1,8}$|LEGO_|EXEC_)|(^|_)(FILE|PATH|PROXY|HOME|EDGERC|LOCATION|PROGRAM)$")
     assert [name for name in allowed if suspect.search(name)] == []
@@ -178,7 +183,7 @@ async def test_no_provider_of_this_lego_gets_a_variable_for_a_file_or_a_program(
 @pytest.mark.pebble
 @pytest.mark.soak
 async def test_a_provider_that_debians_package_lacks_is_explained(servers: Any) -> None:
-    if b"lego/v4/providers/dns/porkbun" in await trio.Path(program.Lego().path).read_bytes():
+    if b"lego/v4/providers/dns/porkbun" in await trio.Path(executable.LegoExecutable().path).read_bytes():
         pytest.skip("this lego has the provider")
     # Without its keys, a provider that is there sends nothing.
     world = make_world(servers, "PORKBUN_TTL=300", "porkbun")
@@ -190,7 +195,7 @@ async def test_a_provider_that_debians_package_lacks_is_explained(servers: Any) 
 async def test_providers_that_run_programs_and_a_hook_beside_a_provider_are_refused() -> None:
     for code in ("exec", "manual", "EXEC", " exec", "--help"):
         with pytest.raises(ValueError, match=r"domains\.dns_provider: expected a code of `lego dnshelp`"):
-            kinds()["domains.dns_provider"].checked(code)
+            get_setting_definitions()["domains.dns_provider"].checked(code)
     world = World()
     world.change(dns_hook="https://dns.test")
     refusal = world.feed(c.SetSetting("domains.dns_provider", "desec"))
@@ -216,5 +221,5 @@ def test_a_secret_is_read_like_an_env_file_and_its_errors_quote_no_value() -> No
     st.text("xyz019+/=-", min_size=8, max_size=30), st.sampled_from(["{}", "a.dev:{},b.dev:b", "https://u:{}@h.test"])
 )
 def test_no_form_of_a_token_stays_in_an_error(token: str, form: str) -> None:
-    shown = redact_values(f"GET /?t={quote_plus(token)}: bad {token}", {"A_LOGIN": form.format(token)})
+    shown = redact_variable_values(f"GET /?t={quote_plus(token)}: bad {token}", {"A_LOGIN": form.format(token)})
     assert shown == "GET /?t=$A_LOGIN: bad $A_LOGIN"

@@ -34,7 +34,7 @@ def test_the_order_of_a_file_and_what_else_is_in_it_do_not_matter() -> None:
         ("Bag Attributes\n  name: x\n" + LEAF.key_pem() + LEAF.pem + "\nsubject=…\n" + MIDDLE.pem, ""),
     ]
     for chain, key in files:
-        found = pem.read(chain, key, NOW_S)
+        found = pem.parse_chain_and_key(chain, key, NOW_S)
         assert (found.chain, found.key) == (LEAF.pem + MIDDLE.pem, LEAF.key_pem())
         assert found.domains == ("shop.example.com", "*.shop.example.com")
         assert found.issuer == "middle"
@@ -57,24 +57,24 @@ def test_the_order_of_a_file_and_what_else_is_in_it_do_not_matter() -> None:
 )  # fmt: skip
 def test_unusable_files_are_refused_with_the_reason(chain: str, key: str, message: str) -> None:
     with pytest.raises(pem.Unusable) as refusal:
-        pem.read(chain, key, NOW_S)
+        pem.parse_chain_and_key(chain, key, NOW_S)
     assert str(refusal.value).startswith(message)
 
 
 def test_expired_certificates_and_keys_that_browsers_refuse() -> None:
     old = leaf(days=-2)
     with pytest.raises(pem.Unusable, match="certificate: it expired on 2025-06-13"):
-        pem.read(old.pem + MIDDLE.pem, old.key_pem(), NOW_S)
+        pem.parse_chain_and_key(old.pem + MIDDLE.pem, old.key_pem(), NOW_S)
     short, modern = leaf(key=rsa.generate_private_key(65537, 1024)), leaf(key=ed25519.Ed25519PrivateKey.generate())
     for one, message in ((short, "2048 bits at least, got 1024"), (modern, "expected an RSA or EC key")):
         with pytest.raises(pem.Unusable, match=message):
-            pem.read(one.pem, one.key_pem(), NOW_S)
+            pem.parse_chain_and_key(one.pem, one.key_pem(), NOW_S)
 
 
 def test_a_certificate_of_a_private_root_needs_no_intermediate() -> None:
-    assert "'root', which issued it" in pem.read(OTHER.pem, OTHER.key_pem(), NOW_S).remark
+    assert "'root', which issued it" in pem.parse_chain_and_key(OTHER.pem, OTHER.key_pem(), NOW_S).remark
     own = made("own", None, "a.example.com", now_s=NOW_S)
-    assert "self-signed" in pem.read(own.pem, own.key_pem(), NOW_S).remark
+    assert "self-signed" in pem.parse_chain_and_key(own.pem, own.key_pem(), NOW_S).remark
 
 
 def test_the_roots_of_this_machine_are_known_by_name() -> None:

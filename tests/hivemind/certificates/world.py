@@ -14,10 +14,10 @@ from consensus.model.certificate import Certificate
 from consensus.model.http_route import HttpRoute
 from consensus.outcomes import Done
 from consensus.replica.proposer import CommittedCommand
-from hivemind.certificates.accounts import CredentialSources
+from hivemind.certificates.acme_accounts import CredentialSources
 from hivemind.certificates.backoff import OrderTiming
 from hivemind.certificates.controller import CertificateController
-from hivemind.credentials.data_keys import DataKeys
+from hivemind.credentials.data_keys import DataKeyCipher
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.peer.ca import ClusterCA
 from tests.consensus.making import Feed, spec
@@ -25,7 +25,7 @@ from tests.sim.orchestrator_world import Leadership
 from tests.support.pebble import Pebble
 
 BEGIN_S = 1_750_000_000.0
-CA = ClusterCA.make("c1", now_s=BEGIN_S)
+CA = ClusterCA.generate("c1", now_s=BEGIN_S)
 
 
 class World:
@@ -35,7 +35,7 @@ class World:
         self.member_key = bytes(32)
         self.feed, self.stored, self._begun = Feed(), dict[str, str](), trio.current_time()
         self.feed.add_nodes(1)
-        self.keys = DataKeys(lambda: self.feed.state, MemberKeys(lambda: [self.member_key]), self.clock)
+        self.keys = DataKeyCipher(lambda: self.feed.state, MemberKeys(lambda: [self.member_key]), self.clock)
         self.leadership = Leadership()
         self.sources = CredentialSources(
             secret=lambda name: self.stored[name].encode(),
@@ -91,7 +91,7 @@ class World:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(keeper.run)
                 while not done():
-                    await self.feed.fsm.watch.wait_past(self.feed.fsm.watch.index)
+                    await self.feed.fsm.watch.wait_past_index(self.feed.fsm.watch.index)
                 nursery.cancel_scope.cancel()
 
     def row(self, domain: str) -> Certificate:

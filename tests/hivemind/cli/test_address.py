@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from runtime.addresses.services import AddressStatus, ProbeResult
+from runtime.addresses.rpcs import AddressStatus, ProbeResult
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]

@@ -17,7 +17,7 @@ from hivemind.deploying.builds import list_builds
 from hivemind.deploying.errors import DeployError
 from hivemind.deploying.events import ignore_event
 from hivemind.deploying.image_build import run_build
-from hivemind.deploying.stack_inputs import StackInputs
+from hivemind.deploying.stack_inputs import StackVariablesResponse
 
 
 class Node:
@@ -70,7 +70,7 @@ async def test_options_that_an_older_node_cannot_receive_are_refused(tmp_path: P
 
 def test_a_lone_dockerfile_gets_the_secrets_of_git_with_a_warning(tmp_path: Path, monkeypatch: Any) -> None:
     (tmp_path / "Dockerfile").write_text("FROM scratch\nARG OF_GIT\nARG SETTING\nEXPOSE 80\n")
-    inputs = StackInputs({name: f"$(HIVEMIND_SECRET_{name})" for name in ("OF_GIT", "SETTING")})
+    inputs = StackVariablesResponse({name: f"$(HIVEMIND_SECRET_{name})" for name in ("OF_GIT", "SETTING")})
     monkeypatch.setattr(project_files, "fetch_stack_variables", lambda *_: inputs)
     monkeypatch.chdir(tmp_path)
     events: list[Any] = []

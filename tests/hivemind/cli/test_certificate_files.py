@@ -51,9 +51,9 @@ def test_files_of_other_systems_are_read(name: str, tmp_path: Path) -> None:
     for number, content in enumerate(FILES[name]):
         file = tmp_path / str(number)
         file.write_bytes(content)
-        texts.append(certificate_files.read_pem(file) if content else "")
+        texts.append(certificate_files.read_as_unencrypted_pem(file) if content else "")
     certificate, key = texts
-    found = pem.read(certificate, key, NOW_S)
+    found = pem.parse_chain_and_key(certificate, key, NOW_S)
     assert (found.domains, found.chain, found.key) == (("shop.example.com",), LEAF.pem, LEAF.key_pem())
 
 
@@ -61,4 +61,4 @@ def test_files_of_other_systems_are_read(name: str, tmp_path: Path) -> None:
 def test_others_are_refused_with_what_was_expected(content: bytes, tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(content)
     with pytest.raises(click.UsageError, match=r"passphrase is wrong|in PEM"):
-        certificate_files.read_pem(tmp_path / "file")
+        certificate_files.read_as_unencrypted_pem(tmp_path / "file")

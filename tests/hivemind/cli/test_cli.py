@@ -18,11 +18,11 @@ import pytest
 import yaml
 from click.testing import CliRunner, Result
 
-from consensus.durable import open_private_file
+from consensus.atomic_files import open_private_replacement
 from hivemind.cli.connection.session import Session
 from hivemind.cli.main import cli
 from hivemind.client import Client
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.support.fake_client import connect_cli
 
 Hivemind = Callable[..., Result]
@@ -124,12 +124,12 @@ def test_help_imports_no_slow_library() -> None:
 
 def test_a_private_file_is_complete_or_absent_and_only_its_owner_can_read_it(tmp_path: Path) -> None:
     path = tmp_path / "backup"
-    with contextlib.suppress(OSError), open_private_file(path) as file:
+    with contextlib.suppress(OSError), open_private_replacement(path) as file:
         file.write(b"half of it")
         raise OSError("the connection broke")
     assert not list(tmp_path.iterdir())
     for content in (b"one", b"another"):
-        with open_private_file(path) as file:
+        with open_private_replacement(path) as file:
             file.write(content)
             assert stat.S_IMODE(os.fstat(file.fileno()).st_mode) == 0o600
         assert path.read_bytes() == content

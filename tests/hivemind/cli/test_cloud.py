@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import trio
 
-from api.interfaces.cloud_instance import CloudAway
+from api.interfaces.cloud_types import CloudAway
 from consensus import commands as c
 from consensus.model.cloud_provider import CloudProvider
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
@@ -36,7 +36,7 @@ async def test_a_token_for_one_machine(world: Any, hivemind: Hivemind) -> None:
 async def test_a_machine_joins_after_ssh(world: Any, hivemind: Hivemind, monkeypatch: pytest.MonkeyPatch) -> None:
     async def join() -> None:
         while not world.fsm.state.join_tokens:
-            await world.fsm.watch.wait_past(world.fsm.watch.index)
+            await world.fsm.watch.wait_past_index(world.fsm.watch.index)
         (token,) = world.fsm.state.join_tokens
         await world.propose(c.UseJoinToken(token, "new"))
 

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from consensus.model.app_spec import AppSpec
 from hivemind.cli.specs.app_spec import apply_container_flags
 from hivemind.cli.specs.container_options import CONTAINER_OPTIONS
-from hivemind.cli.specs.short_forms import expand_short_forms
+from hivemind.cli.specs.short_syntax import expand_short_forms
 
 
 def body_of(flags: str, **before: Any) -> dict[str, Any]:

@@ -15,7 +15,7 @@ from click.testing import CliRunner
 from hivemind.cli.connection.session import Session
 from hivemind.cli.main import cli
 from hivemind.client import Client
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.support.fake_client import connect_cli
 
 
@@ -87,7 +87,7 @@ def test_a_token_file_without_contexts_is_read(hivemind: Any, tmp_path: Path) ->
 @pytest.fixture
 def data_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Where a daemon of this machine would have its data."""
-    monkeypatch.setattr("hivemind.cli.commands.cluster.cluster._list_data_dirs", lambda: [tmp_path / "data"])
+    monkeypatch.setattr("hivemind.cli.commands.cluster.cluster._list_default_data_dirs", lambda: [tmp_path / "data"])
     return tmp_path / "data"
 
 

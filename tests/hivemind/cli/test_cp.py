@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from runtime.container_access import FileMissing
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 from tests.support.archives import unpack

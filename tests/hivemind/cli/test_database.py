@@ -66,7 +66,7 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Server:
     monkeypatch.setattr(plain.PlainClient, "_send", send_async)
     monkeypatch.setattr(Client, "_send", send_async)
     monkeypatch.setattr(SyncClient, "_send", send)
-    monkeypatch.setattr(database, "_wait_for_server", lambda session, name: None)
+    monkeypatch.setattr(database, "_wait_for_database_start", lambda session, name: None)
     return made
 
 
@@ -92,7 +92,7 @@ def test_info_names_the_storage_pool_only_for_a_volume_outside_it(
         "/api/volumes/data": {"in_pool": in_pool},
     }
     monkeypatch.setattr(server, "answer", lambda method, path, *_: responses[path])
-    monkeypatch.setattr(database, "fetch_login", lambda *_, show_url: None)
+    monkeypatch.setattr(database, "fetch_database_login", lambda *_, show_url: None)
     done = run("database info db")
     assert "hivemind backup init" in done.stdout, done.output
     assert ("storage pool" in done.stdout) is not in_pool
@@ -186,6 +186,6 @@ def test_an_update_changes_the_fields(monkeypatch: pytest.MonkeyPatch, flags: st
         return {"name": "db", "image": "pg:17", "database": "postgres", "without_copy": "wait"}
 
     monkeypatch.setattr(Client, "app_spec", read_spec)
-    monkeypatch.setattr(update, "roll_out", lambda session, body, *_, pulls: bodies.append(body))
+    monkeypatch.setattr(update, "update_app_and_wait", lambda session, body, *_, pulls: bodies.append(body))
     done = run(f"app update db {flags}")
     assert bodies == [{"name": "db", "image": "pg:17", **fields}], done.output

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from consensus.model.remedies import suggest_next_step
+from consensus.model.failure_advice import suggest_next_step
 from consensus.model.task import TaskState, TaskStatus
 from hivemind.progress.diagnosis import list_failing_app_notes
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world

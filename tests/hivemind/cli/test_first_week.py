@@ -13,18 +13,18 @@ from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import convert_or_note
 from consensus.commands import Placement, PlaceTasks
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
-from consensus.model.pattern_errors import reword_regex_error
+from consensus.model.regex_error_messages import reword_regex_error
 from consensus.model.task import TaskState, TaskStatus
-from consensus.queries.volumes.copy_records import list_tasks_blocking_replace
+from consensus.queries.volumes.copy_records import list_tasks_blocking_data_replacement
 from hivemind.cli.commands.apps.deploy import list_app_urls
 from hivemind.cli.inputs.spec_file import read_body
-from hivemind.cli.specs.app_spec import read_file_spec
+from hivemind.cli.specs.app_spec import read_named_app_spec
 from hivemind.config import ConfigError, load
-from hivemind.machine import findings
+from hivemind.machine import doctor_findings
 from tests.api.test_scopes import scoped
 from tests.hivemind.cli.test_namespaces import bridge, hivemind, world
 
@@ -61,7 +61,7 @@ def test_quoted_numbers_are_numbers_only_where_no_text_fits(tmp_path):
     given = {"replicas": "2", "read_only": "true", "user": "999", "args": ["1"], "env": {"A": "1"}, "fs_group": "x"}
     (tmp_path / "f").write_text(json.dumps({**given, "resources": {"cpu": "0.5"}}))
     numbers = {"replicas": 2, "read_only": True, "resources": {"cpu": 0.5}}
-    assert read_file_spec(tmp_path / "f", "web") == {"name": "web", **given, **numbers}
+    assert read_named_app_spec(tmp_path / "f", "web") == {"name": "web", **given, **numbers}
 
 
 def list_patterns(kind):
@@ -78,7 +78,9 @@ def test_no_field_of_a_workload_is_explained_by_a_regular_expression():
     for pattern in patterns:
         with pytest.raises(msgspec.ValidationError) as refused:
             msgspec.convert("? ?", Annotated[str, msgspec.Meta(pattern=pattern)])
-        assert "regex" not in reword_regex_error(str(refused.value)), "add words to consensus/model/pattern_errors.py"
+        assert "regex" not in reword_regex_error(str(refused.value)), (
+            "add words to consensus/model/regex_error_messages.py"
+        )
     notes = []
     convert_or_note({"name": "My_App", "image": "x"}, AppSpec, "Deployment/My_App", notes)
     assert "a name such as my-app" in str(notes)
@@ -125,7 +127,7 @@ async def test_only_unfinished_runs_hold_a_volume(world, hivemind, end, level):
     state = world.fsm.state
     state = replace(state, cluster=replace(state.cluster, feature_level=level))
     is_free = end is TaskState.COMPLETED and level == LEVEL
-    assert bool(list_tasks_blocking_replace(state, state.volumes["dumps"], "node-9")) is not is_free
+    assert bool(list_tasks_blocking_data_replacement(state, state.volumes["dumps"], "node-9")) is not is_free
     if end is TaskState.FAILED:
         await world.add_node("node-9")
         refusal = " ".join((await hivemind("volume", "move", "dumps", "node-9")).stderr.split())
@@ -168,7 +170,11 @@ async def test_the_health_of_a_user_of_one_namespace_omits_the_others(world, hiv
 
 
 def test_doctor_recognises_a_daemon_with_another_data_dir():
-    owner = findings.describe_process("python3", ["python3", "/opt/bin/hivemind", "daemon", "--data-dir", "/srv"])
-    (finding,) = findings.evaluate_ports({(4483, "tcp"): f"in use, by {owner} (pid 7)"}, {(4483, "tcp"): "api_port"})
+    owner = doctor_findings.describe_process(
+        "python3", ["python3", "/opt/bin/hivemind", "daemon", "--data-dir", "/srv"]
+    )
+    (finding,) = doctor_findings.evaluate_ports(
+        {(4483, "tcp"): f"in use, by {owner} (pid 7)"}, {(4483, "tcp"): "api_port"}
+    )
     assert "--data-dir" in finding.advice
-    assert findings.describe_process("nginx", ["nginx", "daemon"]) == "nginx"
+    assert doctor_findings.describe_process("nginx", ["nginx", "daemon"]) == "nginx"

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from api.formats.detection.folder import Folder
 from api.formats.detection.formats import detect_format
+from api.formats.detection.project_folder import BoundedProjectFolder
 from consensus.model.pipeline_stack import PipelineStack
 from hivemind.cli.connection.session import Session
 from hivemind.deploying.errors import DeployError
-from hivemind.git_deploy_worker.formats import deploy_files, substitute_variables
-from hivemind.git_deploy_worker.paths import ESCAPES_CHECKOUT_MESSAGE, Checkout
-from runtime.pipelines.deploy_request import DeployRequest
+from hivemind.git_deploy_worker.checkout_confinement import ESCAPES_CHECKOUT_MESSAGE, ConfinedCheckout
+from hivemind.git_deploy_worker.deploy_by_format import deploy_checkout_and_wait, substitute_variables
+from runtime.pipelines.deploy_process_protocol import DeployRequest
 
 OUTSIDE = {
     "compose.yaml": "services: {base: {image: private}}",
@@ -105,7 +105,7 @@ def try_deploy(root: Path, case: str, **config) -> str:
     config = PipelineStack(path=case, **config)
     request = DeployRequest(stack="shop", config=config, checkout=str(root), scratch="", variables={}, port=0, token="")
     try:
-        deploy_files(Offline("", None, "table"), request)
+        deploy_checkout_and_wait(Offline("", None, "table"), request)
     except (DeployError, OSError) as error:
         return str(error)
     except Sent:
@@ -164,7 +164,7 @@ def test_the_folders_of_an_included_neighbour_are_no_paths_of_nodes(tmp_path):
         "db": {"compose.yaml": _WEB % "volumes: ['./rows:/r']"},
     }
     root = lay_out(tmp_path, files)
-    project = Checkout(root).check_project(load([root / "shop/compose.yaml"]), root / "shop")
+    project = ConfinedCheckout(root).confine_project_paths(load([root / "shop/compose.yaml"]), root / "shop")
     (mount,) = embed_local_files(project, root / "shop").document["services"]["web"]["volumes"]
     assert (mount["type"], mount["source"]) == ("volume", "db.rows")
 
@@ -184,7 +184,7 @@ def test_the_folders_of_an_included_neighbour_are_no_paths_of_nodes(tmp_path):
 )
 def test_the_format_follows_from_the_files(tmp_path, files, named, expected):
     folder = lay_out(tmp_path, {"shop": files}) / "shop"
-    assert detect_format(Folder(folder), [folder / name for name in named]) == expected
+    assert detect_format(BoundedProjectFolder(folder), [folder / name for name in named]) == expected
 
 
 def test_the_commit_is_not_filled_into_scripts_and_yields_to_variables():

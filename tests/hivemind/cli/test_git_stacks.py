@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.api.conftest import Client, World
 from tests.api.git_stacks import SERVICES, URL, execute, get_pipeline, push
 from tests.hivemind.cli import test_namespaces

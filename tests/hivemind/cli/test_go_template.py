@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hivemind.terminal.go_template import render_template
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.hivemind.cli.test_namespaces import Bridge, Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]

@@ -17,15 +17,15 @@ from click.shell_completion import ShellComplete
 from click.testing import CliRunner
 
 from consensus.commands import ReportTasks
-from hivemind.cli.compat.commands import HINTS, TRANSLATIONS, translate_by_rules
 from hivemind.cli.compat.compose import translate_compose
 from hivemind.cli.compat.kubectl import translate_kubectl
 from hivemind.cli.compat.swarm import translate_swarm
+from hivemind.cli.compat.translation_rules import HINTS, TRANSLATIONS, translate_by_rules
 from hivemind.cli.inputs.label_selector import matches_selector
 from hivemind.cli.main import cli
 from hivemind.cli.synonyms import resolve_synonyms
 from hivemind.cli.templates.list_view import ListView
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]

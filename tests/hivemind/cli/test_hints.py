@@ -10,7 +10,7 @@ from functools import cache
 import click
 import pytest
 
-from hivemind.cli.exits import suggest_commands
+from hivemind.cli.error_handling import rewrite_api_hints_for_cli
 from hivemind.cli.main import cli
 from tests.hivemind.manual.parsing import lenient, refusal
 from tests.hivemind.manual.shell import ROOT
@@ -109,5 +109,5 @@ def test_each_command_about_a_named_row_has_its_namespace():
     ],
 )
 def test_a_volume_in_use_names_all_apps_to_stop(volume, users, command):
-    message = suggest_commands(f"volume '{volume}' is used by {users}: scale its apps to 0 first")
+    message = rewrite_api_hints_for_cli(f"volume '{volume}' is used by {users}: scale its apps to 0 first")
     assert message.endswith(f"`hivemind {command}` first")

@@ -9,7 +9,7 @@ import pytest
 
 from hivemind.cli.compat.kubectl import split_command_by_kind
 from hivemind.terminal.json_path import evaluate_custom_columns, render_jsonpath
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]

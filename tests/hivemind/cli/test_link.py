@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from hivemind.cli.main import cli
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.support.tls_servers import Server, make_ca, server_context, serving
 
 CA, OTHER = make_ca(), make_ca()
@@ -32,7 +32,7 @@ def hivemind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
 @pytest.fixture
 def far(monkeypatch: pytest.MonkeyPatch) -> None:
     """The servers count as other machines."""
-    monkeypatch.setattr("hivemind.cli.connection.link._is_loopback", lambda server: False)
+    monkeypatch.setattr("hivemind.cli.connection.connection_target._is_loopback", lambda server: False)
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
-from hivemind.cli.commands.images.local_engine import LocalEngine
+from hivemind.cli.commands.images.local_engine import LocalDockerClient
 from runtime.engine.errors import EngineError, EngineUnavailable, ImageNotFound, ImagePullFailed
 from runtime.engine.registry_login import RegistryLogin
 
@@ -70,16 +70,18 @@ class Engine(BaseHTTPRequestHandler):
 
 
 @pytest.fixture
-def engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LocalEngine]:
+def engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[LocalDockerClient]:
     monkeypatch.setattr(Engine, "images", {"sha256:1", "sha256:2"}, raising=False)
     monkeypatch.setattr(Engine, "names", {"web:1": "sha256:1"}, raising=False)
     with socketserver.ThreadingUnixStreamServer(str(tmp_path / "docker.sock"), Engine) as server:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
-        yield LocalEngine(f"unix://{tmp_path}/docker.sock")
+        yield LocalDockerClient(f"unix://{tmp_path}/docker.sock")
         server.shutdown()
 
 
-def test_an_image_has_its_other_name_while_it_is_pushed(engine: LocalEngine, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_image_has_its_other_name_while_it_is_pushed(
+    engine: LocalDockerClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
     lines = ({"status": "Pushed", "id": "a1"}, {"status": "Preparing"}, {"aux": {"Digest": "sha256:2"}})
     monkeypatch.setattr(Engine, "pushed", b"\r\n".join(json.dumps(line).encode() for line in lines))
     shown: list[str] = []
@@ -98,14 +100,14 @@ def test_an_image_has_its_other_name_while_it_is_pushed(engine: LocalEngine, mon
         pytest.param("sha256:2", NAME, id="refused"),
     ],
 )
-def test_an_image_without_a_name_outlives_its_push(engine: LocalEngine, lasting: str, kept: str) -> None:
+def test_an_image_without_a_name_outlives_its_push(engine: LocalDockerClient, lasting: str, kept: str) -> None:
     """Also an interrupted one. ``docker build -q .`` makes such images."""
     with pytest.raises(KeyboardInterrupt), engine.temporary_tag(NAME, "sha256:2", lasting=lasting):
         raise KeyboardInterrupt
     assert Engine.names == {"web:1": "sha256:1", kept: "sha256:2"}
 
 
-def test_errors_have_the_words_of_the_engine(engine: LocalEngine, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_errors_have_the_words_of_the_engine(engine: LocalDockerClient, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(ImageNotFound, match="No such image: other:1"):
         engine.fetch_image_id("other:1")
     with pytest.raises(ImagePullFailed, match="cannot store other:1: No such image"):
@@ -117,6 +119,6 @@ def test_errors_have_the_words_of_the_engine(engine: LocalEngine, monkeypatch: p
 
 def test_an_engine_that_does_not_answer(tmp_path: Path) -> None:
     with pytest.raises(EngineUnavailable, match=r"none\.sock: No such file"):
-        LocalEngine(f"unix://{tmp_path}/none.sock").fetch_image_id("web:1")
+        LocalDockerClient(f"unix://{tmp_path}/none.sock").fetch_image_id("web:1")
     with pytest.raises(EngineError, match="expected a Docker host such as"):
-        LocalEngine("ssh://host")
+        LocalDockerClient("ssh://host")

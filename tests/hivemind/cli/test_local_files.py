@@ -14,7 +14,7 @@ import click
 import pytest
 
 from hivemind.cli.commands.containers import tar_stream
-from hivemind.cli.commands.volumes.files import write_backup
+from hivemind.cli.commands.volumes.files import download_backup
 from hivemind.client import Client
 from runtime.volumes.archives.archive import read_archive
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
@@ -45,10 +45,10 @@ async def test_only_a_whole_archive_replaces_a_backup(tmp_path: Path, compressio
         (tmp_path / name).mkdir()
     (tmp_path / "volume/rows").write_bytes(os.urandom(5000))
     archive, file = packed(tmp_path / "volume", compression), tmp_path / "backups/data"
-    assert await write_backup(Server(archive).backup_volume(), file, None) == len(archive)
+    assert await download_backup(Server(archive).backup_volume(), file, None) == len(archive)
     for answer in (b"", archive[:2000], archive[:-1], b"<html>Please log in</html>"):
         with pytest.raises(click.ClickException, match="was not written"):
-            await write_backup(Server(answer).backup_volume(), file, None)
+            await download_backup(Server(answer).backup_volume(), file, None)
         assert [path.read_bytes() for path in file.parent.iterdir()] == [archive]
     assert read_archive(tmp_path / "restored", io.BytesIO(file.read_bytes())).size_bytes == 5000
 

@@ -12,7 +12,7 @@ def test_lines_of_several_containers_stay_whole() -> None:
     logs[1].feed("stderr", b"db-1 | ready\n")
     logs[0].feed("stdout", b"o\nlast")
     for log in logs:
-        log.end()
+        log.flush()
     assert written == [
         ("stdout", b"web-1 | one\n"),
         ("stderr", b"db-1 | ready\n"),

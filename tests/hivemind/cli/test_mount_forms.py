@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from consensus.commands import ClaimAnonymousVolumes
-from hivemind.cli.specs.mount_forms import MOUNT_OPTIONS, add_mounts, expand_mounts
+from hivemind.cli.specs.mount_syntax import MOUNT_OPTIONS, apply_mount_flags, expand_short_mount_syntax
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]
@@ -17,7 +17,7 @@ __all__ = ["bridge", "hivemind", "world"]
 
 def with_flags(body: dict[str, Any], *flags: str) -> dict[str, Any]:
     def add(**options: Any) -> None:
-        add_mounts(body, **options)
+        apply_mount_flags(body, **options)
 
     command: Any = add
     for option in MOUNT_OPTIONS:
@@ -39,7 +39,7 @@ def test_a_named_volume_takes_the_place_of_an_anonymous_one() -> None:
 
 def test_an_app_file_has_both_forms() -> None:
     body = {"volumes": ["/data"], "anonymous_volumes": ["/logs"]}
-    expand_mounts(body)
+    expand_short_mount_syntax(body)
     assert body == {"volumes": [], "anonymous_volumes": ["/logs", "/data"]}
 
 

@@ -19,7 +19,7 @@ from consensus.commands import EndVerification
 from hivemind.cli.connection.session import Session
 from hivemind.cli.main import cli
 from hivemind.client import Client
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.api.conftest import World
 from tests.api.test_names import Alike, rows
 from tests.api.test_scopes import scoped
@@ -162,7 +162,7 @@ async def test_a_command_reaches_the_row_of_the_namespace(
     world.volumes.held["node-1", "shop/db"] = b"data"
     if command == "volume backup-schedule download":
         world.volumes.backups["shop/db"] = {"db-20250615T150640Z-1.tar.zst": b"data"}
-    monkeypatch.setattr("hivemind.cli.commands.volumes.files.check_archive", lambda reader: reader.read())
+    monkeypatch.setattr("hivemind.cli.commands.volumes.files.verify_archive_checksum", lambda reader: reader.read())
     (tmp_path / "data").write_bytes(b"data")
     name = "new" if command in CREATES else shop.job if command.startswith("job") else "db"
     word = f"shop/{name}" if how == "word" else name
@@ -304,7 +304,7 @@ async def test_run_deletes_only_its_own_app(world: Any, hivemind: Hivemind, monk
         raise click.ClickException("the app is gone")
 
     await world.deploy("db", namespace="shop")
-    monkeypatch.setattr("hivemind.cli.commands.apps.run_once._wait_for_start", removed_meanwhile)
+    monkeypatch.setattr("hivemind.cli.commands.apps.run_once._wait_for_container_start", removed_meanwhile)
     result = await hivemind("run", "--rm", "--name", "db", "x")
     assert [app.spec.namespace for app in world.fsm.state.apps.values()] == ["shop"]
     assert "the app is gone" in result.output

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.hivemind.cli.test_link import CA, OTHER, STATUS, hivemind, login
 from tests.support import tls_servers
 from tests.support.tls_servers import server_context, serving

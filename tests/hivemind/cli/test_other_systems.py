@@ -18,8 +18,8 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 
-from api.formats.compose.loader import volumes
-from consensus.model.data_mounts import SIGNALS
+from api.formats.compose.loader import mount_syntax
+from consensus.model.secret_and_config_mounts import SIGNALS
 from hivemind.cli.commands.admin import linux
 from hivemind.cli.commands.containers import cp, tar_stream
 from hivemind.cli.main import cli
@@ -31,7 +31,9 @@ from tests.tidy.sources import ROOT
 OWN = ("hivemind/__main__.py", "hivemind/cli/**/*.py", "hivemind/client/**/*.py", "hivemind/terminal/**/*.py")
 NOT_CALLED = {
     "consensus.clock": {"monotonic_s": "the daemon's clock"},
-    "consensus.durable": dict.fromkeys(("_remove_abandoned", "_lock", "sync_directory"), "Windows has another way"),
+    "consensus.atomic_files": dict.fromkeys(
+        ("_remove_abandoned", "_lock", "sync_directory"), "Windows has another way"
+    ),
     "consensus.raft.storage": {"_lock": "opens a node's log"},
     "runtime.volumes.archives.tar_writer": {"_find_data": "`count_hole_bytes` finds none"},
     "hivemind.cli.commands.admin.files": {"warn_of_failed_entries": "follows `require_linux`"},
@@ -40,25 +42,25 @@ NOT_CALLED = {
     ),
     "hivemind.cli.commands.admin.wait_restored": {"_follow": "follows `require_linux`"},
     "hivemind.cli.commands.images.push": {"_open_registry": "the command ends before on Windows"},
-    "hivemind.recovery.export.stacks": dict.fromkeys(("extract", "_write_file"), "`create_directory` refuses first"),
+    "hivemind.recovery.export.stacks": dict.fromkeys(
+        ("extract", "_write_file"), "`create_new_directory_atomically` refuses first"
+    ),
     "runtime.volumes.archives.tar_reader": dict.fromkeys(
-        ("copy_contents", "_set_metadata"), "`create_directory` refuses first"
+        ("copy_contents", "_set_metadata"), "`create_new_directory_atomically` refuses first"
     ),
     "hivemind.config": {"has_identity": "the start of a daemon"},
     "runtime.backups.repository.restic.trees": {"describe_file": "only nodes make backups"},
     "runtime.pipelines.deploy_keys": {"_hold_in_memory": "the command line clones with the user's own keys"},
     "runtime.registry.http": {"_sending_file": "the bridge of `image push` has no files"},
-    "runtime.volumes.archives.attributes": dict.fromkeys(
-        ("attributes", "_names", "set_attributes"), "`_names` finds none"
-    ),
+    "runtime.volumes.archives.xattrs": dict.fromkeys(("attributes", "_names", "set_attributes"), "`_names` finds none"),
 }
 """Module → its functions that may need Linux → why the command line does not get there on other systems."""
 ONLY_IMPORTED = (
     "consensus.raft.journal",
-    "consensus.raft.commit_mark",
+    "consensus.raft.commit_index_file",
     "consensus.raft.snapshot_store",
     "runtime.backups.repository.restic.restoring",
-    "runtime.engine.access",
+    "runtime.engine.volume_permissions",
 )
 """Modules of nodes, by their beginning, which others import for their types. None of their functions is called."""
 NODE_COMMANDS = (
@@ -165,7 +167,11 @@ def run(*arguments: str, folder: Path, stdin: bytes = b"", **variables: str) -> 
 @pytest.mark.parametrize("system", SYSTEMS)
 def test_no_code_uses_what_the_system_lacks(system: str) -> None:
     code = read_code(system)
-    assert {"hivemind.deploying.folders", "runtime.volumes.archives.tar_writer", "consensus.durable"} < code.keys()
+    assert {
+        "hivemind.deploying.folder_sync",
+        "runtime.volumes.archives.tar_writer",
+        "consensus.atomic_files",
+    } < code.keys()
     found = [
         f"{module}:{node.lineno}: {name}"
         for module, nodes in code.items()
@@ -259,7 +265,7 @@ def test_signals_of_containers_are_those_of_linux() -> None:
 
 @pytest.fixture
 def windows_paths(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in (cp, volumes, portable_files):
+    for module in (cp, mount_syntax, portable_files):
         monkeypatch.setattr(module, "os", SimpleNamespace(path=ntpath, sep="\\"))
 
 
@@ -267,7 +273,7 @@ def windows_paths(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_paths_of_windows_get_slashes_and_those_of_containers_keep_them() -> None:
     assert cp._parse_path_argument(r"C:\site\.") == "C:/site/."
     assert cp._parse_path_argument("web-1:/data") == ("web-1", "/data")
-    assert volumes.expand_volume(r"C:\shop\conf:/etc/nginx/:ro", "web", Path())["target"] == "/etc/nginx"
+    assert mount_syntax.expand_short_mount(r"C:\shop\conf:/etc/nginx/:ro", "web", Path())["target"] == "/etc/nginx"
     shop = PureWindowsPath(r"C:\shop")
     assert portable_files.make_relative(shop / "conf/a.conf", shop) == "conf/a.conf"
     assert portable_files.make_relative(PureWindowsPath(r"D:\data"), shop) == "D:/data"

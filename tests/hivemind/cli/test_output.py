@@ -9,8 +9,8 @@ import pytest
 import yaml
 
 from hivemind.terminal import printing as output
-from hivemind.terminal.printing import show
-from hivemind.terminal.table import measure_width
+from hivemind.terminal.printing import print_in_output_format
+from hivemind.terminal.table import measure_display_width
 
 COLUMNS = {"ID": "id", "NAME": "about.name", "USED BY": "used_by"}
 
@@ -21,14 +21,14 @@ def test_a_table_is_as_wide_as_its_cells(capsys: pytest.CaptureFixture[str]) -> 
         {"id": "web.1.abc", "about": {}, "used_by": []},
         {"id": ":key:", "about": {"name": "[/red] \x1b[31m\tü"}},
     ]
-    show("table", rows, COLUMNS)
+    print_in_output_format("table", rows, COLUMNS)
     assert capsys.readouterr().out == (
         "ID         NAME               USED BY\n"
         "a          漢字               web, db\n"
         "web.1.abc  -                  -\n"
         ":key:      [/red] \\x1b[31m ü  -\n"
     )
-    show("table", [], COLUMNS)
+    print_in_output_format("table", [], COLUMNS)
     assert capsys.readouterr().out.split() == ["ID", "NAME", "USED", "BY"]
 
 
@@ -36,24 +36,24 @@ def test_a_terminal_gets_the_columns_that_fit(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No ID and no word is broken."""
-    monkeypatch.setattr(output, "_get_width", lambda: 30)
+    monkeypatch.setattr(output, "_get_terminal_width", lambda: 30)
     rows = [{"id": "web.1.d05bb500bb", "about": {"name": "waits for a node"}, "node": "node-1", "empty": None}]
     columns = {"ID": "id", "EMPTY": "empty", "WHY": "about.name", "NODE": "node"}
-    show("table", rows, columns)
+    print_in_output_format("table", rows, columns)
     assert capsys.readouterr().out.splitlines() == [
         "ID                WHY",
         "web.1.d05bb500bb  waits for a",
         "                  node",
     ]
-    show("table", rows, columns, headers=False, wide=True)
+    print_in_output_format("table", rows, columns, headers=False, wide=True)
     assert capsys.readouterr().out == "web.1.d05bb500bb  -      waits for a node  node-1\n"
 
 
 def test_rows_of_several_namespaces_have_a_column_with_theirs(capsys: pytest.CaptureFixture[str]) -> None:
     rows = [{"name": "web", "namespace": "default"}, {"name": "web", "namespace": "shop"}]
-    show("table", rows, {"NAME": "name"})
+    print_in_output_format("table", rows, {"NAME": "name"})
     assert capsys.readouterr().out.split()[:2] == ["NAMESPACE", "NAME"]
-    show("table", rows[1:], {"NAME": "name"})
+    print_in_output_format("table", rows[1:], {"NAME": "name"})
     assert capsys.readouterr().out.split()[0] == "NAME"
 
 
@@ -61,23 +61,23 @@ def test_rows_of_several_namespaces_have_a_column_with_theirs(capsys: pytest.Cap
 def test_a_narrow_terminal_wraps_cells_without_losing_text(
     width: int, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(output, "_get_width", lambda: width)
+    monkeypatch.setattr(output, "_get_terminal_width", lambda: width)
     words = "one two three 漢字漢字漢字 twenty-five-letters-long\nfive"
-    show("table", [{"id": "n", "about": {"name": words}, "used_by": ["db"]}], COLUMNS)
+    print_in_output_format("table", [{"id": "n", "about": {"name": words}, "used_by": ["db"]}], COLUMNS)
     lines = capsys.readouterr().out.splitlines()
-    assert max(map(measure_width, lines)) <= max(width, 11)
-    show("details", {"id": "n", "words": words, "env": {"A": "b" * 30}})
+    assert max(map(measure_display_width, lines)) <= max(width, 11)
+    print_in_output_format("details", {"id": "n", "words": words, "env": {"A": "b" * 30}})
     text = capsys.readouterr().out
-    assert max(map(measure_width, text.splitlines())) <= max(width, 9)
+    assert max(map(measure_display_width, text.splitlines())) <= max(width, 9)
     assert "".join(words.split()) in "".join(text.replace("words", "").split())
 
 
 def test_text_of_users_is_printed_unchanged(capsys: pytest.CaptureFixture[str]) -> None:
     greeting = "Grüße, 漢字 🎉, " + "and a long line " * 10 + "!"
     details = {"name": "web", "env": {"GREETING": greeting}, "command": ["sh", "-c", greeting]}
-    show("table", details)
+    print_in_output_format("table", details)
     assert capsys.readouterr().out.count(greeting) == 2
-    show("yaml", details)
+    print_in_output_format("yaml", details)
     text = capsys.readouterr().out
     assert text.count(greeting) == 2
     assert yaml.safe_load(text) == details
@@ -89,7 +89,7 @@ def test_details_are_those_that_are_set(capsys: pytest.CaptureFixture[str]) -> N
         {"id": "web.2", "node_id": None, "message": "no node fits", "started_at": None},
     ]
     resources = {"memory_total": 25 << 30, "cpu_total": 2.0, "cpu_limit": None}
-    show(
+    print_in_output_format(
         "table",
         {
             "name": "web",
@@ -114,7 +114,7 @@ def test_details_are_those_that_are_set(capsys: pytest.CaptureFixture[str]) -> N
 
 def test_times_on_a_terminal_are_relative(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     now_s = datetime(2026, 5, 4, 12, tzinfo=UTC).timestamp()
-    monkeypatch.setattr(output, "_get_width", lambda: 80)
+    monkeypatch.setattr(output, "_get_terminal_width", lambda: 80)
     monkeypatch.setattr(output.time, "time", lambda: now_s)
     for moment, text in (
         ("2026-05-04T11:59:59.5Z", "0s ago"),
@@ -123,9 +123,9 @@ def test_times_on_a_terminal_are_relative(capsys: pytest.CaptureFixture[str], mo
         ("2026-07-04T12:00:01Z", "in 61d"),
         ("tomorrow", "tomorrow"),
     ):
-        show("table", [{"at": moment}], {"CREATED": "at"}, headers=False)
+        print_in_output_format("table", [{"at": moment}], {"CREATED": "at"}, headers=False)
         assert capsys.readouterr().out == f"{text}\n"
-    show("table", [{"at": "2026-05-04T09:59:59.123Z"}], {"CREATED": "at"}, headers=False, wide=True)
+    print_in_output_format("table", [{"at": "2026-05-04T09:59:59.123Z"}], {"CREATED": "at"}, headers=False, wide=True)
     assert capsys.readouterr().out == "2026-05-04T09:59:59.123Z\n"
 
 
@@ -136,7 +136,7 @@ def test_a_large_table_takes_about_as_long_as_its_json(capsys: pytest.CaptureFix
 
     def took(form: str) -> float:
         began = time.perf_counter()
-        show(form, rows, COLUMNS)
+        print_in_output_format(form, rows, COLUMNS)
         capsys.readouterr()
         return time.perf_counter() - began
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import click
 import pytest
 
-from hivemind.cli.commands.config.secret import _map_secret_names
-from hivemind.cli.inputs.data_source import encode_data_field, read_secret
+from hivemind.cli.commands.config.secret import _map_secret_names_to_variables
+from hivemind.cli.inputs.secret_and_config_input import encode_data_field, read_secret_value
 
 
 @pytest.mark.parametrize(
@@ -27,9 +27,9 @@ def test_only_the_newline_of_a_single_line_is_removed_and_that_is_said(
 ) -> None:
     file = tmp_path / "value"
     file.write_bytes(data)
-    assert read_secret(file, keep_newline=False) == value
+    assert read_secret_value(file, keep_newline=False) == value
     assert ("--keep-newline" in capsys.readouterr().err) is (data != value)
-    assert read_secret(file, keep_newline=True) == data
+    assert read_secret_value(file, keep_newline=True) == data
 
 
 def test_bytes_that_are_no_text_are_sent_in_base64() -> None:
@@ -38,9 +38,9 @@ def test_bytes_that_are_no_text_are_sent_in_base64() -> None:
 
 
 def test_variables_become_names_of_secrets() -> None:
-    assert _map_secret_names({"DB_PASSWORD": "x", "EMPTY": "", "_KEY": "y"}, "shop-") == {
+    assert _map_secret_names_to_variables({"DB_PASSWORD": "x", "EMPTY": "", "_KEY": "y"}, "shop-") == {
         "shop-db_password": "DB_PASSWORD",
         "shop-key": "_KEY",
     }
     with pytest.raises(click.UsageError, match="A and a would be the same secret, 'a'"):
-        _map_secret_names({"A": "1", "a": "2"}, "")
+        _map_secret_names_to_variables({"A": "1", "a": "2"}, "")

@@ -15,10 +15,10 @@ from hypothesis import strategies as st
 
 from api.deploy_engine.decrypted import DecryptedValue, assign_variable_names
 from api.formats import go_yaml
-from hivemind.deploying.charts import load_values
 from hivemind.deploying.errors import InvalidInput
+from hivemind.deploying.helm_charts import load_values
 from hivemind.deploying.project_files import read_project
-from hivemind.deploying.sops import Keyring
+from hivemind.deploying.sops import SopsKeyring
 from hivemind.progress.events import print_event
 from tests.support.sops import FILES, KEY, encrypt, run_sops
 
@@ -54,7 +54,7 @@ def test_a_project_gets_the_values(project, newline):
 
 def test_a_chart_gets_the_values_and_the_log_hears_of_them():
     hidden = []
-    values = load_values(str(FILES / "values.yaml"), Keyring((FILES / "key.txt").read_text, "", hidden.append))
+    values = load_values(str(FILES / "values.yaml"), SopsKeyring((FILES / "key.txt").read_text, "", hidden.append))
     assert values == {"a": {"b": 1, "l": ["x", 1.5, True], "n": None, "d": "2020-01-02T00:00:00Z", "e": ""}}
     assert hidden == ["x"]
 
@@ -82,7 +82,7 @@ def test_a_damaged_file_is_refused_or_gives_the_same(name):
 
     That checksum does not cover empty values, so their lines are left alone.
     """
-    keyring, lines = Keyring.from_environment(KEY), (FILES / name).read_bytes().splitlines(keepends=True)
+    keyring, lines = SopsKeyring.from_environment(KEY), (FILES / name).read_bytes().splitlines(keepends=True)
     results = set()
     for i, line in enumerate(lines):
         if line.rstrip(b",\n").endswith((b"=", b'""', b"null")):
@@ -162,7 +162,7 @@ _Yaml11.add_constructor("tag:yaml.org,2002:value", _Yaml11.construct_yaml_str)
 
 def compare(path, expected):
     parse = _parse_yaml if path.suffix == ".yaml" else bytes
-    assert parse(Keyring.from_environment(KEY).open(path, path.read_bytes())) == parse(expected)
+    assert parse(SopsKeyring.from_environment(KEY).open(path, path.read_bytes())) == parse(expected)
 
 
 @pytest.mark.sops

@@ -12,8 +12,8 @@ import pytest
 
 from api.routes.resource_types import MODULES
 from hivemind.cli.inputs.spec_file import _FIELDS_ACCEPTING_OFF, read_body
-from hivemind.cli.specs.route_forms import apply_domain_flags
-from hivemind.cli.specs.short_forms import expand_short_forms
+from hivemind.cli.specs.route_syntax import apply_domain_flags
+from hivemind.cli.specs.short_syntax import expand_short_forms
 
 NUMBERS = """\
 name: web

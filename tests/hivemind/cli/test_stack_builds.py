@@ -30,7 +30,7 @@ def test_a_plan_shows_no_digest_for_an_image_that_is_not_built(tmp_path: Path) -
             "services"
         ]["web"]["image"]
     fields = [{"field": "image", "old": "shop-web", "new": image}, {"field": "user", "old": "1", "new": None}]
-    builds.mark_unbuilt_images({"objects": [{"fields": fields}, {}]})
+    builds.label_unbuilt_images_in_plan({"objects": [{"fields": fields}, {}]})
     assert [field["new"] for field in fields] == ["shop-web (to be built)", None]
 
 
@@ -61,7 +61,7 @@ class Builder:
             found = builds.list_builds(
                 load([self.folder / "compose.yaml"], name="shop"), clones, print_event, only, args
             )
-            pending = list(builds.find_outdated(session, found, again=again))
+            pending = list(builds.find_outdated_builds(session, found, again=again))
             builds.build_images(session, pending, print_event)
         return [build.service for build in pending]
 

@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 from msgspec import Struct
 
-from api.formats.compose.loader.loading import Project, VolumeFolder
+from api.formats.compose.loader.loading import FolderBackedVolume, Project
 from hivemind.deploying.compose_files import find_default_compose_files
 from hivemind.deploying.errors import DeployError
-from hivemind.deploying.folders import fill_volumes
+from hivemind.deploying.folder_sync import fill_empty_volumes
 from hivemind.progress.events import print_event
 from runtime.volumes.archives.archive import read_archive
 
@@ -55,7 +55,9 @@ def project(tmp_path: Path) -> Project:
     mounts = [{"type": "volume", "source": name, "target": f"/{name}"} for name in ("old", "a", "b")]
     document = {"services": {"web": {"volumes": mounts}}}
     return Project(
-        name="shop", document=document, folders={"a": VolumeFolder(tmp_path / "a"), "b": VolumeFolder(tmp_path / "b")}
+        name="shop",
+        document=document,
+        folders={"a": FolderBackedVolume(tmp_path / "a"), "b": FolderBackedVolume(tmp_path / "b")},
     )
 
 
@@ -63,7 +65,7 @@ async def test_only_missing_volumes_are_filled_beside_those_of_the_same_service(
     project: Project, tmp_path: Path
 ) -> None:
     client: Any = FakeClient()
-    assert await fill_volumes(client, project, {"old": "n2", "a": "n2"}, print_event) == {"b"}
+    assert await fill_empty_volumes(client, project, {"old": "n2", "a": "n2"}, print_event) == {"b"}
     assert client.requests == [("/volumes/create", "b")]
     assert client.nodes == ["n2"]
     (tmp_path / "copy").mkdir()
@@ -75,20 +77,20 @@ async def test_only_missing_volumes_are_filled_beside_those_of_the_same_service(
 async def test_an_empty_folder_is_copied_for_the_user_who_owns_it(tmp_path: Path, user: str, filled: set[str]) -> None:
     os.chown(tmp_path, owner := os.getuid() or 1000, -1)
     web = {"user": user.format(owner), "volumes": [{"type": "volume", "source": "a", "target": "/a"}]}
-    project = Project(name="shop", document={"services": {"web": web}}, folders={"a": VolumeFolder(tmp_path)})
-    assert await fill_volumes(FakeClient(), project, {}, print_event) == filled
+    project = Project(name="shop", document={"services": {"web": web}}, folders={"a": FolderBackedVolume(tmp_path)})
+    assert await fill_empty_volumes(FakeClient(), project, {}, print_event) == filled
 
 
 async def test_a_copy_says_which_services_are_tied_to_its_node(project: Project, capsys: Any) -> None:
     client: Any = FakeClient()
-    await fill_volumes(client, project, {"a": "n2"}, print_event)
+    await fill_empty_volumes(client, project, {"a": "n2"}, print_event)
     assert "to volume b; all replicas of web will run on the volume's node" in capsys.readouterr().err
 
 
 async def test_a_volume_without_its_files_is_deleted(project: Project) -> None:
     client: Any = FakeClient(full=True)
     with pytest.raises(ValueError, match="the disk is full"):
-        await fill_volumes(client, project, {}, print_event)
+        await fill_empty_volumes(client, project, {}, print_event)
     assert client.requests == [("/volumes/create", "a"), ("/volumes/delete", "a")]
 
 
@@ -99,7 +101,7 @@ async def test_a_folder_that_cannot_be_read_is_named(project: Project, monkeypat
     monkeypatch.setattr("runtime.volumes.archives.archive.write_archive", refuse)
     client: Any = FakeClient()
     with pytest.raises(DeployError, match=r"a: .*Permission denied: .*a/sub"):
-        await fill_volumes(client, project, {}, print_event)
+        await fill_empty_volumes(client, project, {}, print_event)
     assert client.requests[-1] == ("/volumes/delete", "a")
 
 

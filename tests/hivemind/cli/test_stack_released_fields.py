@@ -12,7 +12,7 @@ import yaml
 
 from api.formats.compose.files import FileAccess
 from hivemind.client.errors import ApiError
-from hivemind.deploying.older_nodes import put_stack
+from hivemind.deploying.older_node_fallbacks import put_stack_with_fallbacks
 from hivemind.deploying.project_files import read_project
 from hivemind.progress.events import print_event
 from tests.support.cluster import Cluster
@@ -81,7 +81,7 @@ async def deploy(node, file):
     """Return the number of requests."""
     project, source = read_project(None, [file], (), (), report=print_event)
     node.bodies.clear()
-    await put_stack(node, "/stacks/shop", {"compose": project.document, "source": source}, print_event)
+    await put_stack_with_fallbacks(node, "/stacks/shop", {"compose": project.document, "source": source}, print_event)
     return len(node.bodies)
 
 
@@ -98,7 +98,7 @@ async def test_the_owner_of_files_that_all_may_read_is_not_sent(node, tmp_path, 
     def read_access(path):
         return FileAccess(mode=f"0{path.stat().st_mode & 0o777:o}", uid=1000, gid=1000)
 
-    monkeypatch.setattr("api.formats.compose.loader.sources.read_access", read_access)
+    monkeypatch.setattr("api.formats.compose.loader.source_files.read_mode_and_owner", read_access)
     assert await deploy(node, write_project(tmp_path, ["./a.conf:/a:ro", "./site:/site:ro"])) == 1
 
 

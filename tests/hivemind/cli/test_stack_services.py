@@ -6,7 +6,7 @@ import pytest
 
 from api.formats.compose.loader.loading import Project
 from hivemind.deploying.errors import InvalidInput
-from hivemind.deploying.services import scale_services, select_services
+from hivemind.deploying.service_selection import override_replica_counts, select_services
 
 SERVICES = {
     "web": {"image": "nginx", "depends_on": {"api": {"condition": "service_started"}}},
@@ -25,10 +25,10 @@ def test_some_services_with_what_they_need() -> None:
 
 
 def test_the_number_of_replicas() -> None:
-    services = scale_services(PROJECT, ["api=2", "db=0"]).document["services"]
+    services = override_replica_counts(PROJECT, ["api=2", "db=0"]).document["services"]
     assert services["api"]["deploy"] == {"labels": {"a": "b"}, "replicas": 2}
     assert services["db"]["deploy"] == {"replicas": 0}
     assert "deploy" not in SERVICES["db"]
     for wrong in ("api", "api=x", "ui=1"):
         with pytest.raises(InvalidInput):
-            scale_services(PROJECT, [wrong])
+            override_replica_counts(PROJECT, [wrong])

@@ -51,7 +51,7 @@ def test_a_directory_keeps_its_files_modes_and_links(source: Path, tmp_path: Pat
     (target / "copy/link").write_text("was here before")
     archive, root = opened(tar_stream.pack(source, "source"))
     # As between two containers: the archive is renamed without touching a disk.
-    archive, root = opened(tar_stream.repack(archive, root, "between"))
+    archive, root = opened(tar_stream.repack_with_renamed_root(archive, root, "between"))
     tar_stream.unpack(archive, root, name, target)
     made = target / name
     assert {key: value for key, value in tree(made).items() if not key.startswith("copy/")} == tree(source)

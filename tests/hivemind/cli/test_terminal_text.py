@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hivemind.terminal.terminal_text import ByteOutput
+from hivemind.terminal.control_escaping import EscapingByteWriter
 
 TEXT = "\x1b[31mred\x1b[0m\t\x1b]0;title\x07\x1b[2J\x9b1A"
 SHOWN = "\x1b[31mred\x1b[0m\t\\x1b]0;title\\x07\\x1b[2J\\x9b1A"
@@ -62,7 +62,7 @@ def test_a_pipe_gets_the_text_as_it_is():
 
 def written(pieces, kind=Terminal):
     stream = kind(io.BytesIO())
-    output = ByteOutput(stream)
+    output = EscapingByteWriter(stream)
     for piece in pieces:
         output.write(piece)
     return stream.buffer.getvalue()

@@ -10,15 +10,15 @@ import pytest
 
 from api.formats.compose.model import ComposeService
 from api.formats.compose.service import ServiceTranslator
-from consensus.model.expansion import Allowance
+from consensus.model.expansion_limits import ExpansionBudget
 from consensus.model.mounts import ScratchMount
-from hivemind.cli.specs.mount_forms import parse_mounts
+from hivemind.cli.specs.mount_syntax import parse_mounts
 
 VALID = ("", "rw", "noexec", "exec", "size=1m", "mode=700", "mode=1777", "mode=01777", "uid=5", "gid=6")
 
 
 def map_service(text):
-    mapping = ServiceTranslator("web", ComposeService(image="x", tmpfs=[text]), "shop", Allowance("ports"))
+    mapping = ServiceTranslator("web", ComposeService(image="x", tmpfs=[text]), "shop", ExpansionBudget("ports"))
     return mapping.make_app().scratch, mapping.notes
 
 

@@ -27,14 +27,14 @@ from consensus.commands import (
 )
 from consensus.commands.volume_group import GroupPlan
 from consensus.model.alert import AlertKind, Severity
-from consensus.model.copy_record import DumpLoad
-from consensus.queries.alerts import raise_alert
+from consensus.model.volume_copies import DumpLoad
+from consensus.queries.alert_reconciliation import raise_alert
 from hivemind.cli.main import cli
-from hivemind.cli.output.replication import describe_failover, list_replication_notes
-from hivemind.progress import polling, replication
-from hivemind.terminal.remarks import ExitCode
+from hivemind.cli.output.replication import describe_failover_data_loss, list_replication_notes
+from hivemind.progress import polling, replication_progress
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.api.copied_volumes import CopyWorld
-from tests.consensus.apply import test_backup
+from tests.consensus.apply import test_volume_backup
 from tests.hivemind.cli import test_namespaces
 
 bridge, hivemind = test_namespaces.bridge, test_namespaces.hivemind
@@ -117,7 +117,7 @@ async def test_a_promotion_waits_for_the_leader(world: Any, hivemind: Any, end: 
 
     async def lead() -> None:
         while not world.find_group("shop/data").failover.ordered:
-            await world.fsm.watch.wait_past(world.fsm.index)
+            await world.fsm.watch.wait_past_index(world.fsm.index)
         if end == "finish":
             await world.finish_failover("shop/data", "node-2")
         elif end == "delay":
@@ -218,10 +218,10 @@ async def test_a_person_is_asked_before_a_loss_and_a_script_is_not(
 
 def test_a_lossless_failover_gives_the_lag_only_for_other_files() -> None:
     last = {"former_node_id": "n3", "data_at": "2025-06-15T15:06:39Z", "lag_s": 2.0, "most_lost_s": 11.0}
-    assert describe_failover({**last, "lossless_databases": ["db"]}) == (
+    assert describe_failover_data_loss({**last, "lossless_databases": ["db"]}) == (
         "database db lost no acknowledged commit; any other files are as of 2025-06-15T15:06:39Z (up to 11s behind)"
     )
-    assert "up to 2.0s of writes were lost" in describe_failover(last)
+    assert "up to 2.0s of writes were lost" in describe_failover_data_loss(last)
 
 
 @pytest.mark.parametrize("succeeds", [True, False])
@@ -237,7 +237,7 @@ async def test_an_update_waits_for_its_replica(world: Any, hivemind: Any, monkey
         await world.do(ReportMirror(group.id, group.epoch, "node-2") if succeeds else late)
         assert await look()
 
-    monkeypatch.setattr(replication, "poll_until", look_after_each_step)
+    monkeypatch.setattr(replication_progress, "poll_until", look_after_each_step)
     done = await hivemind("volume", "update", "data", "--copies", "2")
     last = "volume data: replicated" if succeeds else "warning: volume data is not fully protected: no room"
     assert (done.exit_code, done.stderr.splitlines()[-2:]) == (0, ["volume data: replicating to node node-2", last])
@@ -245,7 +245,7 @@ async def test_an_update_waits_for_its_replica(world: Any, hivemind: Any, monkey
 
 async def test_a_manual_backup_follows_the_automatic_first_one(world: Any, hivemind: Any, monkeypatch: Any) -> None:
     await world.fill("data")
-    await world.do(CreateBackupSchedule(test_backup.spec(volume="data"), run_now=True))
+    await world.do(CreateBackupSchedule(test_volume_backup.spec(volume="data"), run_now=True))
     await world.do(TriggerBackup("nightly"))
 
     async def end_first(look: Any) -> None:

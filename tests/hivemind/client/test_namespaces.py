@@ -33,7 +33,7 @@ def test_only_operations_that_take_a_namespace_get_one() -> None:
         if address("", path, namespace="shop").endswith("namespace=shop"):
             listed = () if route.listing is None else route.listing.item.__struct_fields__
             own = [parameter.name for parameter in route.parameters]
-            assert route.takes_namespace or "namespace" in (*listed, *own), route.name
+            assert route.takes_namespace_parameter or "namespace" in (*listed, *own), route.name
 
 
 def test_a_spec_with_a_namespace_is_named_with_it() -> None:

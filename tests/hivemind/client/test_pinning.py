@@ -17,7 +17,7 @@ from hivemind.client.events import follow
 from hivemind.client.exec import open_exec, open_port
 from hivemind.client.plain import PlainClient, finished
 from hivemind.installation import unpack
-from hivemind.peer.ca import make_csr, make_key
+from hivemind.peer.ca import generate_private_key_pem, make_csr
 from tests.support.tls_servers import DATA, make_ca, server_context, serving
 
 CA = make_ca()
@@ -66,8 +66,8 @@ def by_port(servers: Sequence[str]) -> None:
 
 
 def of_peer_channel(folder: Path) -> ssl.SSLContext:
-    key, context = make_key(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    (folder / "peer.pem").write_text(CA.sign(make_csr(key, "node-1"), "node-1", now_s=time.time()) + key)
+    key, context = generate_private_key_pem(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    (folder / "peer.pem").write_text(CA.sign_node_csr(make_csr(key, "node-1"), "node-1", now_s=time.time()) + key)
     context.load_cert_chain(folder / "peer.pem")
     return context
 

@@ -14,7 +14,7 @@ from typing import Any
 import httpx2
 
 from hivemind.cloud.driver import InstanceRequest
-from hivemind.cloud.requests import Authorise, ProviderFault, ProviderHttpClient
+from hivemind.cloud.http_client import Authorise, ProviderErrorResponse, ProviderHttpClient
 
 OPERATION = "5b1f0e6c-2a7d-4932-8b1f-0e6c2a7d4932"
 URL = "http://cloud.test"
@@ -50,7 +50,7 @@ class Server:
 
     @asynccontextmanager
     async def api(
-        self, fault: Callable[[httpx2.Response], ProviderFault], authorise: Authorise | None = None
+        self, fault: Callable[[httpx2.Response], ProviderErrorResponse], authorise: Authorise | None = None
     ) -> AsyncIterator[ProviderHttpClient]:
         async def nothing(request: httpx2.Request) -> None:
             pass

@@ -11,11 +11,11 @@ from urllib.parse import parse_qsl
 import httpx2
 import pytest
 
-from api.interfaces.cloud_instance import CloudAway, CloudMissing, CloudRefusal
+from api.interfaces.cloud_types import CloudAway, CloudMissing, CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import aws
 from hivemind.cloud.driver import InstanceRequest
-from hivemind.cloud.requests import ProviderHttpClient
+from hivemind.cloud.http_client import ProviderHttpClient
 from tests.hivemind.cloud.ec2 import DEBIAN, ec2
 
 REGION = "eu-west-1"
@@ -35,8 +35,8 @@ class Account:
     def __init__(self, client: httpx2.AsyncClient, url: str) -> None:
         provider = CloudProvider(name="aws", provider_type="aws", region=REGION, endpoint=url)
         self.sent: list[dict[str, str]] = []
-        self.driver = aws.Ec2(
-            provider, ProviderHttpClient("AWS", client, self._sign, aws.parse_fault, rng=random.Random(1))
+        self.driver = aws.Ec2Driver(
+            provider, ProviderHttpClient("AWS", client, self._sign, aws.parse_error_response, rng=random.Random(1))
         )
 
     async def _sign(self, request: httpx2.Request) -> None:
@@ -45,7 +45,7 @@ class Account:
         async def key() -> aws.AwsKey:
             return aws.AwsKey("id", "secret")
 
-        await aws.make_signer(REGION, key)(request)
+        await aws.make_sigv4_signer(REGION, key)(request)
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ import httpx2
 import pytest
 import trio.testing
 
-from api.interfaces.cloud_instance import CloudRefusal
+from api.interfaces.cloud_types import CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.azure import Azure, parse_fault
 from hivemind.cloud.driver import BrokenMachine

@@ -16,13 +16,13 @@ import trio
 from cryptography.hazmat.primitives.asymmetric.rsa import generate_private_key
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from api.interfaces.cloud_instance import CloudAway, CloudRefusal
+from api.interfaces.cloud_types import CloudAway, CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.aws import AwsKey
-from hivemind.cloud.credentials import ExpiringCache, GoogleKey, InstanceRoleClient, google_token
-from hivemind.cloud.drivers import DriverCache
+from hivemind.cloud.credentials import ExpiringCache, GoogleServiceAccountKey, InstanceRoleClient, fetch_google_token
+from hivemind.cloud.driver_cache import DriverCache
 from hivemind.cloud.error_translation import ErrorTranslatingDriver
-from runtime.user_urls import UserUrls
+from runtime.ssrf_protection import UserUrlGuard
 from tests.hivemind.cloud.servers import URL, Server, served
 
 AZURE = {"appId": "id", "password": "s", "tenant": "t"}
@@ -56,7 +56,7 @@ def own_server() -> Iterator[tuple[str, list[str]]]:
 
 def drivers(secret: str = "", metadata_url: str | None = None) -> DriverCache:
     return DriverCache(
-        UserUrls([ip_network("127.0.0.0/8")]),
+        UserUrlGuard([ip_network("127.0.0.0/8")]),
         secret=lambda name: secret.encode(),
         metadata_url=metadata_url,
         rng=random.Random(1),
@@ -68,7 +68,7 @@ async def test_the_role_of_the_machine(own_server: tuple[str, list[str]]) -> Non
     provider = CloudProvider(name="aws", provider_type="aws", region="eu-west-1", endpoint=url)
     made = drivers(metadata_url=url)
     for _ in range(2):
-        await (await made.of(provider)).check()
+        await (await made.get_driver(provider)).check()
     await made.aclose()
     role = "/latest/meta-data/iam/security-credentials/"
     requests = ["PUT /latest/api/token", f"GET {role}", f"GET {role}node-role", "POST / temporary", "POST / temporary"]
@@ -83,7 +83,7 @@ async def test_an_answer_of_another_form_is_an_error_of_the_provider() -> None:
         made = drivers("token")
         provider = CloudProvider(name="h", provider_type="hetzner", region="fsn1", secret="s", endpoint=url)
         with pytest.raises(CloudAway, match="unexpected response from provider 'h': KeyError"):
-            await (await made.of(provider)).instances()
+            await (await made.get_driver(provider)).instances()
         await made.aclose()
 
 
@@ -113,9 +113,9 @@ async def test_metadata_servers_of_google_and_azure() -> None:
     )
     async with httpx2.AsyncClient(transport=httpx2.MockTransport(server)) as client:
         role = InstanceRoleClient(client, URL)
-        assert await role.google_token() == ("t", 3599)
+        assert await role.fetch_google_token() == ("t", 3599)
         assert await role.fetch_google_project() == "my-project"
-        assert await role.azure_token("https://management.azure.com/") == ("t", 3599)
+        assert await role.fetch_azure_token("https://management.azure.com/") == ("t", 3599)
         assert await role.fetch_azure_subscription() == "s"
         with pytest.raises(CloudRefusal, match="the leader's machine has no role"):
             await role.fetch_aws_key()
@@ -133,8 +133,8 @@ async def test_a_service_account_signs_its_request() -> None:
 
     server = Server({"POST /token": token})
     async with httpx2.AsyncClient(transport=httpx2.MockTransport(server)) as client:
-        key = GoogleKey(client_email="a@p.iam", private_key=pem, token_uri=f"{URL}/token")
-        assert await google_token(client, key) == ("t", 3599)
+        key = GoogleServiceAccountKey(client_email="a@p.iam", private_key=pem, token_uri=f"{URL}/token")
+        assert await fetch_google_token(client, key) == ("t", 3599)
 
 
 async def test_credentials_are_renewed_before_they_expire(autojump_clock: Any) -> None:
@@ -169,6 +169,6 @@ async def test_unreadable_secrets_are_refused(kind: Any, secret: str, expected: 
     )
     made = drivers(secret)
     with pytest.raises(CloudRefusal, match=expected) as raised:
-        await made.of(provider)
+        await made.get_driver(provider)
     assert "AKIA" not in str(raised.value)
     await made.aclose()

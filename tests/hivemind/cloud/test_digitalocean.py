@@ -15,7 +15,7 @@ import pytest
 import trio.testing
 from jsonschema import Draft202012Validator
 
-from api.interfaces.cloud_instance import CloudAway, CloudRefusal
+from api.interfaces.cloud_types import CloudAway, CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.digitalocean import DigitalOcean, parse_fault
 from tests.hivemind.cloud.servers import OPERATION, URL, Server, order

@@ -12,9 +12,9 @@ import httpx2
 import pytest
 import trio.testing
 
-from api.interfaces.cloud_instance import CloudRefusal
+from api.interfaces.cloud_types import CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
-from hivemind.cloud.gcp import Gcp, parse_fault
+from hivemind.cloud.gcp import GcpDriver, parse_fault
 from tests.hivemind.cloud.servers import OPERATION, URL, Server, order
 
 BASE = "https://www.googleapis.com/compute/v1/projects/p"
@@ -104,17 +104,17 @@ def server() -> Zones:
 
 
 @pytest.fixture
-async def driver(server: Zones) -> AsyncIterator[Gcp]:
+async def driver(server: Zones) -> AsyncIterator[GcpDriver]:
     async def project() -> str:
         return "p"
 
     provider = CloudProvider(name="g", provider_type="gcp", region="europe-west1", endpoint=URL)
     async with server.api(parse_fault) as api:
-        yield Gcp(provider, api, project)
+        yield GcpDriver(provider, api, project)
 
 
 async def test_a_machine_from_its_order_to_its_end(
-    server: Zones, driver: Gcp, autojump_clock: trio.testing.MockClock
+    server: Zones, driver: GcpDriver, autojump_clock: trio.testing.MockClock
 ) -> None:
     await driver.check()
     made = await driver.create(order(disk_size_gb=20, network="default", firewalls=["hivemind"], role="nodes@p"))
@@ -137,12 +137,12 @@ async def test_a_machine_from_its_order_to_its_end(
     assert server.asked[-1][0].endswith(f"/zones/{found.zone}/instances/m1")
 
 
-async def test_types_of_all_zones_and_pages(driver: Gcp) -> None:
+async def test_types_of_all_zones_and_pages(driver: GcpDriver) -> None:
     assert [kind.name for kind in await driver.types()] == ["e2-a", "e2-b"]
 
 
 async def test_newer_series_have_other_disks_and_images(
-    server: Zones, driver: Gcp, autojump_clock: trio.testing.MockClock
+    server: Zones, driver: GcpDriver, autojump_clock: trio.testing.MockClock
 ) -> None:
     for kind in ("small", "n4a-small"):
         await driver.create(order(name=kind, instance_type=kind))
@@ -153,21 +153,21 @@ async def test_newer_series_have_other_disks_and_images(
     ]
 
 
-async def test_the_zone_has_the_type(driver: Gcp, autojump_clock: trio.testing.MockClock) -> None:
+async def test_the_zone_has_the_type(driver: GcpDriver, autojump_clock: trio.testing.MockClock) -> None:
     for kind, expected in (("n4a-small", "c"), ("small", "bcd")):
         made = [await driver.create(order(instance_type=kind, operation=str(UUID(int=number)))) for number in range(6)]
         assert {each.zone for each in made} == {f"europe-west1-{letter}" for letter in expected}
 
 
 async def test_quotas_are_errors_of_the_operation(
-    server: Zones, driver: Gcp, autojump_clock: trio.testing.MockClock
+    server: Zones, driver: GcpDriver, autojump_clock: trio.testing.MockClock
 ) -> None:
     server.errors = [{"code": "QUOTA_EXCEEDED", "message": "Quota 'CPUS' exceeded.  Limit: 24.0"}]
     with pytest.raises(CloudRefusal, match=r"Quota 'CPUS' exceeded.  Limit: 24.0 \(QUOTA_EXCEEDED\)"):
         await driver.create(order())
 
 
-async def test_mistakes_are_named(driver: Gcp) -> None:
+async def test_mistakes_are_named(driver: GcpDriver) -> None:
     await driver.perform_dry_run(order())
     for change, expected in (
         ({"zone": "us-east1-b"}, "zone: europe-west1 has no 'us-east1-b'"),

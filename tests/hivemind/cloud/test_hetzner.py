@@ -13,7 +13,7 @@ import httpx2
 import pytest
 import trio.testing
 
-from api.interfaces.cloud_instance import CloudAway, CloudRefusal
+from api.interfaces.cloud_types import CloudAway, CloudRefusal
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud.driver import BrokenMachine
 from hivemind.cloud.hetzner import Hetzner, parse_fault

@@ -14,13 +14,13 @@ import pytest
 import trio
 import trio.testing
 
-from api.interfaces.cloud_instance import InstanceType, OfferedTypes
+from api.interfaces.cloud_types import InstanceType, OfferedTypes
 from consensus.model.cloud_provider import CloudProvider
 from hivemind.cloud import aws_prices, azure_prices
-from hivemind.cloud.aws import AwsKey, endpoint, make_signer
-from hivemind.cloud.drivers import DriverCache
+from hivemind.cloud.aws import AwsKey, make_endpoint_url, make_sigv4_signer
+from hivemind.cloud.driver_cache import DriverCache
 from hivemind.cloud.prices import CACHE_TTL_S, FETCH_TIMEOUT_S, PRICE_WAIT_S, RETRY_S, Price, PriceList, Prices
-from runtime.user_urls import UserUrls
+from runtime.ssrf_protection import UserUrlGuard
 from tests.hivemind.cloud.servers import URL, Server, served
 
 TYPES = [InstanceType(name=name, cpu_cores=2, memory_bytes=1 << 30) for name in ("small", "large")]
@@ -63,8 +63,10 @@ async def test_prices_of_aws() -> None:
         return AwsKey("id", "secret")
 
     region = aws_prices.choose_pricing_region("eu-west-1")
-    async with Server({"POST /": products}).api(aws_prices.parse_fault, make_signer(region, key, "pricing")) as api:
-        found = await aws_prices.Ec2Prices("eu-west-1", f"{URL}/", api).fetch()
+    async with Server({"POST /": products}).api(
+        aws_prices.parse_error_response, make_sigv4_signer(region, key, "pricing")
+    ) as api:
+        found = await aws_prices.Ec2PriceFetcher("eu-west-1", f"{URL}/", api).fetch()
     expected = {"t3.micro": 0.0114, "m5.large": 0.107, "m5.metal": 5.136}
     assert found == {name: Price(price, "USD") for name, price in expected.items()}
     assert "/eu-central-1/pricing/aws4_request" in signed[0]
@@ -82,7 +84,7 @@ async def test_prices_of_aws() -> None:
 )
 def test_aws_has_the_api_in_few_regions(region: str, url: str) -> None:
     provider = CloudProvider(name="aws", provider_type="aws", region=region)
-    assert endpoint(provider, "api.pricing", aws_prices.choose_pricing_region(region)) == url
+    assert make_endpoint_url(provider, "api.pricing", aws_prices.choose_pricing_region(region)) == url
 
 
 def item(name: str, price: float, **more: Any) -> dict[str, Any]:
@@ -127,8 +129,8 @@ async def test_prices_of_azure() -> None:
         ]
         return {"Items": items, "NextPageLink": f"{URL}/api/retail/prices?$skip=1000", "Count": 1000}
 
-    async with Server({"GET /api/retail/prices": page}).api(azure_prices.parse_fault) as api:
-        found = await azure_prices.AzurePrices("westeurope", f"{URL}/api/retail/prices", api).fetch()
+    async with Server({"GET /api/retail/prices": page}).api(azure_prices.parse_error_response) as api:
+        found = await azure_prices.AzurePriceFetcher("westeurope", f"{URL}/api/retail/prices", api).fetch()
     assert found == {"Standard_F2s": Price(0.119, "USD"), "Standard_F4s": Price(0.25, "USD")}
 
 
@@ -149,9 +151,9 @@ class Shop:
         return self.prices
 
     async def offered(self) -> OfferedTypes:
-        self.list.refresh()
-        await self.list.wait(PRICE_WAIT_S)
-        return self.list.add_to(TYPES)
+        self.list.start_refresh_if_due()
+        await self.list.wait_for_first_prices(PRICE_WAIT_S)
+        return self.list.add_prices_to_types(TYPES)
 
 
 async def test_prices_are_kept_for_a_day(autojump_clock: trio.testing.MockClock, nursery: trio.Nursery) -> None:
@@ -199,7 +201,7 @@ async def nursery(autojump_clock: trio.testing.MockClock) -> AsyncIterator[trio.
 @asynccontextmanager
 async def drivers(secret: str) -> AsyncIterator[DriverCache]:
     made = DriverCache(
-        UserUrls([ip_network("127.0.0.0/8")]),
+        UserUrlGuard([ip_network("127.0.0.0/8")]),
         secret=lambda name: secret.encode(),
         metadata_url=None,
         rng=random.Random(1),

@@ -16,13 +16,13 @@ from api.app import create_app
 from consensus import commands
 from consensus.model.cloud_machine import MachinePhase, MachineSpec
 from consensus.model.cloud_provider import CloudProvider
-from consensus.queries.nodes.machine_request import derive_token_secret, make_machine_request
+from consensus.queries.nodes.machine_request import derive_join_token_secret, make_create_machine_command
 from hivemind.cloud import progress, user_data
 from hivemind.installation.script import script
 from tests.api.conftest import World
 from tests.hivemind.cloud.servers import Server, served
 
-TOKEN = f"hm1.ca.{derive_token_secret(b'key', 'op1')}"
+TOKEN = f"hm1.ca.{derive_join_token_secret(b'key', 'op1')}"
 PUBLIC = "5.75.1.2"
 
 
@@ -96,7 +96,7 @@ async def test_a_node_stores_the_reports_of_a_machine_with_its_token() -> None:
     await world.propose(commands.CreateCloudProvider(CloudProvider(name="c", provider_type="aws", region="r")))
     spec = MachineSpec(provider="c", instance_type="small")
     fields: dict[str, Any] = {"operation": "op1", "key": b"key", "now_s": 0.0, "scheme": "http"}
-    await world.propose(make_machine_request(world.fsm.state, "m1", spec, **fields))
+    await world.propose(make_create_machine_command(world.fsm.state, "m1", spec, **fields))
     await world.propose(commands.ReportCloudMachine(name="m1", operation="op1", phase=MachinePhase.CREATED))
     client = create_app(world.deps).test_client()
 
@@ -116,5 +116,8 @@ async def test_a_node_stores_the_reports_of_a_machine_with_its_token() -> None:
             (TOKEN, "started", "", PUBLIC, "its installation failed: no pip & größe"),
             (TOKEN, "installed", "", PUBLIC, "it has installed Hivemind"),
         ):
-            assert await trio.to_thread.run_sync(progress.report, url, token, stage, text) == ("127.0.0.1", seen)
+            assert await trio.to_thread.run_sync(progress.report_install_stage, url, token, stage, text) == (
+                "127.0.0.1",
+                seen,
+            )
             assert world.fsm.state.cloud_machines["m1"].message == message

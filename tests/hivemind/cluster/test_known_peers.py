@@ -7,12 +7,12 @@ from pathlib import Path
 import trio
 
 from consensus.commands import AddNode, RemoveNode, StartNode
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.node import NodeFacts
-from consensus.replica.proposer import LocalProposer
+from consensus.replica.proposer import RaftlessTestProposer
 from hivemind.cluster import known_peers
-from hivemind.cluster.addresses import AddressBook
 from hivemind.cluster.known_peers import KnownPeersWriter
+from hivemind.cluster.peer_addresses import AddressBook
 from tests.consensus.making import founded_machine
 from tests.support.waiting import wait_until_async
 
@@ -34,7 +34,7 @@ async def kept(folder: Path, peers: list[tuple[str, str, int]]) -> None:
 
 async def test_the_addresses_of_the_start_are_replaced_by_those_of_the_state(tmp_path: Path) -> None:
     fsm = founded_machine()
-    proposer = LocalProposer(fsm, now_s=lambda: 1.0)
+    proposer = RaftlessTestProposer(fsm, now_s=lambda: 1.0)
     at_start = [("n1", "192.0.2.1", 7946)]
     async with trio.open_nursery() as nursery:
         await nursery.start(KnownPeersWriter(tmp_path, fsm, at_start).run)
@@ -49,7 +49,7 @@ async def test_the_addresses_of_the_start_are_replaced_by_those_of_the_state(tmp
     assert (tmp_path / known_peers.FILE).stat().st_mode & 0o777 == 0o600
     book = AddressBook(founded_machine(), known_peers.load(tmp_path))
     assert book.resolve("n1") == ("192.0.2.1", 7946)
-    assert book.others("n2") == {"n1": ("192.0.2.1", 7946)}
+    assert book.map_other_node_addresses("n2") == {"n1": ("192.0.2.1", 7946)}
 
 
 async def test_a_missing_or_damaged_file_counts_as_empty(tmp_path: Path) -> None:

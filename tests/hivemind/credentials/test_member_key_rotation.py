@@ -26,14 +26,14 @@ from consensus.model.node import NodeStatus
 from consensus.model.secret import Secret
 from consensus.model.volume import Volume
 from consensus.outcomes import Done, Refusal
-from consensus.queries.security import sealed
-from consensus.replica.proposer import LocalProposer
+from consensus.queries.security import encrypted_values
+from consensus.replica.proposer import RaftlessTestProposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.credentials.data_keys import DataKeys
+from hivemind.credentials.data_keys import DataKeyCipher
 from hivemind.credentials.identity_store import IdentityStore
-from hivemind.credentials.member_key_rotation import MemberKeyRotation
+from hivemind.credentials.member_key_rotation import MemberKeyRotator
 from hivemind.credentials.sealing import MemberKeys, unseal
-from hivemind.credentials.secret_values import SecretValues
+from hivemind.credentials.secret_values import SecretValueCipher
 from hivemind.lifecycle.cluster_init import init_cluster
 from hivemind.peer.identity import Identity
 from runtime.peers.errors import PeerUnreachable
@@ -65,15 +65,15 @@ class Node:
     """A node whose replica is `fsm`."""
 
     def __init__(
-        self, identity: Identity, folder: Path, fsm: StateMachine, proposer: LocalProposer, channels: Channels
+        self, identity: Identity, folder: Path, fsm: StateMachine, proposer: RaftlessTestProposer, channels: Channels
     ) -> None:
         folder.mkdir()
         identity.save(folder)
         self.folder, self.keeper = folder, IdentityStore(identity, folder)
         self.keys = MemberKeys(lambda: self.keeper.identity.member_keys)
         channel: Any = Channel(identity.node_id, channels)
-        self.rotation = MemberKeyRotation(self.keeper, fsm, proposer, channel, lambda: NOW_S)
-        self.values = SecretValues(DataKeys(lambda: fsm.state, self.keys, lambda: NOW_S))
+        self.rotation = MemberKeyRotator(self.keeper, fsm, proposer, channel, lambda: NOW_S)
+        self.values = SecretValueCipher(DataKeyCipher(lambda: fsm.state, self.keys, lambda: NOW_S))
 
     @property
     def key(self) -> bytes:
@@ -81,7 +81,7 @@ class Node:
         return self.keeper.identity.member_key
 
 
-Cluster = tuple[StateMachine, LocalProposer, Channels, Node, Node]
+Cluster = tuple[StateMachine, RaftlessTestProposer, Channels, Node, Node]
 
 
 async def hash_password(password: str) -> str:
@@ -91,7 +91,7 @@ async def hash_password(password: str) -> str:
 @pytest.fixture
 async def nodes(tmp_path: Path) -> Cluster:
     fsm, channels = StateMachine(), Channels()
-    proposer = LocalProposer(fsm, now_s=lambda: NOW_S)
+    proposer = RaftlessTestProposer(fsm, now_s=lambda: NOW_S)
     founding = await init_cluster("n1", admin_password="x", hash_password=hash_password, now_s=NOW_S)
     await proposer.propose(founding.command)
     made = []
@@ -127,7 +127,9 @@ async def test_all_sealed_values_and_all_nodes_change_to_the_new_key(nodes: Clus
         await first.rotation.rotate()
         await same_key(first, second, other_than=old)
         values = [
-            value for row in sealed.list_rows_with_encryption(fsm.state) for value in sealed.list_encrypted_values(row)
+            value
+            for row in encrypted_values.list_rows_with_encryption(fsm.state)
+            for value in encrypted_values.list_encrypted_values(row)
         ]
         assert len(values) == 7
         for value in values:

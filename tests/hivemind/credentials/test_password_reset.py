@@ -14,7 +14,7 @@ from consensus.log.errors import Unavailable
 from consensus.model.second_factor import Proof
 from consensus.replica.proposer import CommittedCommand
 from consensus.replica.state_machine import StateMachine
-from hivemind.credentials.password_reset import PasswordReset
+from hivemind.credentials.password_reset import PasswordResetHandler
 from runtime.peers.errors import PeerRefusal
 from tests.consensus.making import ADMIN, CLUSTER, Feed
 
@@ -28,7 +28,7 @@ async def reset(feed: Feed, catch_up: Callable[[], Awaitable[None]]) -> None:
     async def hash_password(password: str) -> str:
         return f"hash of {password}"
 
-    service = PasswordReset(feed, Proposer(), hash_password=hash_password, catch_up=catch_up)
+    service = PasswordResetHandler(feed, Proposer(), hash_password=hash_password, catch_up=catch_up)
     await service.serve("n1", {"username": ADMIN.username, "password": "new"})
 
 

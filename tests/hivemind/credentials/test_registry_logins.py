@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from consensus.model.secret import Secret, SecretUnavailable
-from consensus.store.indexes import rebuild_indexes
+from consensus.store.index_rebuild import rebuild_indexes
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from hivemind.credentials.registry_logins import RegistryCredentialResolver

@@ -7,13 +7,13 @@ import trio
 
 from api.deps import TOKEN_LIFETIME_S
 from consensus.commands import FoundCluster
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.cluster import Cluster
 from consensus.model.user import Role, User
-from consensus.replica.proposer import LocalProposer
+from consensus.replica.proposer import RaftlessTestProposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.sealing import MemberKeys
-from hivemind.credentials.token_keys import POLL_INTERVAL_S, TokenKeyRotation
+from hivemind.credentials.token_keys import POLL_INTERVAL_S, TokenKeyRotator
 
 MEMBER_KEYS = MemberKeys(lambda: [bytes(32)])
 LIFETIME_S = 30 * 86400.0
@@ -38,9 +38,9 @@ def fsm() -> StateMachine:
 
 
 @pytest.fixture
-async def proposer(fsm: StateMachine, clock: Clock) -> LocalProposer:
+async def proposer(fsm: StateMachine, clock: Clock) -> RaftlessTestProposer:
     """The machine of a founded cluster."""
-    proposer = LocalProposer(fsm, now_s=clock)
+    proposer = RaftlessTestProposer(fsm, now_s=clock)
     cluster = Cluster(
         id="c1",
         epoch="e1",
@@ -58,11 +58,11 @@ async def proposer(fsm: StateMachine, clock: Clock) -> LocalProposer:
 
 
 async def test_only_the_leader_replaces_a_key_by_its_age(
-    fsm: StateMachine, proposer: LocalProposer, clock: Clock, autojump_clock: trio.testing.MockClock
+    fsm: StateMachine, proposer: RaftlessTestProposer, clock: Clock, autojump_clock: trio.testing.MockClock
 ) -> None:
     leads = [True, False]
     rotations = [
-        TokenKeyRotation(
+        TokenKeyRotator(
             fsm,
             proposer,
             leads=lambda number=number: leads[number],  # type: ignore[misc]
@@ -96,11 +96,11 @@ async def test_only_the_leader_replaces_a_key_by_its_age(
         nursery.cancel_scope.cancel()
 
 
-async def test_two_leaders_rotate_once(fsm: StateMachine, proposer: LocalProposer, clock: Clock) -> None:
+async def test_two_leaders_rotate_once(fsm: StateMachine, proposer: RaftlessTestProposer, clock: Clock) -> None:
     """A former leader that still believes to lead wants to replace a key that is already replaced."""
     cluster = fsm.state.cluster
     assert cluster is not None
-    rotation = TokenKeyRotation(
+    rotation = TokenKeyRotator(
         fsm, proposer, leads=lambda: True, member_keys=MEMBER_KEYS, lifetime_s=LIFETIME_S, now_s=clock
     )
     await rotation._rotate(cluster)

@@ -14,7 +14,7 @@ BATCH = 500
 
 
 class FakeLogs:
-    """Implements the part of `NodeContainers` that exports use.
+    """Implements the part of `LocalContainerHandlers` that exports use.
 
     Attributes:
         readers: the number of open logs.

@@ -13,12 +13,12 @@ from msgspec.structs import replace
 from trio.testing import MockClock
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.audit import AuditNote
-from consensus.replica.proposer import LocalProposer
+from consensus.replica.proposer import RaftlessTestProposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.exports.audit_export import AuditExport
-from hivemind.exports.delivery import Delivery, RejectedItems, TargetAway
+from hivemind.exports.delivery import RejectedItems, RetryingDelivery, TargetAway
 from hivemind.exports.log_formats import encode_elasticsearch_bulk
 from hivemind.exports.log_lines import LogChunk
 from hivemind.exports.log_shipper import LogShipper
@@ -32,8 +32,8 @@ class Site:
 
     def __init__(self) -> None:
         self.fsm = StateMachine()
-        self.proposer = LocalProposer(self.fsm, now_s=lambda: BEGIN_S)
-        self.delivery = Delivery("logging", random.Random(1))
+        self.proposer = RaftlessTestProposer(self.fsm, now_s=lambda: BEGIN_S)
+        self.delivery = RetryingDelivery("logging", random.Random(1))
         self.documents: list[tuple[str, int]] = []
         self.is_away = False
 

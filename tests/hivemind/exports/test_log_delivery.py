@@ -14,12 +14,12 @@ import trio.testing
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsPartialSuccess, ExportLogsServiceResponse
 
 from hivemind.exports import log_shipper as couriers
-from hivemind.exports.container_log import ContainerLog
-from hivemind.exports.delivery import Delivery, RejectedItems, RequestTooLarge, TargetAway, TargetRefuses
-from hivemind.exports.log_lines import START, LogChunk, LogOrigin, estimate_size
+from hivemind.exports.container_log import ContainerLogForwarder
+from hivemind.exports.delivery import RejectedItems, RequestTooLarge, RetryingDelivery, TargetAway, TargetRefuses
+from hivemind.exports.log_lines import START, LogChunk, LogOrigin, estimate_memory_bytes
+from hivemind.exports.log_position_store import LogPositionStore
 from hivemind.exports.log_shipper import LogShipper
-from hivemind.exports.positions import Positions
-from hivemind.exports.responses import PROTOBUF, read_partial_success
+from hivemind.exports.response_classification import PROTOBUF, parse_otlp_rejected_items
 from runtime.container_access import LogLine
 from tests.hivemind.exports.fake_logs import FakeLogs
 
@@ -69,13 +69,13 @@ async def test_no_line_is_lost_or_doubled_and_memory_is_bounded(
     monkeypatch.setattr(couriers, "BATCH_BYTES", most // 4)
     begin_s = trio.current_time()
     away, slow = (range(int(begin_s) + at, int(begin_s) + at + 20) for at in (10, 32))
-    logs, target, delivery = FakeLogs(), Target(away=away, slow=slow), Delivery("logging", random.Random(1))
-    courier, positions = LogShipper(target, delivery), Positions(tmp_path / "positions.json")
+    logs, target, delivery = FakeLogs(), Target(away=away, slow=slow), RetryingDelivery("logging", random.Random(1))
+    courier, positions = LogShipper(target, delivery), LogPositionStore(tmp_path / "positions.json")
     waiting, open_logs = [], []
 
     async def watch() -> None:
         while True:
-            waiting.append(sum(estimate_size(each.part.lines) for each in courier._waiting))
+            waiting.append(sum(estimate_memory_bytes(each.part.lines) for each in courier._waiting))
             open_logs.append(logs.readers)
             await trio.sleep(1)
 
@@ -84,7 +84,7 @@ async def test_no_line_is_lost_or_doubled_and_memory_is_bounded(
         nursery.start_soon(watch)
         logs.write("t1")
         nursery.start_soon(_write, logs, 60)
-        await ContainerLog(ORIGIN, logs, courier, positions, begin_s=0.0).read()  # type: ignore[arg-type]
+        await ContainerLogForwarder(ORIGIN, logs, courier, positions, begin_s=0.0).forward_until_end()  # type: ignore[arg-type]
         while delivery.sent < 60 * LINES_PER_S:  # noqa: ASYNC110 - virtual time
             await trio.sleep(1)
         nursery.cancel_scope.cancel()
@@ -95,7 +95,7 @@ async def test_no_line_is_lost_or_doubled_and_memory_is_bounded(
 
 
 async def test_a_refused_batch_is_counted_and_the_next_goes_on(autojump_clock: trio.testing.MockClock) -> None:
-    target, delivery = Target(), Delivery("logging", random.Random(1))
+    target, delivery = Target(), RetryingDelivery("logging", random.Random(1))
     target.refuses = {b"bad"}
     courier = LogShipper(target, delivery)
     async with trio.open_nursery() as nursery:
@@ -111,14 +111,14 @@ async def test_a_refused_batch_is_counted_and_the_next_goes_on(autojump_clock: t
 
 
 async def test_a_target_may_limit_the_size_of_requests(autojump_clock: trio.testing.MockClock) -> None:
-    target, delivery, taken = Target(), Delivery("logging", random.Random(1)), trio.Event()
+    target, delivery, taken = Target(), RetryingDelivery("logging", random.Random(1)), trio.Event()
     target.most_lines, target.refuses = 3, {b"7"}
     courier = LogShipper(target, delivery)
     lines = [LogLine("stdout", 1.0, b"%d" % number) for number in range(20)]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(courier.run)
         await courier.give(LogChunk(ORIGIN, START, lines[:12]), lambda: None)
-        await courier.give(LogChunk(ORIGIN, START.after(lines[:12]), lines[12:]), taken.set)
+        await courier.give(LogChunk(ORIGIN, START.advance_past(lines[:12]), lines[12:]), taken.set)
         await taken.wait()
         nursery.cancel_scope.cancel()
     assert target.taken == [line.text for line in lines if line.text not in (b"6", b"7", b"8")]
@@ -138,7 +138,7 @@ async def test_a_divided_batch_is_not_begun_again_after_a_failure(autojump_clock
             self.last_s = trio.current_time()
             return refused
 
-    target, delivery, taken = Limited(), Delivery("logging", random.Random(1)), trio.Event()
+    target, delivery, taken = Limited(), RetryingDelivery("logging", random.Random(1)), trio.Event()
     target.most_lines = 3
     courier, lines = LogShipper(target, delivery), [LogLine("stdout", 1.0, b"%d" % number) for number in range(12)]
     async with trio.open_nursery() as nursery:
@@ -163,10 +163,10 @@ async def test_a_receiver_of_otlp_may_refuse_single_lines(partial: Any, expected
     body = ExportLogsServiceResponse(partial_success=partial).SerializeToString()
     request = httpx2.Request("POST", "http://otlp.example/v1/logs")
     answer = httpx2.Response(200, headers={"content-type": PROTOBUF}, content=body, request=request)
-    delivery = Delivery("logging", random.Random(1))
+    delivery = RetryingDelivery("logging", random.Random(1))
 
     async def send() -> RejectedItems:
-        return read_partial_success(answer)
+        return parse_otlp_rejected_items(answer)
 
     await delivery.send_with_retries(send, 3)
     status = delivery.status("http://otlp.example")
@@ -177,7 +177,8 @@ async def test_a_receiver_of_otlp_may_refuse_single_lines(partial: Any, expected
 @pytest.mark.parametrize("body", [b"", b"ok", b"\x0a", b"\x0a\x02\x08", b"\x08\x01", b"\x0a\x04\x08\x01\x10\x01"])
 def test_other_answers_refuse_nothing(body: bytes) -> None:
     assert (
-        read_partial_success(httpx2.Response(200, headers={"content-type": PROTOBUF}, content=body)) == RejectedItems()
+        parse_otlp_rejected_items(httpx2.Response(200, headers={"content-type": PROTOBUF}, content=body))
+        == RejectedItems()
     )
 
 
@@ -185,7 +186,7 @@ def test_positions_survive_a_restart_and_a_damaged_file(tmp_path: Path) -> None:
     path = tmp_path / "positions.json"
 
     async def put() -> None:
-        positions = Positions(path)
+        positions = LogPositionStore(path)
         positions.load()
         positions.put("t1", START)
         positions.put("gone", START)
@@ -194,11 +195,11 @@ def test_positions_survive_a_restart_and_a_damaged_file(tmp_path: Path) -> None:
             await positions.run()
 
     trio.run(put)
-    again = Positions(path)
+    again = LogPositionStore(path)
     again.load()
     assert (again.get("t1"), again.get("gone")) == (START, None)
     path.write_bytes(b'{"t1": [')
     again.load()
     assert again.get("t1") is None
-    again.forget()
+    again.clear_and_delete_file()
     assert not path.exists()

@@ -13,7 +13,7 @@ from consensus import commands as c
 from consensus.model.task import TaskState, TaskStatus
 from hivemind.exports.audit_export import AuditExport
 from hivemind.exports.log_export import LogExport
-from hivemind.observability.logs import MAX_BUFFERED_LINES, DaemonLogBuffer
+from hivemind.observability.logging_setup import MAX_BUFFERED_LINES, DaemonLogBuffer
 from runtime.container_access import LogLine
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.exports.fake_logs import FakeLogs
@@ -101,7 +101,7 @@ async def test_lines_of_containers_and_of_the_daemon_arrive_once(
         feed.report(running(restart_count=1), task)
         await _arrived(target, "three")
         assert export.status().state == "working"
-        assert await export.test() == ""
+        assert await export.send_test_item() == ""
         await _arrived(target, "This is a test of Hivemind's log export.")
         nursery.cancel_scope.cancel()
 
@@ -140,7 +140,7 @@ async def test_the_state_says_why_a_target_takes_nothing(feed: Feed, target: Fak
         await wait_until_async(fails, 10)
         assert "gone" in export.status().message
         feed.accepted(c.ChangeSettings({"logging.secret": ""}))
-        assert await export.test() == f"{target.url} responded with 401: missing authentication credentials"
+        assert await export.send_test_item() == f"{target.url} responded with 401: missing authentication credentials"
         target.answer = None
         await _arrived(target, "one")
         nursery.cancel_scope.cancel()
@@ -188,14 +188,14 @@ def test_lines_of_the_daemon_that_do_not_fit_are_counted() -> None:
     own.open("info")
     for number in range(MAX_BUFFERED_LINES + 3):
         own(None, "info", {"event": str(number)})
-    lines = [line.text for _, line in own.take()]
+    lines = [line.text for _, line in own.drain_lines()]
     assert (len(lines), lines[1]) == (MAX_BUFFERED_LINES + 1, b'{"event": "3"}')
     assert b"3 lines are missing" in lines[0]
-    assert own.take() == []
+    assert own.drain_lines() == []
 
 
 async def test_a_tenant_is_named_only_if_it_is_set(feed: Feed, target: FakeElasticsearch, tmp_path: Path) -> None:
     export = _export(feed, FakeLogs(), DaemonLogBuffer(), tmp_path)
     for tenant_id in (None, "team-a"):
         feed.accepted(c.ChangeSettings({"logging.endpoint": target.url, "logging.tenant_id": tenant_id}))
-        assert (await export.test(), target.tenant_id) == ("", tenant_id)
+        assert (await export.send_test_item(), target.tenant_id) == ("", tenant_id)

@@ -67,7 +67,7 @@ def test_no_target_takes_a_line_for_the_repetition_of_another(first_s: float, wr
     actions = formats.encode_elasticsearch_bulk(parts, "logs").splitlines()[::2]
     assert len(set(actions)) == len(lines)
     # Loki keeps one of the lines of a stream that have the same time and text.
-    assert sum(len(set(each.values)) for each in formats.list_loki_streams(parts, "prod")) == len(lines)
+    assert sum(len(set(each.values)) for each in formats.group_into_loki_streams(parts, "prod")) == len(lines)
 
 
 @pytest.mark.parametrize(
@@ -86,7 +86,7 @@ def test_elasticsearch_may_refuse_single_lines(items: list[int], result: tuple[b
 
 
 def test_loki_gets_a_stream_for_each_container_and_output() -> None:
-    streams = json.loads(formats.encode_loki_push(formats.list_loki_streams(PARTS, "prod")))["streams"]
+    streams = json.loads(formats.encode_loki_push(formats.group_into_loki_streams(PARTS, "prod")))["streams"]
     labels = {"source": "prod", "node": "node-1", "namespace": "shop", "app": "web", "container": "web-0"}
     assert streams[0] == {
         "stream": {**labels, "stream": "stdout"},
@@ -98,7 +98,7 @@ def test_loki_gets_a_stream_for_each_container_and_output() -> None:
 
 @pytest.mark.parametrize("text", [b"x" * 600_000, b"\xff" * 200_000, "☃".encode() * 100_000], ids=len)
 def test_loki_gets_a_long_line_whole_in_several_entries(text: bytes) -> None:
-    (stream,) = formats.list_loki_streams(
+    (stream,) = formats.group_into_loki_streams(
         [LogChunk(ORIGIN, LogPosition(0.0, 0), [LogLine("stdout", 2e9, text)])], "prod"
     )
     times, pieces = zip(*stream.values, strict=True)

@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from consensus import commands as c
-from hivemind.exports.metrics_port import MetricsPort
+from hivemind.exports.metrics_port import MetricsServer
 from tests.consensus.making import Feed
 from tests.support.addresses import free_port
 from tests.support.waiting import wait_until_async
@@ -20,7 +20,7 @@ def _render(groups: Collection[str]) -> bytes:
     return " ".join(groups).encode()
 
 
-async def _reached(served: MetricsPort, text: str) -> None:
+async def _reached(served: MetricsServer, text: str) -> None:
     """Returns when the status contains `text`."""
 
     async def there() -> bool:
@@ -36,7 +36,7 @@ def feed() -> Feed:
 
 async def test_the_port_follows_the_settings(feed: Feed, nursery: trio.Nursery) -> None:
     port = free_port("127.0.0.1")
-    served = MetricsPort(feed.fsm, _render, bind="127.0.0.1")
+    served = MetricsServer(feed.fsm, _render, bind="127.0.0.1")
     nursery.start_soon(served.run)
     assert served.status().state == "off"
     feed.accepted(c.ChangeSettings({"metrics.port": port, "metrics.path": "/numbers"}))
@@ -65,7 +65,7 @@ async def test_a_taken_port_is_reported_and_opened_when_it_is_free(
 ) -> None:
     port = free_port("127.0.0.1")
     (other,) = await trio.open_tcp_listeners(port, host="127.0.0.1")
-    served = MetricsPort(feed.fsm, _render, bind="127.0.0.1")
+    served = MetricsServer(feed.fsm, _render, bind="127.0.0.1")
     nursery.start_soon(served.run)
     feed.accepted(c.ChangeSettings({"metrics.port": port}))
     await _reached(served, "address already in use")

@@ -9,14 +9,14 @@ import pytest
 import trio
 
 from consensus.model.task import Task
-from hivemind.exports.container_log import ContainerLog
+from hivemind.exports.container_log import ContainerLogForwarder
 from hivemind.exports.log_lines import LogChunk, LogOrigin
-from hivemind.exports.positions import Positions
+from hivemind.exports.log_position_store import LogPositionStore
 from runtime.container_access import LogLine
-from runtime.container_gateway.local import NodeContainers
+from runtime.container_gateway.local_handlers import LocalContainerHandlers
 from runtime.engine.base import ContainerState, LogFiles
-from runtime.engine.process.logs import encode_record
-from runtime.logs.former_container import FormerContainer
+from runtime.engine.process.logs import encode_log_record
+from runtime.logs.removed_container import FormerContainer
 from runtime.logs.retained_logs import RetainedLogs
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.tasks.test_transitions import container
@@ -69,19 +69,19 @@ async def test_the_rest_is_read_after_the_removal(tmp_path: Path) -> None:
     engine, tasks, courier, kept = Engine(), Tasks(), SlowCourier(), RetainedLogs(tmp_path / "kept")
     engine.containers["c1"] = container("running")
     engine.path = tmp_path / "00000001.log"
-    engine.path.write_bytes(b"".join(map(encode_record, LINES)))
+    engine.path.write_bytes(b"".join(map(encode_log_record, LINES)))
     engine.log_lines = LINES[:1]
-    node = NodeContainers(tasks, engine, list, kept)
+    node = LocalContainerHandlers(tasks, engine, list, kept)
     origin = LogOrigin(node="n1", container="web-1", id="web.1.aa")
-    log = ContainerLog(origin, node, courier, Positions(tmp_path / "positions"), begin_s=0.0)  # type: ignore[arg-type]
+    log = ContainerLogForwarder(origin, node, courier, LogPositionStore(tmp_path / "positions"), begin_s=0.0)  # type: ignore[arg-type]
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(log.read)
+        nursery.start_soon(log.forward_until_end)
         await courier.began.wait()
         engine.write(LINES[1])
         with trio.fail_after(10):
             await courier.full.wait()
         task = Task(id="web.1.aa", app="web", slot=1, revision=1, generation=1, created_at_s=1.0, node_id="n1")
-        await kept.keep(engine, "c1", FormerContainer(task=task, namespace="default"))
+        await kept.retain_log(engine, "c1", FormerContainer(task=task, namespace="default"))
         engine.path.unlink()
         engine.containers.clear()
         tasks.present = None

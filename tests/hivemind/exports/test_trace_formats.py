@@ -10,7 +10,7 @@ from thriftpy2.parser import load_fp
 from thriftpy2.utils import deserialize
 
 from hivemind.exports import trace_formats as formats
-from hivemind.exports.spans import Span, SpanId, read_traceparent
+from hivemind.exports.spans import Span, SpanId, parse_traceparent
 
 TRACE = bytes(range(0xF0, 0x100))
 ROOT = Span(
@@ -98,5 +98,5 @@ def test_jaeger() -> None:
     ],
 )
 def test_a_client_may_decide_whether_it_is_traced(header: str | None, sampled: bool | None) -> None:
-    found = read_traceparent(header)
+    found = parse_traceparent(header)
     assert found == (None if sampled is None else (SpanId(TRACE, b"\xab" * 8), sampled))

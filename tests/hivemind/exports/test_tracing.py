@@ -9,9 +9,9 @@ import trio
 
 from consensus import commands as c
 from consensus.model.observability_settings import TracingSettings
-from consensus.model.origin import Origin
+from consensus.model.request_origin import Origin
 from consensus.model.task import Health, TaskState, TaskStatus
-from hivemind.exports.container_spans import ContainerSpans
+from hivemind.exports.container_spans import ContainerStartupTracer
 from hivemind.exports.spans import Span
 from hivemind.exports.trace_export import TraceExport
 from hivemind.exports.tracer import RequestTracer
@@ -32,7 +32,7 @@ class Node:
         self._time = iter(range(1000, 10**6))
         rng = random.Random(1)
         self.tracer = RequestTracer(lambda: self.settings, self.spans.append, rng=rng, now_s=self.now_s)
-        self.containers = ContainerSpans(
+        self.containers = ContainerStartupTracer(
             "n1", self.feed.fsm, lambda: True, self.spans.append, rng=rng, now_s=self.now_s
         )
 
@@ -41,9 +41,9 @@ class Node:
 
     def deploy(self, replicas: int = 2) -> list[str]:
         """A traced deploy, whose replicas are placed on n1 and n2 in turn."""
-        with self.tracer.request("POST /deploy", None) as span:
+        with self.tracer.open_request_span("POST /deploy", None) as span:
             self.feed.origin = Origin(user_id="u", address="", action="POST /deploy", trace=span)
-            with self.tracer.span("commit", span):
+            with self.tracer.open_child_span("commit", span):
                 self.feed.accepted(c.DeployApp(spec(replicas=replicas)))
             self.feed.origin = None
         ids = [task.id for task in self.feed.tasks()]
@@ -71,8 +71,8 @@ def test_a_deploy_is_one_trace_until_its_replica_serves(node: Node) -> None:
         TaskStatus(state=TaskState.RUNNING, health=Health.STARTING),
         TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY),
     ):
-        node.containers.note(own, status)
-        node.containers.note(other, status)  # not of this node
+        node.containers.on_status_change(own, status)
+        node.containers.on_status_change(other, status)  # not of this node
     assert _tree(node.spans) == {
         "commit": "POST /deploy",
         "POST /deploy": "",
@@ -89,8 +89,8 @@ def test_a_deploy_is_one_trace_until_its_replica_serves(node: Node) -> None:
 
 def test_a_failed_start_has_its_reason(node: Node) -> None:
     own, _ = node.deploy()
-    node.containers.note(own, TaskStatus(state=TaskState.PREPARING))
-    node.containers.note(own, TaskStatus(state=TaskState.FAILED, message="no such image"))
+    node.containers.on_status_change(own, TaskStatus(state=TaskState.PREPARING))
+    node.containers.on_status_change(own, TaskStatus(state=TaskState.FAILED, message="no such image"))
     (container,) = [span for span in node.spans if span.name.startswith("container")]
     assert container.error == "no such image"
 
@@ -99,7 +99,7 @@ def test_containers_of_other_requests_are_not_traced(node: Node) -> None:
     node.feed.accepted(c.DeployApp(spec()))
     (task,) = node.feed.tasks()
     node.feed.accepted(c.PlaceTasks([c.Placement(task.id, "n1")]))
-    node.containers.note(task.id, TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY))
+    node.containers.on_status_change(task.id, TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY))
     assert node.spans == []
 
 
@@ -107,13 +107,16 @@ def test_a_request_is_traced_as_often_as_the_settings_say() -> None:
     for rate, expected in ((0.0, 0), (1.0, 50)):
         node = Node(sample_rate=rate)
         for _ in range(50):
-            with node.tracer.request("POST /deploy", None) as span, node.tracer.span("commit", span):
+            with (
+                node.tracer.open_request_span("POST /deploy", None) as span,
+                node.tracer.open_child_span("commit", span),
+            ):
                 pass
         assert len(node.spans) == 2 * expected
 
 
 def test_a_failed_request_says_why(node: Node) -> None:
-    with pytest.raises(ValueError, match="no"), node.tracer.request("POST /deploy", None):
+    with pytest.raises(ValueError, match="no"), node.tracer.open_request_span("POST /deploy", None):
         raise ValueError("no")
     assert [(span.error, span.is_request) for span in node.spans] == [("no", True)]
 
@@ -137,7 +140,7 @@ async def test_spans_that_wait_go_to_the_target_of_new_settings(node: Node) -> N
             node.feed.accepted(c.ChangeSettings({"tracing.endpoint": f"http://{nothing}"}))
             nursery.start_soon(export.run)
             for span in node.spans:
-                export.keep(span)
+                export.enqueue_span(span)
             await state("failing")
             node.feed.accepted(c.ChangeSettings({"tracing.endpoint": target.url}))
             await state("working")

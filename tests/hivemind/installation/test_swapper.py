@@ -13,7 +13,7 @@ from dataclasses import asdict
 
 import pytest
 
-from consensus.log import features
+from consensus.log import feature_levels
 from consensus.model.node import NodeFacts
 from hivemind.installation import method, program, swapper, watcher
 from hivemind.installation.services import Method, SwapRequest, SwapState
@@ -47,7 +47,7 @@ class Node:
         self.folder, self.archive, self.begun, self.main_pid = folder, pack("print('new')"), [], os.getpid()
         (folder / "old/bin").mkdir(parents=True)
         self.swapper = swapper.Swapper(self, "1.0", folder / "old")
-        run = swapper._run
+        run = swapper._run_command
 
         async def run_without_systemd(*command):
             if command[0] == "systemctl":
@@ -58,7 +58,7 @@ class Node:
             write_record(folder, watcher.TRYING)
             return ""
 
-        monkeypatch.setattr(swapper, "_run", run_without_systemd)
+        monkeypatch.setattr(swapper, "_run_command", run_without_systemd)
         monkeypatch.setattr(swapper, "_MIN_FREE_MIB", 0)
         monkeypatch.setattr(program, "compute_digest", lambda: "old")
         monkeypatch.setattr(method, "COMMAND", folder / "old/bin/hivemind")
@@ -132,12 +132,12 @@ async def test_a_node_with_an_obstacle_names_it_and_refuses(node, obstacle, monk
 @pytest.mark.parametrize("new", ["own", "other"])
 @pytest.mark.parametrize("state", SwapState)
 def test_the_level_rises_only_when_there_is_no_way_back(state, new, tmp_path, monkeypatch):
-    before = NodeFacts(address="a", api_port=1, peer_port=2, feature_level=features.LEVEL - 1)
+    before = NodeFacts(address="a", api_port=1, peer_port=2, feature_level=feature_levels.LEVEL - 1)
     stored_engine.save(tmp_path, stored_engine.StoredEngine(docker_host="", facts=before))
-    monkeypatch.setattr(method, "find_home", lambda: tmp_path / "own")
+    monkeypatch.setattr(method, "find_installation_folder", lambda: tmp_path / "own")
     write_record(tmp_path, state, new)
     is_held = new == "own" and not state.is_final
-    assert facts._find_feature_level(tmp_path) == features.LEVEL - is_held
+    assert facts._find_feature_level_to_report(tmp_path) == feature_levels.LEVEL - is_held
 
 
 @pytest.mark.parametrize(
@@ -159,4 +159,4 @@ def test_the_method_of_installation(prefix, files, expected, tmp_path, monkeypat
     monkeypatch.setattr(method, "_SOURCES", tmp_path)
     monkeypatch.setattr(method, "_CONTAINER_MARKS", [tmp_path / ".dockerenv"])
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
-    assert method.find_method() is expected
+    assert method.detect_install_method() is expected

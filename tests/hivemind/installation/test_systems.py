@@ -14,7 +14,7 @@ import pytest
 from hivemind.config import load
 from hivemind.installation import unpack
 from hivemind.installation.script import script
-from hivemind.machine import findings
+from hivemind.machine import doctor_findings
 from tests.hivemind.installation.machines import Machine, pack_program
 from tests.tidy.sources import ROOT
 
@@ -170,7 +170,7 @@ def test_the_check_does_not_use_up_settings_that_come_by_a_pipe(tmp_path):
 
 
 def test_the_script_agrees_with_doctor_and_the_unpacker():
-    for name, least in (("Docker", findings.MIN_DOCKER), ("HAProxy", findings.MIN_HAPROXY)):
+    for name, least in (("Docker", doctor_findings.MIN_DOCKER), ("HAProxy", doctor_findings.MIN_HAPROXY)):
         assert f"check_version {name} {least[0]}.{least[1]} " in script()
     assert f"-eq {unpack.NEEDS_PIP} ]; then # NEEDS_PIP" in script()
 

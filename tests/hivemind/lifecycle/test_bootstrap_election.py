@@ -7,33 +7,33 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hivemind.lifecycle.bootstrap_election import (
-    Bootstrap,
-    HasNoCluster,
-    IsMember,
-    Join,
+    BootstrapDecision,
+    GiveUpDecision,
+    JoinDecision,
     NoResponse,
-    Refuse,
+    SeedHasNoCluster,
+    SeedIsClusterMember,
     SettingsMismatch,
-    Wait,
+    WaitDecision,
     decide_bootstrap_or_join,
 )
-from hivemind.peer.token import JoinToken
+from hivemind.peer.join_token import JoinToken
 
 A, B, C = (("a", 1), ("b", 1), ("c", 1))
 SEEDS = (C, A, B)
-HERE, AWAY = HasNoCluster(), NoResponse("connection refused")
+HERE, AWAY = SeedHasNoCluster(), NoResponse("connection refused")
 TOKEN = JoinToken("f" * 52, "0" * 64)
 
 
 @pytest.mark.parametrize(
     ("own", "answers", "expected"),
     [
-        (A, {B: HERE, C: HERE}, Bootstrap()),
-        (A, {B: HERE, C: AWAY}, Bootstrap()),
-        (A, {B: HERE, C: SettingsMismatch("cluster_secret")}, Bootstrap()),
-        (B, {A: AWAY, C: IsMember(TOKEN)}, Join(TOKEN, (C,))),
-        (A, {B: HERE, C: IsMember(TOKEN)}, Join(TOKEN, (C,))),
-        (None, {A: HERE, B: IsMember(TOKEN), C: IsMember(TOKEN)}, Join(TOKEN, (B, C))),
+        (A, {B: HERE, C: HERE}, BootstrapDecision()),
+        (A, {B: HERE, C: AWAY}, BootstrapDecision()),
+        (A, {B: HERE, C: SettingsMismatch("cluster_secret")}, BootstrapDecision()),
+        (B, {A: AWAY, C: SeedIsClusterMember(TOKEN)}, JoinDecision(TOKEN, (C,))),
+        (A, {B: HERE, C: SeedIsClusterMember(TOKEN)}, JoinDecision(TOKEN, (C,))),
+        (None, {A: HERE, B: SeedIsClusterMember(TOKEN), C: SeedIsClusterMember(TOKEN)}, JoinDecision(TOKEN, (B, C))),
     ],
 )
 def test_the_first_founds_with_a_majority_and_all_join_a_member(own, answers, expected) -> None:
@@ -51,19 +51,19 @@ def test_the_first_founds_with_a_majority_and_all_join_a_member(own, answers, ex
 )
 def test_the_reason_for_waiting_names_the_machines(own, answers, words) -> None:
     decision = decide_bootstrap_or_join(SEEDS, own, answers)
-    assert isinstance(decision, Wait)
+    assert isinstance(decision, WaitDecision)
     assert all(word in decision.reason for word in words), decision.reason
 
 
 @pytest.mark.parametrize("setting", ["cluster_secret", "join"])
 def test_a_machine_gives_up_when_most_others_have_other_settings(setting) -> None:
     decision = decide_bootstrap_or_join(SEEDS, B, {A: SettingsMismatch(setting), C: SettingsMismatch(setting)})
-    assert isinstance(decision, Refuse)
+    assert isinstance(decision, GiveUpDecision)
     assert f"a:1 has another {setting}; c:1 has another {setting}" in decision.reason
 
 
 def test_one_machine_alone_founds() -> None:
-    assert decide_bootstrap_or_join([A], A, {}) == Bootstrap()
+    assert decide_bootstrap_or_join([A], A, {}) == BootstrapDecision()
 
 
 _EVENTS = st.lists(st.tuples(st.sampled_from(["start", "stop", "ask", "found, and crash first"]), st.integers(0, 4)))
@@ -82,18 +82,18 @@ def test_there_is_never_a_second_cluster_and_finally_one(machines, events, lost)
         for number, seed in enumerate(seeds):
             if number != own:
                 here = number in up and not (losses and lost.random() < 0.3)
-                answers[seed] = (IsMember(cluster[number]) if number in cluster else HERE) if here else AWAY
+                answers[seed] = (SeedIsClusterMember(cluster[number]) if number in cluster else HERE) if here else AWAY
         decision = decide_bootstrap_or_join(seeds, seeds[own], answers)
         if crash:
             # Before its identity is on disk, a founder has changed nothing.
             up.discard(own)
-        elif isinstance(decision, Bootstrap):
+        elif isinstance(decision, BootstrapDecision):
             cluster[own] = JoinToken(f"{len(founded)}", "")
             founded.append(cluster[own])
-        elif isinstance(decision, Join):
+        elif isinstance(decision, JoinDecision):
             cluster[own] = decision.token
         else:
-            assert isinstance(decision, Wait)
+            assert isinstance(decision, WaitDecision)
 
     for event, number in events:
         own = number % machines

@@ -29,5 +29,5 @@ def test_the_files_of_older_versions_can_be_read(tmp_path: Path, stored: bytes, 
 
 def test_nothing_is_left_once_all_is_done(tmp_path: Path) -> None:
     post_join.save(tmp_path, StartFromBackup())
-    post_join.done(tmp_path)
+    post_join.mark_done(tmp_path)
     assert post_join.load(tmp_path) is None

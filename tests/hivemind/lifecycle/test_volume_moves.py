@@ -7,12 +7,12 @@ import pytest
 import trio
 
 from consensus import commands as c
-from consensus.model.copy_record import CopyName
 from consensus.model.node import NodeStatus
+from consensus.model.volume_copies import CopyName
 from consensus.replica.proposer import CommittedCommand
-from hivemind.lifecycle import shutdown
+from hivemind.lifecycle import shutdown_handover
 from hivemind.lifecycle.leaving import DRAIN_TIMEOUT_S, LeaveHandler
-from hivemind.lifecycle.shutdown import ShutdownHandover
+from hivemind.lifecycle.shutdown_handover import ShutdownHandover
 from runtime.peers.errors import PeerRefusal
 from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
 
@@ -151,7 +151,7 @@ async def test_a_shutdown_does_not_wait_for_a_whole_copy(autojump_clock):
 
 @pytest.mark.parametrize(
     ("cause", "limit_s"),
-    [("longer", shutdown.MAX_HANDOVER_S), ("no leader", shutdown.LEADERLESS_S), ("stopping, too", 1)],
+    [("longer", shutdown_handover.MAX_HANDOVER_S), ("no leader", shutdown_handover.LEADERLESS_S), ("stopping, too", 1)],
 )
 async def test_a_shutdown_gives_up_in_time(autojump_clock, cause, limit_s):
     cluster = make_copied()

@@ -12,10 +12,10 @@ from click.testing import CliRunner
 from consensus.model.node import NodeFacts
 from hivemind.cli.commands.admin.service import install_service
 from hivemind.config import load
-from hivemind.machine import findings, service
+from hivemind.machine import doctor_findings, systemd_service
 from hivemind.node.host import stored_engine
-from hivemind.node.host.engine import find_engine
-from runtime.engine.docker_api import local_host
+from hivemind.node.host.engine_selection import find_engine
+from runtime.engine.docker_api import local_engine
 from runtime.engine.errors import EngineUnavailable
 
 DOCKER, PODMAN = "unix:///var/run/docker.sock", "unix:///run/podman/podman.sock"
@@ -26,7 +26,7 @@ def programs(monkeypatch):
     """The names of the programs that the machine has. Its engine does not run."""
     names, exists = set(), os.path.exists
     monkeypatch.setattr(shutil, "which", lambda name, **_: name if name in names else None)
-    monkeypatch.setattr(os.path, "exists", lambda path: path != local_host.DOCKER_SOCKET and exists(path))
+    monkeypatch.setattr(os.path, "exists", lambda path: path != local_engine.DOCKER_SOCKET and exists(path))
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.delenv("DOCKER_HOST", raising=False)
     return names
@@ -49,16 +49,16 @@ def programs(monkeypatch):
 )
 def test_the_unit_wants_the_engine(installed, settings, remembered, wanted, warns, programs, tmp_path, monkeypatch):
     programs.update(installed.split())
-    monkeypatch.setattr(service, "UNITS", tmp_path)
-    monkeypatch.setattr(service, "_SYSTEMD_RUNTIME_DIR", tmp_path)
-    monkeypatch.setattr(service, "_systemctl", lambda *_: "")
+    monkeypatch.setattr(systemd_service, "UNITS", tmp_path)
+    monkeypatch.setattr(systemd_service, "_SYSTEMD_RUNTIME_DIR", tmp_path)
+    monkeypatch.setattr(systemd_service, "_systemctl", lambda *_: "")
     (tmp_path / "config.yaml").write_text(f"data_dir: {tmp_path}\n{settings}\n")
     if remembered is not None:
         facts = NodeFacts(address="10.0.0.1", api_port=1, peer_port=2, engine="docker" if remembered else "process")
         stored_engine.save(tmp_path, stored_engine.StoredEngine(docker_host=remembered, facts=facts))
     done = CliRunner().invoke(install_service, ["--config", str(tmp_path / "config.yaml")])
     assert done.exit_code == 0, done.output
-    units = re.search(r"^Wants=(.*)", (tmp_path / service.NAME).read_text(), re.MULTILINE)[1].split()
+    units = re.search(r"^Wants=(.*)", (tmp_path / systemd_service.NAME).read_text(), re.MULTILINE)[1].split()
     assert [unit for unit in units if unit.startswith(("docker", "podman"))] == wanted
     assert ("as root on the machine itself" in done.output) == warns
 
@@ -66,8 +66,8 @@ def test_the_unit_wants_the_engine(installed, settings, remembered, wanted, warn
 @pytest.mark.parametrize("installed", ["dockerd", "podman", None])
 async def test_a_new_service_refuses_to_replace_an_engine_that_is_down(installed, programs, tmp_path, monkeypatch):
     programs.add(installed)
-    monkeypatch.setattr(local_host, "DOCKER_SOCKET", str(tmp_path / "dockerd.sock"))
-    monkeypatch.setattr(local_host, "PODMAN_SOCKET", str(tmp_path / "podman.sock"))
+    monkeypatch.setattr(local_engine, "DOCKER_SOCKET", str(tmp_path / "dockerd.sock"))
+    monkeypatch.setattr(local_engine, "PODMAN_SOCKET", str(tmp_path / "podman.sock"))
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
     (tmp_path / "config.yaml").write_text(f"data_dir: {tmp_path}\nreserved_memory: 'off'\nreserved_pids: 'off'\n")
     config = load({}, {}, tmp_path / "config.yaml")
@@ -81,6 +81,6 @@ async def test_a_new_service_refuses_to_replace_an_engine_that_is_down(installed
 
 
 def test_doctor_names_the_snap_of_docker():
-    (finding,) = findings.evaluate_snap("/var/snap/docker/common/var-lib-docker")
+    (finding,) = doctor_findings.evaluate_docker_snap("/var/snap/docker/common/var-lib-docker")
     assert "snap" in finding.text
-    assert findings.evaluate_snap("/var/lib/docker") == []
+    assert doctor_findings.evaluate_docker_snap("/var/lib/docker") == []

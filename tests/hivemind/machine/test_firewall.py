@@ -25,9 +25,9 @@ import pytest
 
 from hivemind.cluster import known_peers
 from hivemind.config import DaemonConfig
-from hivemind.machine.findings import Level
+from hivemind.machine.doctor_findings import FindingSeverity
 from hivemind.machine.firewall import inspection
-from hivemind.machine.firewall.rules import Packet, find_dropping_chains, parse_network
+from hivemind.machine.firewall.packet_simulation import Packet, find_dropping_chains, parse_network
 from runtime.network.namespaces import run_in_new_netns
 from tests.runtime.network.conftest import own_network  # noqa: F401
 from tests.runtime.network.nft.kernel import _first_packet
@@ -61,7 +61,7 @@ def examine(*, advertise=NODE, join=(), has_overlay=True, data_dir=Path("unused"
 
 
 def summarise(found):
-    return [(each.level.value, each.text, each.advice) for each in found if each.level is not Level.OK]
+    return [(each.level.value, each.text, each.advice) for each in found if each.level is not FindingSeverity.OK]
 
 
 @pytest.fixture(autouse=True)
@@ -123,7 +123,7 @@ def arrives():
 
 def compare(arrives, ports, context=""):
     """Assert that no verdict contradicts the kernel. Return the verdicts: open, closed or doubt."""
-    tables, verdicts = inspection._read_tables(), []
+    tables, verdicts = inspection._read_firewall_tables(), []
     for sender, protocol, port in product(SENDERS, ("tcp", "udp"), ports):
         source, destination = parse_network(sender), parse_network(NODE)
         packet = Packet(protocol=protocol, port=port, source=source, destination=destination, link="eth0")
@@ -355,7 +355,7 @@ def test_vrrp_is_traced_while_the_node_runs_keepalived(closing, monkeypatch):
     add_link()
     sh(closing)
     assert "VRRP" not in str(examine())
-    monkeypatch.setattr(inspection, "runs_keepalived", lambda _: True)
+    monkeypatch.setattr(inspection, "is_keepalived_running", lambda _: True)
     [advice] = [advice for _, text, advice in summarise(examine()) if "drops VRRP from other holders" in text]
     sh(advice.split("`")[1].replace("ADDRESS", NEIGHBOUR))
     assert "VRRP" not in str(summarise(examine(join=[NEIGHBOUR])))
@@ -371,5 +371,5 @@ def test_vrrp_is_traced_while_the_node_runs_keepalived(closing, monkeypatch):
 def test_vrrp_is_opened_in_the_words_of_the_firewall(ruleset, command, monkeypatch):
     add_link()
     load(ruleset)
-    monkeypatch.setattr(inspection, "runs_keepalived", lambda _: True)
+    monkeypatch.setattr(inspection, "is_keepalived_running", lambda _: True)
     assert [command in advice for _, text, advice in summarise(examine()) if "VRRP" in text] == [True]

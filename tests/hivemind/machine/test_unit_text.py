@@ -10,7 +10,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from hivemind.machine import service
+from hivemind.machine import systemd_service
 
 
 @pytest.mark.needs("systemd-analyze")
@@ -19,10 +19,10 @@ from hivemind.machine import service
 @example("x\nUser=nobody")
 @settings(deadline=None, max_examples=10)
 def test_systemd_accepts_the_unit_with_any_path(name):
-    text = service.render_unit(Path("/etc") / name)
-    assert len(text.splitlines()) == len(service.render_unit(Path("/etc/x")).splitlines())
+    text = systemd_service.render_unit(Path("/etc") / name)
+    assert len(text.splitlines()) == len(systemd_service.render_unit(Path("/etc/x")).splitlines())
     with tempfile.TemporaryDirectory() as folder:
-        unit = Path(folder, service.NAME)
+        unit = Path(folder, systemd_service.NAME)
         unit.write_text(text)
         done = subprocess.run(["systemd-analyze", "verify", "--man=no", unit], capture_output=True, text=True)
-    assert service.NAME not in done.stderr
+    assert systemd_service.NAME not in done.stderr

@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import chdir
 from pathlib import Path
 
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.hivemind.manual.followed import NOT_TYPED, ON_HOSTS, PLACEHOLDERS
 from tests.hivemind.manual.parsing import commands_in_text
 from tests.hivemind.manual.shell import ROOT, Block, blocks, typed

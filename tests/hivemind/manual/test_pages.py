@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from hivemind.manual.markdown import list_link_tokens
-from hivemind.manual.pages import INDEX, pages
+from hivemind.manual.pages import INDEX, load_pages
 from tests.hivemind.manual.shell import PAGES, ROOT, blocks, parse_page
 
 DOCS = ROOT / "hivemind" / "docs"
@@ -30,8 +30,8 @@ def test_links_lead_to_files_and_their_headings(page: Path) -> None:
 
 
 def test_the_index_has_all_pages_with_their_titles() -> None:
-    assert sorted([INDEX, *(page.topic for page in pages())]) == sorted(path.stem for path in DOCS.rglob("*.md"))
-    wrong = [page.topic for page in pages() if not page.text.startswith(f"# {page.title}\n")]
+    assert sorted([INDEX, *(page.topic for page in load_pages())]) == sorted(path.stem for path in DOCS.rglob("*.md"))
+    wrong = [page.topic for page in load_pages() if not page.text.startswith(f"# {page.title}\n")]
     assert not wrong, f"hivemind/docs/{INDEX}.md has other titles for {', '.join(wrong)}"
 
 

@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 from hivemind.cli.main import cli
 from hivemind.manual.markdown import parse_markdown, split_into_sections
-from hivemind.manual.pages import INDEX, pages, read_page, redirects
+from hivemind.manual.pages import INDEX, load_pages, load_redirects, read_page_markdown
 from hivemind.manual.site import site
 
 RELEASED = Path(__file__).with_name("released.txt").read_text().split()
@@ -17,7 +17,7 @@ RELEASED = Path(__file__).with_name("released.txt").read_text().split()
 
 @pytest.fixture(scope="module")
 def addresses():
-    texts = {INDEX: read_page(INDEX)} | {page.topic: page.text for page in pages()}
+    texts = {INDEX: read_page_markdown(INDEX)} | {page.topic: page.text for page in load_pages()}
     return {
         f"{topic}#{each.anchor}".rstrip("#")
         for topic, text in texts.items()
@@ -27,7 +27,7 @@ def addresses():
 
 def resolve(address):
     topic, mark, anchor = address.partition("#")
-    return redirects().get(address) or redirects().get(topic, topic).partition("#")[0] + mark + anchor
+    return load_redirects().get(address) or load_redirects().get(topic, topic).partition("#")[0] + mark + anchor
 
 
 def test_released_addresses_resolve(addresses):
@@ -36,11 +36,11 @@ def test_released_addresses_resolve(addresses):
 
 
 def test_redirects_lead_from_former_addresses_to_current_ones(addresses):
-    assert [f"{old} {new}" for old, new in redirects().items() if old in addresses or new not in addresses] == []
+    assert [f"{old} {new}" for old, new in load_redirects().items() if old in addresses or new not in addresses] == []
 
 
 def test_help_shows_the_page_that_replaced_a_topic():
-    titles = {page.topic: page.title for page in pages()}
+    titles = {page.topic: page.title for page in load_pages()}
     for topic in {address for address in RELEASED if "#" not in address} - set(titles):
         text = CliRunner().invoke(cli, ["help", "--manual", topic]).output
         assert text.startswith(f"{titles[resolve(topic).partition('#')[0]]}\n"), topic
@@ -64,8 +64,8 @@ def test_browsers_follow_redirects():
         return (
             topic == INDEX,
             "#" in old,
-            old in redirects(),
-            topic in redirects(),
+            old in load_redirects(),
+            topic in load_redirects(),
             topic == resolve(old).partition("#")[0],
         )
 

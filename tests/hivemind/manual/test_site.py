@@ -9,7 +9,7 @@ from urllib.parse import urljoin
 import pytest
 
 from hivemind.dashboard import load_static_files
-from hivemind.manual.pages import pages, redirects
+from hivemind.manual.pages import load_pages, load_redirects
 from hivemind.manual.site import site
 
 ELSEWHERE = {"/", "/api/docs", *load_static_files()}
@@ -27,7 +27,7 @@ def html(files):
 
 @pytest.mark.slow
 def test_addresses_lead_to_files(files, html) -> None:
-    topics = [*(page.topic for page in pages()), *(old for old in redirects() if "#" not in old)]
+    topics = [*(page.topic for page in load_pages()), *(old for old in load_redirects() if "#" not in old)]
     assert set(html) == {"/docs", "/docs/", *(f"/docs/{topic}" for topic in topics)}
     for path, page in html.items():
         for address in re.findall(r'(?:href|src)="([^"]*)"', page):

@@ -6,8 +6,8 @@ import pytest
 from click.testing import CliRunner
 
 from hivemind.cli.main import cli
-from hivemind.manual.pages import pages
-from hivemind.terminal.remarks import ExitCode
+from hivemind.manual.pages import load_pages
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 
 
 def shown(*words: str) -> tuple[int, str]:
@@ -15,7 +15,7 @@ def shown(*words: str) -> tuple[int, str]:
     return result.exit_code, result.output
 
 
-@pytest.mark.parametrize("page", pages(), ids=lambda page: page.topic)
+@pytest.mark.parametrize("page", load_pages(), ids=lambda page: page.topic)
 def test_pages_fit_80_columns(page: object) -> None:
     """Code is not folded, and neither are words in it."""
     code, text = shown("--manual", page.topic)
@@ -29,7 +29,7 @@ def test_pages_fit_80_columns(page: object) -> None:
 def test_topics_and_commands() -> None:
     code, text = shown()
     assert code == 0
-    assert all(page.topic in text for page in pages())
+    assert all(page.topic in text for page in load_pages())
     assert "Usage: hivemind app scale" in shown("app", "scale")[1]
     assert "Usage: hivemind volume " in shown("volume")[1]
     assert "`hivemind help --manual helm`" in shown("helm")[1]

@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from hivemind.cli.main import cli
-from hivemind.manual.pages import pages
+from hivemind.manual.pages import load_pages
 from hivemind.manual.site import site
 
 TERMS = {
@@ -58,7 +58,7 @@ TERMS = {
 
 @pytest.mark.parametrize(("term", "topic"), TERMS.items())
 def test_help_shows_the_page_or_suggests_it_first(term, topic):
-    title = next(page.title for page in pages() if page.topic == topic)
+    title = next(page.title for page in load_pages() if page.topic == topic)
     text = CliRunner().invoke(cli, ["help", *term.split()]).output
     assert text.startswith(f"{title}\n") or re.findall(r"Did you mean `hivemind help (\S+)`", text) == [topic], text
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from hivemind.observability.dns_metrics import collect_dns_metrics
-from hivemind.observability.metrics import Metrics
+from hivemind.observability.dns_metrics import make_dns_metrics_source
+from hivemind.observability.metrics import MetricsRegistry
 from runtime.network.dns.server import DnsCounters
 
 
 def test_counters_are_read_again_and_codes_have_names() -> None:
-    counters, metrics = DnsCounters(), Metrics()
-    metrics.add("network", collect_dns_metrics(counters))
+    counters, metrics = DnsCounters(), MetricsRegistry()
+    metrics.add("network", make_dns_metrics_source(counters))
     counters.queries, counters.hits, counters.answers[3], counters.answers[5] = 7, 4, 2, 1
     lines = metrics.render().decode().splitlines()
     assert {"hivemind_dns_queries_total 7.0", "hivemind_dns_cache_hits_total 4.0"} <= set(lines)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from api.interfaces.exports import ExportStatus
-from hivemind.observability.export_metrics import collect_export_metrics
-from hivemind.observability.metrics import Metrics
+from hivemind.observability.export_metrics import make_export_metrics_source
+from hivemind.observability.metrics import MetricsRegistry
 
 
 def test_exports_that_are_off_are_left_out() -> None:
@@ -13,8 +13,8 @@ def test_exports_that_are_off_are_left_out() -> None:
         ExportStatus(name="alerts", state="working", sent=1),
         ExportStatus(name="tracing", state="off"),
     ]
-    figures = Metrics()
-    figures.add("health", collect_export_metrics(lambda: statuses))
+    figures = MetricsRegistry()
+    figures.add("health", make_export_metrics_source(lambda: statuses))
     lines = figures.render(["health"]).decode().splitlines()
     assert [line for line in lines if not line.startswith("#")] == [
         'hivemind_export_failing{export="logging"} 1.0',

@@ -39,12 +39,12 @@ def test_steps_count_from_begin_on_and_the_longest_is_named(clocks: Clocks) -> N
 
     async def main() -> None:
         await clocks.hold(0.15)
-        lag.begin()
+        lag.start_counting()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(clocks.hold, 0.03)
 
     trio.run(main, instruments=[lag])
-    report = lag.report()
+    report = lag.get_lag_report()
     assert report.longest_s == pytest.approx(0.03)
     assert report.longest_task.endswith("hold")
     assert report.steps_over == tuple(int(bound_s < 0.03) for bound_s in BUCKETS_S)
@@ -54,5 +54,5 @@ def test_steps_count_from_begin_on_and_the_longest_is_named(clocks: Clocks) -> N
 def test_the_report_is_empty_before_begin(clocks: Clocks) -> None:
     lag = LoopLagMonitor()
     trio.run(clocks.hold, 0.02, instruments=[lag])
-    assert lag.report().longest_s == 0
-    assert lag.report().longest_task == ""
+    assert lag.get_lag_report().longest_s == 0
+    assert lag.get_lag_report().longest_task == ""

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import Alert, AlertKind, Severity
-from consensus.queries.volumes.damage import MIN_ALERT_DURATION_S
+from consensus.queries.volumes.corruption_alerts import MIN_ALERT_DURATION_S
 from hivemind.alerting.notifier import NotificationTiming
 from hivemind.orchestrator.volumes.controller import VolumeController
 from tests.consensus.making import Feed
@@ -15,7 +15,7 @@ from tests.consensus.making import Feed
 async def plan(alert, now_s):
     keeper = VolumeController(Mock(), Mock(), Mock(), Mock(), lambda: now_s)
     (feed := Feed()).accepted(RaiseAlert(alert))
-    return await keeper._plan(feed.state, Mock())
+    return await keeper._plan_groups_and_alerts(feed.state, Mock())
 
 
 async def test_a_repaired_replica_is_reported_for_a_minute():

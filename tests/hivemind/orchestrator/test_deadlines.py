@@ -6,16 +6,16 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import PATIENT_ROLLOUTS
+from consensus.log.feature_levels import PATIENT_ROLLOUTS
+from consensus.model.container_findings import MAX_RESTARTS
 from consensus.model.dependency import Dependency
-from consensus.model.deployment import Change, Move
-from consensus.model.findings import MAX_RESTARTS
+from consensus.model.deployment import Change, DeploymentAction
+from consensus.model.deployment_hook import Hook, Hooks
 from consensus.model.health_check import HealthCheck
-from consensus.model.hook import Hook, Hooks
-from consensus.model.restart import RestartPolicy
-from consensus.model.strategy import RollingUpdate
+from consensus.model.restart_policy import RestartPolicy
 from consensus.model.task import Health, TaskState, TaskStatus
-from hivemind.orchestrator.apps import replicas, rolling, rollout
+from consensus.model.update_strategy import RollingUpdate
+from hivemind.orchestrator.apps import deployment_transitions, replicas, rolling_replacement
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
 
@@ -25,7 +25,7 @@ STARTING = running(health=Health.STARTING)
 
 def update(feed, name, strategy=None, **change):
     feed.accepted(c.CreateDeployment(name, Change(**(change or {"image": "new"})), strategy, execute=True))
-    feed.accepted(*rolling.plan(feed.state, [name]))
+    feed.accepted(*rolling_replacement.plan(feed.state, [name]))
     feed.accepted(*replicas.plan(feed.state, [name]))
     place_all(feed)
     return max(feed.tasks(name), key=lambda task: task.created_at_s)
@@ -36,8 +36,10 @@ def report(feed, task, status, at_s):
 
 
 def fails(feed, at_s, name="web"):
-    moves = rollout.plan(feed.state, at_s)
-    return any(each.move is Move.FAIL and feed.state.deployments[each.deployment_id].app == name for each in moves)
+    moves = deployment_transitions.plan_transitions(feed.state, at_s)
+    return any(
+        each.move is DeploymentAction.FAIL and feed.state.deployments[each.deployment_id].app == name for each in moves
+    )
 
 
 def start_migration():
@@ -83,7 +85,7 @@ def test_a_flapping_replica_makes_progress_only_once(flapping):
     feed.report(STARTING, new.id)
     if flapping == "db":
         feed.accepted(c.RestartApp("db"))
-        feed.accepted(*rolling.plan(feed.state, ["db"]))
+        feed.accepted(*rolling_replacement.plan(feed.state, ["db"]))
         place_all(feed)
     task, begun_s = max(feed.tasks(flapping), key=lambda task: task.created_at_s), new.created_at_s
     for after_s in range(100, 700, 100):
@@ -97,7 +99,7 @@ def test_a_replica_that_outlives_its_grace_period_does_not_hold_the_rollout():
     feed.accepted(c.DeployApp(spec("web", 1, stop_grace_period="1h")))
     serve_all(feed)
     update(feed, "web", RollingUpdate(order="stop-first"))
-    begun_s = feed.state.find_deployment(feed.state.apps["web"]).step_at_s
+    begun_s = feed.state.find_active_deployment(feed.state.apps["web"]).step_at_s
     assert [fails(feed, begun_s + after_s) for after_s in (HOUR_S, HOUR_S + 700)] == [False, True]
 
 

@@ -6,9 +6,9 @@ import pytest
 
 from consensus import commands as c
 from consensus.model.deployment import Change, DeploymentStatus
-from consensus.model.strategy import RollingUpdate, Simple, Strategy
 from consensus.model.task import TaskState, TaskStatus
-from hivemind.orchestrator.apps import replicas, rolling, rollout
+from consensus.model.update_strategy import RollingUpdate, Simple, Strategy
+from hivemind.orchestrator.apps import deployment_transitions, replicas, rolling_replacement
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
 
@@ -24,17 +24,17 @@ def _roll_out(feed: Feed, failing: set[int]) -> None:
     """
     for _ in range(30):
         commands = [
-            *rollout.plan(feed.state, 1000.0 + feed.fsm.index + PAUSE_S),
+            *deployment_transitions.plan_transitions(feed.state, 1000.0 + feed.fsm.index + PAUSE_S),
             *replicas.plan(feed.state, ["web"]),
         ]
-        for command in [*commands, *rolling.plan(feed.state, ["web"])]:
+        for command in [*commands, *rolling_replacement.plan(feed.state, ["web"])]:
             feed(command)
         place_all(feed)
         for task in feed.tasks():
             if not task.wanted:
                 feed(c.ReportTasks(task.node_id or "", [], [task.id]))
             elif task.status.state < TaskState.RUNNING and task.node_id is not None:
-                new = feed.state.resolve_spec(task).image == "new"
+                new = feed.state.resolve_task_spec(task).image == "new"
                 feed.report(ENDED if new and task.slot in failing else running(), task.id)
 
 

@@ -8,23 +8,23 @@ from msgspec.structs import replace
 from api.views.replication_progress import make_replication_progress
 from consensus import commands as c
 from consensus.model.app_spec import Port
-from consensus.model.copy_record import CopyName, is_pooled
 from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.mounts import BindMount, VolumeMount
 from consensus.model.node import HostPort, Taint
 from consensus.model.task import Health, TaskState, TaskStatus
+from consensus.model.task_wait_reasons import AwaitsMove
 from consensus.model.volume import Volume
+from consensus.model.volume_copies import CopyName, is_pooled
 from consensus.model.volume_group import StoragePoolReport, VolumePolicy
-from consensus.model.wait import AwaitsMove
 from consensus.outcomes import Refusal
-from consensus.queries.apps.deadline import is_deadline_suspended
+from consensus.queries.apps.rollout_deadline import is_deadline_suspended
 from consensus.queries.nodes.drain import measure_drain_progress
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.volume_groups import list_placed_group_tasks
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.plans import ReconcilerStages
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from hivemind.orchestrator.volumes.groups import make_plan
+from hivemind.orchestrator.reconciler_stages import ReconcilerStages
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
+from hivemind.orchestrator.volumes.group_planning import plan_volume_groups
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.reboots.test_stages import begin, look
 
@@ -42,7 +42,7 @@ class Cluster(Feed):
         super().__init__(**settings)
         for name in self.add_nodes(3, cpu=1.0):
             self.accepted(c.ReportPool(StoragePoolReport(node_id=name, kind="file")))
-        self._plans = ReconcilerStages(None, OrchestratorConfig(), NodeMetrics, self.state)
+        self._plans = ReconcilerStages(None, OrchestratorConfig(), NodeLoadAndCoordinates, self.state)
 
     def create(self, name, *, node_id=None, **policy):
         volume = Volume(name=name, node_id=node_id, created_at_s=1.0)
@@ -57,14 +57,14 @@ class Cluster(Feed):
         for _ in range(30):
             before, wall_s = self.fsm.index, 1000.0 + self.fsm.index
             self._plans.mark_apps_changed(set(self.state.apps))
-            for stage in self._plans.stages(is_calm=True):
+            for stage in self._plans.list_stages(is_calm=True):
                 if (job := stage(self.state, wall_s, wall_s)) is not None:
                     self.accepted(*job.make())
-            self.accepted(*make_plan(self.state, wall_s).commands)
+            self.accepted(*plan_volume_groups(self.state, wall_s).commands)
             for task in [each for each in self.state.tasks.values() if each.node_id]:
                 if not task.wanted:
                     self.accepted(c.ReportTasks(task.node_id, [], removed=[task.id]))
-                for mount in self.state.resolve_spec(task).all_volumes if task.wanted else ():
+                for mount in self.state.resolve_task_spec(task).all_volume_mounts if task.wanted else ():
                     copy = find_live_copy(self.state, mount.name, task.node_id)
                     if copy is not None and copy.status == "new":
                         self.accepted(c.ReportCopies(task.node_id, present=(CopyName(copy.volume, copy.engine_name),)))
@@ -180,8 +180,8 @@ def test_an_update_that_adds_a_folder_starts_once_that_is_in_the_pool(before):
     assert [task.serving for task in cluster.tasks("db") if task.node_id] == [True]
     cluster.finish_moves()
     assert cluster.is_in_pool("init")
-    assert cluster.state.find_deployment(cluster.state.apps["db"]).status is DeploymentStatus.IN_PROGRESS
-    assert any(task.node_id and len(cluster.state.resolve_spec(task).volumes) == 2 for task in cluster.tasks("db"))
+    assert cluster.state.find_active_deployment(cluster.state.apps["db"]).status is DeploymentStatus.IN_PROGRESS
+    assert any(task.node_id and len(cluster.state.resolve_task_spec(task).volumes) == 2 for task in cluster.tasks("db"))
 
 
 # -- moves
@@ -324,7 +324,7 @@ def test_an_update_repairs_a_replica_for_which_a_move_waits():
     pool_volume(cluster, task.node_id)
     cluster.settle()
     assert "has never been ready" in make_replication_progress(cluster.state, cluster.state.volumes["data"], []).message
-    assert [cluster.state.resolve_spec(each).image for each in cluster.tasks("db") if each.node_id] == [
+    assert [cluster.state.resolve_task_spec(each).image for each in cluster.tasks("db") if each.node_id] == [
         "busybox",
         "fixed",
     ]
@@ -334,7 +334,7 @@ def test_a_shutdown_hands_the_volume_over_all_the_same():
     cluster, _ = provoke("pool move", running())
     cluster.finish_moves()
     (task,) = cluster.tasks("db")
-    assert cluster.state.is_initializing(task)
+    assert cluster.state.is_task_initializing_data(task)
     cluster.accepted(c.BeginHandover("data", "n2" if task.node_id == "n1" else "n1", "shutdown"))
     assert not cluster.stop_for_moves()
 

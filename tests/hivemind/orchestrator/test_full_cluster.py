@@ -13,9 +13,9 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.app_spec import AppSpec
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change, DeploymentStatus, batch_size
-from consensus.model.strategy import BlueGreen, RollingUpdate, Strategy
 from consensus.model.task import Health
-from hivemind.orchestrator.apps import replicas, rolling, rollout
+from consensus.model.update_strategy import BlueGreen, RollingUpdate, Strategy
+from hivemind.orchestrator.apps import deployment_transitions, replicas, rolling_replacement
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
 
@@ -37,8 +37,8 @@ def _walk(feed: Feed) -> tuple[str, set[int]]:
     """Run many rounds before the deadline of the update. Returns its outcome, and the numbers of serving replicas."""
     serving: set[int] = set()
     for _ in range(ROUNDS):
-        feed.accepted(*rollout.plan(feed.state, 1000.0 + feed.fsm.index))
-        for plan in (replicas.plan, rolling.plan):
+        feed.accepted(*deployment_transitions.plan_transitions(feed.state, 1000.0 + feed.fsm.index))
+        for plan in (replicas.plan, rolling_replacement.plan):
             feed.accepted(*plan(feed.state, ["web"]))
             serving.add(sum(map(feed.state.serves, feed.tasks())))
         serve_all(feed)
@@ -96,7 +96,7 @@ def test_the_deployment_says_at_once_what_it_waits_for(
     strategy: RollingUpdate | BlueGreen, app: dict[str, Any], reason: str
 ) -> None:
     feed = _full(strategy, spec("web", 4, cpu=3, **app))
-    feed.accepted(*replicas.plan(feed.state, ["web"]), *rolling.plan(feed.state, ["web"]))
+    feed.accepted(*replicas.plan(feed.state, ["web"]), *rolling_replacement.plan(feed.state, ["web"]))
     place_all(feed)
     (deployment,) = feed.state.deployments.values()
     message = deployment_message(feed.state, feed.state.apps["web"], deployment, 1000.0 + feed.fsm.index)
@@ -131,10 +131,10 @@ def test_no_old_replica_stops_if_less_important_tasks_make_room() -> None:
 
 def test_old_replicas_that_do_not_serve_make_room_for_the_update() -> None:
     feed = _full(RollingUpdate(max_surge=1), spec("web", 4, cpu=3), failing=2)
-    feed.accepted(*rolling.plan(feed.state, ["web"]))
+    feed.accepted(*rolling_replacement.plan(feed.state, ["web"]))
     place_all(feed)
     failing = feed.tasks()[2]
-    assert rolling.plan(feed.state, ["web"]) == [c.RemoveTasks([failing.id])]
+    assert rolling_replacement.plan(feed.state, ["web"]) == [c.RemoveTasks([failing.id])]
 
 
 @pytest.mark.slow
@@ -143,8 +143,8 @@ def test_an_update_that_completes_without_room_leaves_no_old_replica() -> None:
     strategy = RollingUpdate(max_surge=1, on_failure="continue", progress_deadline="10s", monitor=0)
     feed = _full(strategy, spec("web", 4, cpu=3))
     for _ in range(20):
-        feed.accepted(*rollout.plan(feed.state, 1000.0 + feed.fsm.index + 20))
+        feed.accepted(*deployment_transitions.plan_transitions(feed.state, 1000.0 + feed.fsm.index + 20))
         _walk(feed)
     (deployment,) = feed.state.deployments.values()
     assert deployment.status is DeploymentStatus.COMPLETED
-    assert {feed.state.resolve_spec(task).image for task in feed.tasks()} == {"new"}
+    assert {feed.state.resolve_task_spec(task).image for task in feed.tasks()} == {"new"}

@@ -6,21 +6,21 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.mounts import VolumeMount
-from consensus.model.network import OverlayMode
 from consensus.model.node import ConditionKind, NodeCondition
+from consensus.model.overlay_network import OverlayMode
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.tenant import Tenant
 from consensus.model.volume import Volume
-from consensus.replica.events import EventHistory
+from consensus.replica.backup_restore import convert_backup_snapshot
+from consensus.replica.event_history import EventLogSnapshot
 from consensus.replica.fingerprint import Fingerprint
-from consensus.replica.restoring import restore_image
 from consensus.replica.snapshot import StateSnapshot
 from hivemind.orchestrator.apps import global_apps, replicas
-from hivemind.orchestrator.nodes import unisolated
+from hivemind.orchestrator.nodes import missing_isolation
 from hivemind.orchestrator.placing import placement
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from tests.consensus.making import CLUSTER, Feed, facts, running, spec
 from tests.runtime.network.nft.overlay_state import policy
 
@@ -45,10 +45,10 @@ def settle(feed):
     for _ in range(10):
         state = feed.state
         commands = (
-            global_apps.plan(state, state.apps)
+            global_apps.plan_global_app_nodes(state, state.apps)
             or replicas.plan(state, state.apps)
-            or unisolated.plan(state, NodeMetrics())
-            or placement.plan(state, NodeMetrics())
+            or missing_isolation.plan_unisolated_removals(state, NodeLoadAndCoordinates())
+            or placement.plan(state, NodeLoadAndCoordinates())
         )
         if not commands:
             return [task for task in state.list_app_tasks("shop/db") if task.wanted]
@@ -119,9 +119,9 @@ def test_what_ran_guarded_before_the_upgrade_stays_guarded():
 def test_what_ran_unguarded_in_an_older_backup_goes_on():
     feed = cluster(OFF, level=3)
     deploy(feed, "internal")
-    empty = {"fingerprint": Fingerprint(()), "sessions": [], "parts": [], "history": EventHistory((), None)}
+    empty = {"fingerprint": Fingerprint(()), "sessions": [], "parts": [], "history": EventLogSnapshot((), None)}
     backup = StateSnapshot(index=feed.fsm.index, state=feed.state, **empty)
-    image = restore_image(backup, CLUSTER, admin=None, time_s=9.0)
+    image = convert_backup_snapshot(backup, CLUSTER, admin=None, time_s=9.0)
     assert image.state.cluster.unguarded.keys() == {"shop/db"}
 
 

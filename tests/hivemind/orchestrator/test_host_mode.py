@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.app_spec import Port
-from consensus.model.deployment import Change, Move
+from consensus.model.deployment import Change, DeploymentAction
 from consensus.model.service import ServicePort
-from consensus.model.strategy import BlueGreen, Canary, RollingUpdate
-from hivemind.orchestrator.apps import rollout
+from consensus.model.update_strategy import BlueGreen, Canary, RollingUpdate
+from hivemind.orchestrator.apps import deployment_transitions
 from tests.consensus.apply.test_deployment import move
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_node_ports import cluster, rounds
@@ -46,7 +46,7 @@ def test_the_same_nodes_answer_all_through_a_restart_or_an_update(strategy, of_s
         feed.accepted(c.CreateDeployment("web", Change(image="new"), strategy=strategy, execute=True))
     for step in range(1, 20):
         rounds(feed, "web", 1, apart=False)
-        feed.accepted(*rollout.plan(feed.state, 1000.0 * step))
+        feed.accepted(*deployment_transitions.plan_transitions(feed.state, 1000.0 * step))
         assert _list_answering(feed) == NODES
     assert not old & {task.id for task in feed.tasks("web") if feed.state.takes_traffic(task)}
 
@@ -67,6 +67,6 @@ def test_a_change_of_how_nodes_publish_a_port_and_its_rollback_replace_no_replic
     app = feed.state.apps["web"]
     assert app.spec.ports == [after]
     assert not any(map(feed.state.is_outdated, old))
-    move(feed, app.rollout, Move.FAIL)
+    move(feed, app.rollout, DeploymentAction.FAIL)
     rounds(feed, "web", 5)
     assert (feed.state.apps["web"].spec.ports, feed.tasks("web")) == ([before], old)

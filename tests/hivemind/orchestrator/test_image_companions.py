@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.model.image import ImageFound
 from consensus.model.image_update import ImageUpdates
-from consensus.queries.apps.image_updates import list_due_images
-from hivemind.orchestrator.apps.image_updates import ImageWatcher
+from consensus.queries.apps.image_updates import list_due_image_updates
+from hivemind.orchestrator.apps.image_updates import ImageUpdateWatcher
 from tests.consensus.making import Feed, spec
 
 OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")
@@ -35,8 +35,10 @@ async def test_one_new_image_has_the_companions_looked_up_before_any_rollout() -
         return False
 
     proposer = SimpleNamespace(propose=propose)
-    watcher = ImageWatcher(feed.fsm, proposer, None, resolve=resolve, compare=compare, scan=None, wall_s=lambda: 1010.0)
+    watcher = ImageUpdateWatcher(
+        feed.fsm, proposer, None, resolve=resolve, compare=compare, scan=None, wall_s=lambda: 1010.0
+    )
     await watcher._check_or_update_app("app")
     state = feed.state
-    assert {name for name, app in state.apps.items() if list_due_images(state, app)} == {"app", "migrate"}
+    assert {name for name, app in state.apps.items() if list_due_image_updates(state, app)} == {"app", "migrate"}
     assert not state.deployments

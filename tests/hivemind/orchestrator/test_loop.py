@@ -19,7 +19,7 @@ from hivemind.orchestrator.batches import TASKS_PER_COMMAND
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import OrchestratorDeps
 from hivemind.orchestrator.loop import Orchestrator
-from hivemind.orchestrator.members import MemberState, MemberView
+from hivemind.orchestrator.membership_view import MemberState, MemberView
 from runtime.engine.base import CpuTime
 from tests.consensus.making import Feed, spec
 from tests.sim.orchestrator_world import Gossip, Leadership
@@ -58,7 +58,7 @@ class Raft(Leadership):
         self.barrier_failures = 0
         self.refusals = 0
 
-    async def leads(self) -> int:
+    async def wait_until_leader(self) -> int:
         await self.elected.wait()
         return self.term
 
@@ -249,8 +249,8 @@ async def test_entries_among_calm_nodes_do_not_judge_them_and_hide_no_change(
     async with opened(4) as stage:
         stage.lead()
         await trio.sleep(20)
-        looks, views = list[None](), stage.gossip.views
-        monkeypatch.setattr(stage.gossip, "views", lambda: looks.append(None) or views())
+        looks, views = list[None](), stage.gossip.get_member_views
+        monkeypatch.setattr(stage.gossip, "get_member_views", lambda: looks.append(None) or views())
         await write(stage, 2.0)
         assert len(looks) <= 3
         stage.feed.accepted(c.SetMaintenance("n1", enable=True))
@@ -309,5 +309,5 @@ async def test_a_large_batch_is_planned_in_a_thread_without_blocking_the_loop() 
         stage.feed.accepted(c.DeployApp(spec("web", 4000)))
         with trio.fail_after(20):
             while stage.unplaced():
-                await stage.feed.fsm.watch.wait_past(stage.feed.fsm.index)
+                await stage.feed.fsm.watch.wait_past_index(stage.feed.fsm.index)
         assert max(len(ids) for ids in stage.feed.state.task_ids_by_node.values()) == 80

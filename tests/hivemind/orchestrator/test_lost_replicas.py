@@ -3,15 +3,15 @@
 import pytest
 
 from consensus import commands as c
-from consensus.model.copy_record import FoundCopy
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
+from consensus.model.volume_copies import FoundCopy
 from consensus.model.volume_group import LEASE_S
 from consensus.queries.nodes.drain import count_serving_replicas
 from hivemind.orchestrator.apps import replicas
 from hivemind.orchestrator.nodes import rescheduling
 from hivemind.orchestrator.placing import placement
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from hivemind.orchestrator.volumes.failover import describe_blocked_failover
 from tests.consensus.making import running, spec
 from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
@@ -30,7 +30,7 @@ def set_status(cluster, node_id, status):
     for _ in range(3):
         cluster.accepted(*rescheduling.plan(cluster.state, cluster.wall_s))
         cluster.accepted(*replicas.plan(cluster.state, cluster.state.apps))
-        cluster.accepted(*placement.plan(cluster.state, NodeMetrics()))
+        cluster.accepted(*placement.plan(cluster.state, NodeLoadAndCoordinates()))
 
 
 def deploy(cluster, **more):

@@ -9,10 +9,10 @@ import pytest
 from consensus import commands as c
 from consensus.model.deployment import Change, Deployment, DeploymentStatus
 from consensus.model.node import NodeStatus
-from consensus.model.strategy import Canary, RollingUpdate, Simple, Strategy
 from consensus.model.task import Task
-from consensus.queries.nodes.drain import DrainItem, measure_drain_progress
-from hivemind.orchestrator.apps import replicas, rolling, rollout
+from consensus.model.update_strategy import Canary, RollingUpdate, Simple, Strategy
+from consensus.queries.nodes.drain import RemainingDrainItem, measure_drain_progress
+from hivemind.orchestrator.apps import deployment_transitions, replicas, rolling_replacement
 from hivemind.orchestrator.nodes import rescheduling
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
@@ -38,16 +38,16 @@ def _round(feed: Feed, wall_s: float) -> None:
     for name in ("lost", "rollout", "replicas", "rolling"):
         plans = {
             "lost": lambda: rescheduling.plan(feed.state, wall_s),
-            "rollout": lambda: rollout.plan(feed.state, wall_s),
+            "rollout": lambda: deployment_transitions.plan_transitions(feed.state, wall_s),
             "replicas": lambda: replicas.plan(feed.state, ["db"]),
-            "rolling": lambda: rolling.plan(feed.state, ["db"]),
+            "rolling": lambda: rolling_replacement.plan(feed.state, ["db"]),
         }
         feed.accepted(*plans[name]())  # type: ignore[arg-type]
     place_all(feed)
     slots = [task.slot for task in feed.tasks("db") if task.node_id is not None]
     assert len(set(slots)) == len(slots), "two may run"
     for task in feed.tasks("db"):
-        if task.node_id is None or not feed.state.nodes[task.node_id].has_live_tasks:
+        if task.node_id is None or not feed.state.nodes[task.node_id].tasks_count_as_alive:
             continue
         if not task.wanted:
             feed.accepted(c.ReportTasks(task.node_id, [], [task.id]))
@@ -61,7 +61,7 @@ def _rounds(feed: Feed, after_s: float = 60.0, count: int = 25) -> None:
 
 
 def _images(feed: Feed) -> list[str]:
-    return [feed.state.resolve_spec(task).image for task in feed.tasks("db") if task.wanted]
+    return [feed.state.resolve_task_spec(task).image for task in feed.tasks("db") if task.wanted]
 
 
 def _deploy(feed: Feed, strategy: Strategy) -> Deployment:
@@ -98,7 +98,7 @@ def test_a_drain_stops_only_replicas_that_min_available_does_not_need() -> None:
     progress = measure_drain_progress(feed.state, feed.state.nodes[drained])
     assert progress is not None
     assert progress.remaining == [
-        DrainItem(
+        RemainingDrainItem(
             task.id,
             "db",
             "it must not run twice and so would stop first, but min_available (1) does not allow that; more replicas,"

@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.app_spec import Port
+from consensus.model.container_resources import Resources
 from consensus.model.deployment import Change
-from consensus.model.resources import Resources
 from consensus.model.side_container import SideContainer
-from consensus.model.wait import AwaitsPort
+from consensus.model.task_wait_reasons import AwaitsPort
 from consensus.outcomes import Refusal
-from hivemind.orchestrator.apps import global_apps, replicas, rolling, rollout
+from hivemind.orchestrator.apps import deployment_transitions, global_apps, replicas, rolling_replacement
 from hivemind.orchestrator.placing import placement
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import SILENCE
@@ -35,10 +35,10 @@ def rounds(feed: Feed, app: str, count: int = 40, *, apart: bool = True) -> int:
     least = 99
     for _ in range(count):
         for plan in (
-            lambda: global_apps.plan(feed.state, feed.state.apps),
-            lambda: rollout.plan(feed.state, 1060.0 + feed.fsm.index),
+            lambda: global_apps.plan_global_app_nodes(feed.state, feed.state.apps),
+            lambda: deployment_transitions.plan_transitions(feed.state, 1060.0 + feed.fsm.index),
             lambda: replicas.plan(feed.state, feed.state.apps),
-            lambda: rolling.plan(feed.state, feed.state.apps),
+            lambda: rolling_replacement.plan(feed.state, feed.state.apps),
             lambda: placement.plan(feed.state, SILENCE),
         ):
             feed.accepted(*plan())  # type: ignore[operator]
@@ -75,9 +75,9 @@ def test_a_successor_gets_the_room_of_all_containers_of_its_predecessor() -> Non
     feed.accepted(c.CreateDeployment("web", Change(spec=replace(app, env={"NEW": "1"})), execute=True))
     (old,) = feed.tasks("web")
     for _ in range(3):
-        feed.accepted(*rollout.plan(feed.state, 1060.0 + feed.fsm.index))
+        feed.accepted(*deployment_transitions.plan_transitions(feed.state, 1060.0 + feed.fsm.index))
         feed.accepted(*replicas.plan(feed.state, ["web"]))
-        feed.accepted(*rolling.plan(feed.state, ["web"]))
+        feed.accepted(*rolling_replacement.plan(feed.state, ["web"]))
         feed.accepted(*placement.plan(feed.state, SILENCE))
     (new,) = [task for task in feed.tasks("web") if task.id != old.id]
     assert new.wait == AwaitsPort(old.id, "80/tcp")
@@ -92,7 +92,7 @@ def test_an_update_on_all_nodes_replaces_one_replica_after_the_other(mode: str) 
     assert len(feed.tasks("web")) == 3
     feed.accepted(c.CreateDeployment("web", Change(spec=replace(app, env={"NEW": "1"})), execute=True))
     assert rounds(feed, "web") == 2
-    assert {feed.state.resolve_spec(task).env.get("NEW") for task in feed.tasks("web")} == {"1"}
+    assert {feed.state.resolve_task_spec(task).env.get("NEW") for task in feed.tasks("web")} == {"1"}
     assert not feed.state.changing_apps
 
 
@@ -106,11 +106,13 @@ def test_an_app_may_publish_the_port_that_its_replicas_had() -> None:
     for _ in range(40):
         for name in ("n1", "n2", "n3"):
             bound = [
-                port for task in feed.state.list_node_tasks(name) for port in feed.state.resolve_spec(task).bound_ports
+                port
+                for task in feed.state.list_node_tasks(name)
+                for port in feed.state.resolve_task_spec(task).bound_ports
             ]
             feed.accepted(c.ReportPorts(name, boot_id=f"{name}-1", taken=tuple(bound)))
         rounds(feed, "web", 1, apart=False)
-    assert [feed.state.resolve_spec(task).network_mode for task in feed.tasks("web")] == [None] * 3
+    assert [feed.state.resolve_task_spec(task).network_mode for task in feed.tasks("web")] == [None] * 3
     assert not feed.state.changing_apps
 
 

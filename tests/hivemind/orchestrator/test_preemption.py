@@ -5,15 +5,15 @@ from __future__ import annotations
 import pytest
 
 from consensus import commands as c
-from consensus.log.features import LEVEL, compute_required_level
-from consensus.model.wait import AwaitsRoom
+from consensus.log.feature_levels import LEVEL, compute_required_feature_level
+from consensus.model.task_wait_reasons import AwaitsRoom
 from hivemind.orchestrator.alerts import failure_alerts
 from hivemind.orchestrator.apps import replicas
 from hivemind.orchestrator.placing import placement
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from tests.consensus.making import Feed, running, spec
 
-IDLE = NodeMetrics()
+IDLE = NodeLoadAndCoordinates()
 
 
 def cluster(level: int = LEVEL) -> Feed:
@@ -50,7 +50,7 @@ def test_messages_name_both_sides_and_preempted_tasks_come_back(level: int) -> N
     assert vip.placement_message == "waits for room on n1, where less important replicas stop"
     assert vip.waits_for == (AwaitsRoom("n1") if level == LEVEL else None)
     # It has a place as soon as they have stopped: that is no alert.
-    alerts = failure_alerts.plan(feed.state, ["low", "vip"], 2000.0)
+    alerts = failure_alerts.plan_failure_alerts(feed.state, ["low", "vip"], 2000.0)
     assert [one.alert.id for one in alerts if isinstance(one, c.RaiseAlert)] == ["app-failing.low"]
     assert placement.plan(feed.state, IDLE) == []
 
@@ -81,4 +81,4 @@ def test_the_cause_is_left_out_while_older_nodes_are_in_the_cluster() -> None:
     feed = cluster(level=1)
     feed.accepted(c.DeployApp(spec("vip", 1, cpu=2, priority_class="high-priority")))
     gone = [command for command in placement.plan(feed.state, IDLE) if isinstance(command, c.RemoveTasks)]
-    assert [(len(command.task_ids), compute_required_level(command)) for command in gone] == [(2, 1)]
+    assert [(len(command.task_ids), compute_required_feature_level(command)) for command in gone] == [(2, 1)]

@@ -10,7 +10,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from consensus import commands as c
-from consensus.log.features import AWAITED_REPLICAS, LEVEL, compute_required_level
+from consensus.log.feature_levels import AWAITED_REPLICAS, LEVEL, compute_required_feature_level
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus, Taint
@@ -20,22 +20,22 @@ from consensus.outcomes import Refusal
 from consensus.queries.backups.restores import is_held
 from consensus.store.state import State
 from hivemind.orchestrator.alerts import failure_alerts
-from hivemind.orchestrator.apps import global_apps, replicas, rolling, rollout
+from hivemind.orchestrator.apps import deployment_transitions, global_apps, replicas, rolling_replacement
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.members import MemberState, MemberView
+from hivemind.orchestrator.membership_view import MemberState, MemberView
 from hivemind.orchestrator.nodes import mass_loss, rescheduling
-from hivemind.orchestrator.nodes.observer import LivenessEvidence
+from hivemind.orchestrator.nodes.liveness_observer import LivenessEvidence
 from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.placing.dry_run import dry_run
 from hivemind.orchestrator.scheduled import jobs, runs
 from hivemind.orchestrator.scheduled.backups import BackupPlanner
-from hivemind.orchestrator.scheduler.capacity import ReservedCache
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.capacity import ReservedResourcesCache
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from tests.consensus.making import Feed, running, spec
 from tests.consensus.random_commands import random_command
 
 CONFIG = OrchestratorConfig()
-SILENCE = NodeMetrics()
+SILENCE = NodeLoadAndCoordinates()
 MASS_LOSS = Alert(id="mass-node-loss", severity=Severity.CRITICAL, resource="cluster", message="m", created_at_s=1000.0)
 
 
@@ -68,15 +68,15 @@ def spread(feed: Feed, app: str = "web") -> dict[str | None, int]:
 
 PLANS: dict[str, Callable[[State], Sequence[c.AnyCommand]]] = {
     "lost": lambda state: rescheduling.plan(state, 2000.0),
-    "failure_alerts": lambda state: failure_alerts.plan(state, state.apps, 2000.0),
+    "failure_alerts": lambda state: failure_alerts.plan_failure_alerts(state, state.apps, 2000.0),
     "replicas": lambda state: replicas.plan(state, state.apps),
-    "rolling": lambda state: rolling.plan(state, state.apps),
-    "global apps": lambda state: global_apps.plan(state, state.apps),
-    "jobs": lambda state: jobs.plan(state, state.workloads, wall_s=1100.0),
-    "runs": lambda state: runs.plan(state, state.workloads, wall_s=1100.0),
+    "rolling": lambda state: rolling_replacement.plan(state, state.apps),
+    "global apps": lambda state: global_apps.plan_global_app_nodes(state, state.apps),
+    "jobs": lambda state: jobs.plan_job_commands(state, state.workload_names, wall_s=1100.0),
+    "runs": lambda state: runs.plan_run_attempts(state, state.workload_names, wall_s=1100.0),
     "backups": lambda state: BackupPlanner().plan(state, wall_s=1100.0),
     "placement": lambda state: placement.plan(state, SILENCE),
-    "mass_loss": lambda state: mass_loss.plan(state, {}, CONFIG, wall_s=1100.0),
+    "mass_loss": lambda state: mass_loss.plan_mass_loss_alert(state, {}, CONFIG, wall_s=1100.0),
 }
 
 
@@ -90,14 +90,14 @@ def test_no_move_of_a_deployment_is_repeated(seed: int, steps: int) -> None:
         feed(random_command(rng, feed.state))
     made: list[c.AnyCommand] = []
     for _ in range(40):
-        commands = rollout.plan(feed.state, 1000.0 + feed.fsm.index)
-        assert rollout.plan(feed.state, 1000.0 + feed.fsm.index) == commands
+        commands = deployment_transitions.plan_transitions(feed.state, 1000.0 + feed.fsm.index)
+        assert deployment_transitions.plan_transitions(feed.state, 1000.0 + feed.fsm.index) == commands
         assert not [command for command in commands if command in made]
         if not commands:
             break
         made += commands
         feed.accepted(*commands)
-    assert rollout.plan(feed.state, 1000.0 + feed.fsm.index) == []
+    assert deployment_transitions.plan_transitions(feed.state, 1000.0 + feed.fsm.index) == []
 
 
 @pytest.mark.slow
@@ -127,10 +127,10 @@ def test_all_reconcilers_together_reach_a_stable_state(seed: int, steps: int) ->
     rng, feed = random.Random(seed), Feed()
     for _ in range(steps):
         feed(random_command(rng, feed.state))
-    if mass_loss.pauses_rescheduling(feed.state):
+    if mass_loss.is_rescheduling_paused(feed.state):
         feed.accepted(c.ResolveAlert(MASS_LOSS.id))
     for _ in range(300):
-        commands: list[c.AnyCommand] = [*rollout.plan(feed.state, 5000.0 + feed.fsm.index)]
+        commands: list[c.AnyCommand] = [*deployment_transitions.plan_transitions(feed.state, 5000.0 + feed.fsm.index)]
         commands += [cmd for name in ("lost", "replicas", "rolling") for cmd in PLANS[name](feed.state)]
         before = feed.state
         for command in commands:
@@ -143,11 +143,11 @@ def test_all_reconcilers_together_reach_a_stable_state(seed: int, steps: int) ->
     for app in feed.state.apps.values():
         wanted = [task for task in feed.tasks(app.name) if task.wanted]
         slots = {task.slot for task in wanted}
-        is_stopped = feed.state.is_suspended(app.spec.namespace) or is_held(feed.state, app.spec)
+        is_stopped = feed.state.is_namespace_suspended(app.spec.namespace) or is_held(feed.state, app.spec)
         assert len(slots) == (0 if is_stopped else app.spec.replicas)
         for task in wanted:
             holder = None if task.node_id is None else feed.state.nodes[task.node_id]
-            assert holder is None or holder.has_live_tasks
+            assert holder is None or holder.tasks_count_as_alive
             assert holder is not None or task.placement_message or task.has_completed
 
 
@@ -155,7 +155,7 @@ def serve_running(feed: Feed) -> None:
     """Like serve_all, but restarting and joining nodes report nothing, and tasks keep their restart count."""
     place_all(feed)
     for task in list(feed.state.tasks.values()):
-        if task.node_id is None or not feed.state.nodes[task.node_id].has_live_tasks:
+        if task.node_id is None or not feed.state.nodes[task.node_id].tasks_count_as_alive:
             continue
         if not task.wanted:
             feed.accepted(c.ReportTasks(task.node_id, [], [task.id]))
@@ -213,11 +213,13 @@ class TestPlacement:
         assert spread(feed, "backup") == {home: 2}
 
     def test_the_cache_gives_the_same_sums_as_a_new_count(self) -> None:
-        rng, feed, cache = random.Random(7), Feed(), ReservedCache()
+        rng, feed, cache = random.Random(7), Feed(), ReservedResourcesCache()
         for _ in range(300):
             feed(random_command(rng, feed.state))
             for node_id in feed.state.nodes:
-                assert cache.of(feed.state, node_id) == ReservedCache().of(feed.state, node_id)
+                assert cache.get_node_reservations(
+                    feed.state, node_id
+                ) == ReservedResourcesCache().get_node_reservations(feed.state, node_id)
             cache.keep_only(feed.state)
 
 
@@ -313,8 +315,8 @@ class TestReplicas:
         feed = cluster()
         feed.accepted(c.DeployApp(spec("web", 3)))
         serve_all(feed)
-        feed.accepted(c.RestartApp("web"), *rolling.plan(feed.state, ["web"]))
-        feed.accepted(*rolling.plan(feed.state, ["web"]))
+        feed.accepted(c.RestartApp("web"), *rolling_replacement.plan(feed.state, ["web"]))
+        feed.accepted(*rolling_replacement.plan(feed.state, ["web"]))
         assert len(feed.tasks()) == 4
         feed.accepted(c.ScaleApp("web", 4))
         assert sorted(task.slot for task in feed.tasks()) == [1, 1, 2, 3, 4]
@@ -355,7 +357,7 @@ class TestLost:
         serve_all(feed)
         feed.accepted(c.SetNodeStatus("n2", NodeStatus.READY, NodeStatus.LOST))
         assert rescheduling.plan(feed.state, 2000.0) == []
-        assert replicas.plan(feed.state, ["db"]) == rolling.plan(feed.state, ["db"]) == []
+        assert replicas.plan(feed.state, ["db"]) == rolling_replacement.plan(feed.state, ["db"]) == []
         assert [feed.state.takes_traffic(task) for task in feed.tasks("db")].count(True) == 1
         feed.accepted(c.RemoveNode("n2", force=True))
         place_all(feed)
@@ -380,7 +382,7 @@ class TestRolling:
         return feed
 
     def step(self, feed: Feed) -> list[c.AnyCommand]:
-        commands: list[c.AnyCommand] = list(rolling.plan(feed.state, ["web"]))
+        commands: list[c.AnyCommand] = list(rolling_replacement.plan(feed.state, ["web"]))
         feed.accepted(*commands)
         return commands
 
@@ -443,13 +445,13 @@ class TestRolling:
         feed.accepted(c.DeployApp(spec("web", 4)), c.DeployApp(spec("api", 2)))
         serve_all(feed)
         feed.accepted(c.SetMaintenance("n2", enable=True, drain=True))
-        commands = rolling.plan(feed.state, feed.state.apps)
+        commands = rolling_replacement.plan(feed.state, feed.state.apps)
         assert [cmd.app for cmd in commands if isinstance(cmd, c.CreateTasks)] == ["api", "web"]
         for _ in range(6):
-            feed.accepted(*rolling.plan(feed.state, feed.state.apps))
+            feed.accepted(*rolling_replacement.plan(feed.state, feed.state.apps))
             serve_all(feed)
         assert not list(feed.state.list_node_tasks("n2"))
-        assert rolling.plan(feed.state, feed.state.apps) == []
+        assert rolling_replacement.plan(feed.state, feed.state.apps) == []
 
     def test_a_noexecute_taint_moves_replicas_that_do_not_tolerate_it(self) -> None:
         feed = cluster(2)
@@ -458,11 +460,11 @@ class TestRolling:
         serve_all(feed)
         feed.accepted(c.LabelNode("n2", {}, [Taint("maintenance", "", "NoExecute")]))
         for _ in range(4):
-            feed.accepted(*rolling.plan(feed.state, feed.state.apps))
+            feed.accepted(*rolling_replacement.plan(feed.state, feed.state.apps))
             serve_all(feed)
         assert spread(feed) == {"n1": 2}
         assert spread(feed, "agent") == {"n1": 1, "n2": 1}
-        assert rolling.plan(feed.state, feed.state.apps) == []
+        assert rolling_replacement.plan(feed.state, feed.state.apps) == []
 
     def test_a_second_restart_during_the_first_one(self) -> None:
         feed = self.restarted(3)
@@ -486,7 +488,7 @@ class TestAlerts:
     def plan(
         self, feed: Feed, after_s: float = 0.0, evidence: dict[str, LivenessEvidence] | None = None
     ) -> list[c.AnyCommand]:
-        return [*mass_loss.plan(feed.state, evidence or {}, CONFIG, 1000.0 + feed.fsm.index + after_s)]
+        return [*mass_loss.plan_mass_loss_alert(feed.state, evidence or {}, CONFIG, 1000.0 + feed.fsm.index + after_s)]
 
     def test_losing_more_than_a_third_of_the_nodes_raises_the_alert(self) -> None:
         feed = cluster(6)
@@ -503,10 +505,10 @@ class TestAlerts:
         feed = cluster(3, level=level)
         self.lose(feed, "n1", "n2")
         (command,) = self.plan(feed)
-        assert compute_required_level(command) <= level
+        assert compute_required_feature_level(command) <= level
         feed.accepted(command)
         assert feed.state.alerts["mass-node-loss"].kind == (AlertKind.MASS_NODE_LOSS if level == LEVEL else None)
-        assert mass_loss.pauses_rescheduling(feed.state)
+        assert mass_loss.is_rescheduling_paused(feed.state)
 
     def test_single_and_old_losses_are_no_mass_loss(self) -> None:
         feed = cluster(2)

@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.deployment import Change
-from consensus.model.strategy import RollingUpdate
 from consensus.model.tenant import Quotas, Tenant
+from consensus.model.update_strategy import RollingUpdate
 from consensus.model.volume_group import StoragePoolReport, VolumePolicy
-from consensus.queries.apps.deadline import find_deadline_s
-from hivemind.orchestrator.apps import rolling
-from hivemind.orchestrator.volumes.groups import make_plan
-from hivemind.orchestrator.volumes.growth import RETRY_S, ReplicaGrowth
+from consensus.queries.apps.rollout_deadline import find_progress_deadline_s
+from hivemind.orchestrator.apps import rolling_replacement
+from hivemind.orchestrator.volumes.automatic_mirrors import RETRY_S, AutomaticMirrorController
+from hivemind.orchestrator.volumes.group_planning import plan_volume_groups
 from runtime.volumes.gateway import POOL_CAPACITY, USAGE
 from runtime.volumes.results import VolumeContents
 from tests.api import conftest
@@ -32,7 +32,7 @@ class Growing(CopyWorld):
         super().__init__()
         self.room = {"node-2": 10 * GIB, "node-3": 20 * GIB}
         self.nodes.handlers |= {USAGE: self._measure, POOL_CAPACITY: self._read_room}
-        self.growth = ReplicaGrowth(self.fsm, self.proposer, None, self.nodes)
+        self.growth = AutomaticMirrorController(self.fsm, self.proposer, None, self.nodes)
 
     async def _measure(self, node_id, name):
         return VolumeContents(GIB, 1)
@@ -55,8 +55,8 @@ class Growing(CopyWorld):
         index = None
         while index != self.fsm.index:
             index = self.fsm.index
-            await self.growth.grow()
-            self.plan = make_plan(self.fsm.state, NOW_S)
+            await self.growth.add_first_mirrors()
+            self.plan = plan_volume_groups(self.fsm.state, NOW_S)
             for command in self.plan.commands:
                 await self.do(command)
             for group in self.fsm.state.volume_groups.values():
@@ -143,26 +143,29 @@ def begin_protecting():
     cluster = Cluster()
     cluster.deploy()
     update(cluster, database="postgres")
-    assert rolling.plan(cluster.state, ["db"]) == [], "the move is about to begin"
+    assert rolling_replacement.plan(cluster.state, ["db"]) == [], "the move is about to begin"
     cluster.settle()
-    assert rolling.plan(cluster.state, ["db"]) == []
+    assert rolling_replacement.plan(cluster.state, ["db"]) == []
     return cluster
 
 
 def test_a_rollout_shares_the_restart_of_its_move_however_long_that_takes():
     cluster = begin_protecting()
     app, later_s = cluster.state.apps["db"], cluster.wall_s + 86400
-    revision = cluster.state.find_deployment(app).new_revision
-    assert find_deadline_s(cluster.state, app, revision, RollingUpdate(), tasks=[], since_s=0, wall_s=later_s) > later_s
+    revision = cluster.state.find_active_deployment(app).new_revision
+    assert (
+        find_progress_deadline_s(cluster.state, app, revision, RollingUpdate(), tasks=[], since_s=0, wall_s=later_s)
+        > later_s
+    )
     cluster.hand_over()
     assert [(task.revision, task.serving) for task in cluster.tasks("db")] == [(revision, True)]
-    assert rolling.plan(cluster.state, ["db"]) == []
+    assert rolling_replacement.plan(cluster.state, ["db"]) == []
 
 
 def test_a_rollout_continues_when_its_move_fails():
     cluster = begin_protecting()
     cluster.accepted(c.CancelHandover("data", cluster.group.handover.since_s, "no room"))
-    assert rolling.plan(cluster.state, rolling.list_dependent_rollouts(cluster.state))
+    assert rolling_replacement.plan(cluster.state, rolling_replacement.list_rollouts_awaiting_others(cluster.state))
 
 
 def test_an_earlier_move_delays_no_rollout():
@@ -171,4 +174,4 @@ def test_an_earlier_move_delays_no_rollout():
     cluster.accepted(c.SetVolumePolicy(VolumePolicy(volume="data", copies=2)))
     cluster.settle()
     update(cluster, env={"FIX": "1"})
-    assert rolling.plan(cluster.state, ["db"])
+    assert rolling_replacement.plan(cluster.state, ["db"])

@@ -8,10 +8,10 @@ from consensus import commands as c
 from consensus.model.deployment import Change
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
-from consensus.model.strategy import BlueGreen, RollingUpdate
+from consensus.model.update_strategy import BlueGreen, RollingUpdate
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
-from hivemind.orchestrator.apps import replicas, rolling, rollout
+from hivemind.orchestrator.apps import deployment_transitions, replicas, rolling_replacement
 from hivemind.orchestrator.nodes import rescheduling
 from tests.consensus.making import Feed, spec
 from tests.hivemind.orchestrator.test_reconcilers import place_all
@@ -32,14 +32,14 @@ def settle(feed: Feed) -> None:
         wall_s = 1060.0 + feed.fsm.index
         for plan in (
             lambda: rescheduling.plan(feed.state, wall_s),  # noqa: B023
-            lambda: rollout.plan(feed.state, wall_s),  # noqa: B023
+            lambda: deployment_transitions.plan_transitions(feed.state, wall_s),  # noqa: B023
             lambda: replicas.plan(feed.state, ["db"]),
-            lambda: rolling.plan(feed.state, ["db"]),
+            lambda: rolling_replacement.plan(feed.state, ["db"]),
         ):
             feed.accepted(*plan())  # type: ignore[operator]
         place_all(feed)
         for task in list(feed.state.tasks.values()):
-            if task.node_id is not None and feed.state.nodes[task.node_id].has_live_tasks:
+            if task.node_id is not None and feed.state.nodes[task.node_id].tasks_count_as_alive:
                 _work(feed, task)
 
 
@@ -49,8 +49,8 @@ def homes(feed: Feed) -> dict[str, str | None]:
     for task in feed.tasks("db"):
         if task.node_id is not None:
             assert volumes[f"data-{task.slot}"] == task.node_id
-            assert [mount.name for mount in feed.state.resolve_spec(task).volumes] == [f"data-{task.slot}"]
-            assert feed.state.list_volume_users(f"data-{task.slot}") == [task]
+            assert [mount.name for mount in feed.state.resolve_task_spec(task).volumes] == [f"data-{task.slot}"]
+            assert feed.state.list_tasks_mounting_volume(f"data-{task.slot}") == [task]
     return volumes
 
 
@@ -64,7 +64,7 @@ def test_a_replica_finds_its_volume_again() -> None:
 
     feed.accepted(c.CreateDeployment("db", Change(image="db:2"), RollingUpdate(), execute=True))
     settle(feed)
-    assert [feed.state.resolve_spec(task).image for task in feed.tasks("db") if task.serving] == ["db:2"] * 3
+    assert [feed.state.resolve_task_spec(task).image for task in feed.tasks("db") if task.serving] == ["db:2"] * 3
     assert homes(feed) == before
 
     feed.accepted(c.ScaleApp("db", 1))

@@ -11,16 +11,16 @@ from hypothesis import strategies as st
 from consensus import commands as c
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
-from consensus.model.deployment import Change, Deployment, Move
+from consensus.model.deployment import Change, Deployment, DeploymentAction
 from consensus.model.node import NodeStatus
-from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Strategy, Variant
 from consensus.model.task import Health
+from consensus.model.update_strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Strategy, Variant
 from consensus.store.state import State
-from hivemind.orchestrator.apps import replicas, rolling, rollout
+from hivemind.orchestrator.apps import deployment_transitions, replicas, rolling_replacement
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.nodes.observer import NodeObserver
-from hivemind.orchestrator.plans import ReconcilerStages
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.nodes.liveness_observer import NodeObserver
+from hivemind.orchestrator.reconciler_stages import ReconcilerStages
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from tests.consensus.making import Feed, running, spec
 from tests.consensus.random_commands import random_command
 from tests.hivemind.orchestrator.test_reconcilers import cluster, serve_all
@@ -40,7 +40,7 @@ def _began(strategy: Strategy, app: AppSpec, nodes: int = 3, **change: object) -
 def _settle(feed: Feed) -> None:
     """Replace the replicas and let all of them serve, without a move of the deployment."""
     for _ in range(20):
-        feed.accepted(*replicas.plan(feed.state, ["web"]), *rolling.plan(feed.state, ["web"]))
+        feed.accepted(*replicas.plan(feed.state, ["web"]), *rolling_replacement.plan(feed.state, ["web"]))
         serve_all(feed)
 
 
@@ -52,8 +52,8 @@ def _now_s(feed: Feed) -> float:
     return 1000.0 + feed.fsm.index
 
 
-def _decided(feed: Feed, wall_s: float) -> list[Move]:
-    found = rollout.plan(feed.state, wall_s)
+def _decided(feed: Feed, wall_s: float) -> list[DeploymentAction]:
+    found = deployment_transitions.plan_transitions(feed.state, wall_s)
     return [command.move for command in found if isinstance(command, c.AdvanceDeployment)]
 
 
@@ -63,7 +63,7 @@ def test_a_step_waits_for_its_interval_unless_a_user_promotes() -> None:
     _settle(feed)
     assert _decided(feed, _now_s(feed) + 60) == []
     feed.accepted(c.PromoteDeployment(_deployment(feed).id))
-    assert _decided(feed, _now_s(feed) + 1) == [Move.STEP]
+    assert _decided(feed, _now_s(feed) + 1) == [DeploymentAction.STEP]
 
 
 def test_a_deployment_in_place_fails_only_by_replicas_that_it_adds() -> None:
@@ -80,22 +80,22 @@ def test_a_deployment_in_place_fails_only_by_replicas_that_it_adds() -> None:
     serve_all(feed)
     new = feed.tasks()[-1]
     feed.report(running(health=Health.UNHEALTHY), second.id, new.id)
-    (failed,) = rollout.plan(feed.state, _now_s(feed) + 60)
+    (failed,) = deployment_transitions.plan_transitions(feed.state, _now_s(feed) + 60)
     assert isinstance(failed, c.AdvanceDeployment)
-    assert (failed.move, failed.message) == (Move.FAIL, "1 of 5 new replicas fail: unhealthy")
+    assert (failed.move, failed.message) == (DeploymentAction.FAIL, "1 of 5 new replicas fail: unhealthy")
     feed.report(running(), new.id)
-    assert _decided(feed, _now_s(feed) + 60) == [Move.COMPLETE]
+    assert _decided(feed, _now_s(feed) + 60) == [DeploymentAction.COMPLETE]
 
 
 def test_a_replica_on_a_lost_node_does_not_count_as_serving() -> None:
     """Its last report said that it serves, so the old replicas were once stopped and none served."""
     feed = _began(RollingUpdate(max_surge=2), spec("web", 2, reschedule_after="10m"), nodes=2)
-    feed.accepted(*rolling.plan(feed.state, ["web"]))
+    feed.accepted(*rolling_replacement.plan(feed.state, ["web"]))
     serve_all(feed)
-    new = [task for task in feed.tasks() if feed.state.resolve_spec(task).image == "new"]
+    new = [task for task in feed.tasks() if feed.state.resolve_task_spec(task).image == "new"]
     for node_id in {str(task.node_id) for task in new}:
         feed.accepted(c.SetNodeStatus(node_id, NodeStatus.READY, NodeStatus.LOST))
-    assert rolling.plan(feed.state, ["web"]) == []
+    assert rolling_replacement.plan(feed.state, ["web"]) == []
     assert _decided(feed, _now_s(feed) + 60) == []
 
 
@@ -104,7 +104,7 @@ def test_a_clock_that_is_far_ahead_does_not_delay_a_deployment() -> None:
     feed = _began(RollingUpdate(max_surge="100%", monitor=0, min_healthy="1s"), spec("web", 2))
     _settle(feed)
     made_s = max(task.created_at_s for task in feed.tasks())
-    for ahead_s, expected in ((300.0, [Move.PROMOTE]), (1.0, [])):
+    for ahead_s, expected in ((300.0, [DeploymentAction.PROMOTE]), (1.0, [])):
         for task in feed.tasks():
             for health in (Health.UNHEALTHY, Health.HEALTHY):
                 report = c.TaskReport(task.id, running(health=health))
@@ -117,16 +117,16 @@ def test_the_standby_set_takes_over_at_once_only_if_it_serves() -> None:
     feed = _began(BlueGreen(keep_old="1h"), spec("web", 2))
     _settle(feed)
     for _ in range(2):
-        feed.accepted(*rollout.plan(feed.state, _now_s(feed) + 60))
+        feed.accepted(*deployment_transitions.plan_transitions(feed.state, _now_s(feed) + 60))
     old = [task for task in feed.tasks() if feed.state.is_on_standby(task)]
     feed.report(running(health=Health.UNHEALTHY), *(task.id for task in old))
     feed.accepted(c.RollbackDeployment(_deployment(feed).id))
-    feed.accepted(*replicas.plan(feed.state, ["web"]), *rolling.plan(feed.state, ["web"]))
-    taking = [feed.state.resolve_spec(task).image for task in feed.tasks() if feed.state.takes_traffic(task)]
+    feed.accepted(*replicas.plan(feed.state, ["web"]), *rolling_replacement.plan(feed.state, ["web"]))
+    taking = [feed.state.resolve_task_spec(task).image for task in feed.tasks() if feed.state.takes_traffic(task)]
     assert taking == ["new", "new"]
     feed.report(running(), *(task.id for task in old))
     _settle(feed)
-    assert [feed.state.resolve_spec(task).image for task in feed.tasks()] == ["busybox", "busybox"]
+    assert [feed.state.resolve_task_spec(task).image for task in feed.tasks()] == ["busybox", "busybox"]
 
 
 def test_a_variant_without_replicas_does_not_win() -> None:
@@ -136,9 +136,9 @@ def test_a_variant_without_replicas_does_not_win() -> None:
     _settle(feed)
     (task,) = feed.tasks()
     feed.report(running(restart_count=3), task.id)
-    (command,) = rollout.plan(feed.state, _now_s(feed) + 60)
+    (command,) = deployment_transitions.plan_transitions(feed.state, _now_s(feed) + 60)
     assert isinstance(command, c.AdvanceDeployment)
-    assert (command.move, command.winner) == (Move.STEP, task.revision)
+    assert (command.move, command.winner) == (DeploymentAction.STEP, task.revision)
 
 
 @pytest.mark.slow
@@ -151,8 +151,8 @@ def test_no_move_happens_before_the_announced_time(seed: int, steps: int) -> Non
         feed(random_command(rng, feed.state))
     wall_s = _now_s(feed)
     for _ in range(20):
-        commands, due_at_s = rollout.evaluate(feed.state, wall_s)
-        assert commands == rollout.plan(feed.state, wall_s)
+        commands, due_at_s = deployment_transitions.plan_transitions_and_deadline(feed.state, wall_s)
+        assert commands == deployment_transitions.plan_transitions(feed.state, wall_s)
         assert (due_at_s == wall_s) == bool(_for_now(feed, wall_s)), (due_at_s, wall_s)
         if due_at_s in (wall_s, INF):
             break
@@ -167,22 +167,28 @@ def test_a_round_decides_once_about_each_rollout(monkeypatch: pytest.MonkeyPatch
     feed = _began(Canary(percentage=25, interval="10m"), spec("web", 4))
     _settle(feed)
     judged: list[str] = []
-    decide = rollout._decide_app
+    decide = deployment_transitions._decide_app_deployment_command
 
     def noted(state: State, app: App, wall_s: float, watch_s: float) -> object:
         judged.append(app.name)
         return decide(state, app, wall_s, watch_s)
 
-    monkeypatch.setattr(rollout, "_decide_app", noted)
-    plans = ReconcilerStages(NodeObserver("n1", OrchestratorConfig()), OrchestratorConfig(), NodeMetrics, feed.state)
-    for stage in plans.stages():
+    monkeypatch.setattr(deployment_transitions, "_decide_app_deployment_command", noted)
+    plans = ReconcilerStages(
+        NodeObserver("n1", OrchestratorConfig()), OrchestratorConfig(), NodeLoadAndCoordinates, feed.state
+    )
+    for stage in plans.list_stages():
         if (job := stage(feed.state, 0.0, _now_s(feed))) is not None:
             job.make()
     assert judged == ["web"]
     assert plans.due_at_s > _now_s(feed)
-    assert plans.due_at_s == rollout.evaluate(feed.state, _now_s(feed))[1]
+    assert plans.due_at_s == deployment_transitions.plan_transitions_and_deadline(feed.state, _now_s(feed))[1]
 
 
-def _for_now(feed: Feed, wall_s: float) -> list[rollout.Command]:
+def _for_now(feed: Feed, wall_s: float) -> list[deployment_transitions.Command]:
     """The moves without ForgetRuns, which does not depend on time."""
-    return [command for command in rollout.plan(feed.state, wall_s) if not isinstance(command, c.ForgetRuns)]
+    return [
+        command
+        for command in deployment_transitions.plan_transitions(feed.state, wall_s)
+        if not isinstance(command, c.ForgetRuns)
+    ]

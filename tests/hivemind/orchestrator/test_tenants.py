@@ -7,8 +7,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.model.network import OverlayMode
 from consensus.model.node import TENANT_LABEL
+from consensus.model.overlay_network import OverlayMode
 from consensus.model.tenant import Tenant
 from hivemind.orchestrator.apps import replicas
 from hivemind.orchestrator.placing import placement

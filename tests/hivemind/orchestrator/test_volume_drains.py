@@ -9,11 +9,11 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumePolicy
 from consensus.outcomes import Refusal
 from consensus.queries.nodes.drain import measure_drain_progress
-from consensus.queries.volumes.replica_volumes import OWNER
-from consensus.queries.volumes.volume_groups import find_group
-from consensus.queries.volumes.volume_moves import list_mirror_blockers
+from consensus.queries.volumes.per_replica_volumes import OWNER
+from consensus.queries.volumes.volume_drain_blockers import list_mirror_blockers
+from consensus.queries.volumes.volume_groups import find_volume_group
 from hivemind.cloud.pools.scale_down import ScaleDownSimulation, describe_data_at_risk, explain_why_node_is_kept
-from hivemind.orchestrator.apps import rolling
+from hivemind.orchestrator.apps import rolling_replacement
 from tests.consensus.making import spec
 from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
 
@@ -21,7 +21,7 @@ from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
 def drain(cluster, node_id="n1", *, enable=True):
     cluster.accepted(c.SetMaintenance(node_id=node_id, enable=enable, drain=enable))
     for _ in range(3):
-        cluster.accepted(*rolling.plan(cluster.state, cluster.state.apps))
+        cluster.accepted(*rolling_replacement.plan(cluster.state, cluster.state.apps))
         cluster.settle()
 
 
@@ -113,10 +113,10 @@ def test_a_drain_moves_one_replica_at_a_time_if_min_available_says_so():
     names = {first.volumes[0]: "hivemind_pool-moved"}
     cluster.accepted(c.StopForHandover(first.id, first.epoch, first.handover.since_s))
     cluster.settle()
-    assert find_group(cluster.state, second.volumes[0]).handover is None
+    assert find_volume_group(cluster.state, second.volumes[0]).handover is None
     cluster.accepted(c.FinishHandover(first.id, first.epoch, first.handover.since_s, names))
     cluster.settle()
-    assert find_group(cluster.state, second.volumes[0]).handover is not None
+    assert find_volume_group(cluster.state, second.volumes[0]).handover is not None
 
 
 def test_a_volume_that_has_no_copy_yet_holds_the_drain():

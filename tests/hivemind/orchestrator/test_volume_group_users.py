@@ -9,10 +9,10 @@ from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.queries.volumes.volume_groups import find_group
+from consensus.queries.volumes.volume_groups import find_volume_group
 from hivemind.orchestrator.apps import global_apps, replicas
 from hivemind.orchestrator.volumes.failover import choose_mirror_to_promote
-from hivemind.orchestrator.volumes.leases import Leases
+from hivemind.orchestrator.volumes.writer_leases import WriterLeases
 from runtime.volumes.mirrors.services import MirrorStatus
 from tests.consensus.making import spec
 from tests.hivemind.orchestrator.test_volume_drains import drain, list_places, read_drain
@@ -41,7 +41,7 @@ def make_anonymous():
 
 def deploy_globally(cluster, volumes):
     cluster.accepted(c.DeployApp(spec("agent", mode="global", volumes=[VolumeMount(each, "/v") for each in volumes])))
-    cluster.accepted(*global_apps.plan(cluster.state, cluster.state.apps))
+    cluster.accepted(*global_apps.plan_global_app_nodes(cluster.state, cluster.state.apps))
     cluster.settle()
     assert len(cluster.tasks("agent")) == 3
 
@@ -120,7 +120,7 @@ def test_data_that_the_mirror_gets_after_the_loss_of_the_writer_holds_the_failov
     cluster.lose_writer()
     choice = cluster.choose(n2=12)
     cluster.accepted(c.DeployApp(spec("agent", mode="global", volumes=[VolumeMount("data", "/v")])))
-    cluster.accepted(*global_apps.plan(cluster.state, cluster.state.apps))
+    cluster.accepted(*global_apps.plan_global_app_nodes(cluster.state, cluster.state.apps))
     cluster.settle()
     cluster.accepted(c.ClaimCopy("data", "n2", ""))
     assert isinstance(cluster.finish(choice), Refusal)
@@ -142,7 +142,7 @@ def test_groups_that_are_joined_keep_their_mirrors_until_one_has_all_volumes():
     cluster = make_copied()
     cluster.create("uploads", copies=2)
     cluster.deploy("web", ["uploads"])
-    other = find_group(cluster.state, "uploads")
+    other = find_volume_group(cluster.state, "uploads")
     assert (cluster.group.mirror_ids, other.mirror_ids) == (["n2"], ["n3"])
     cluster.accepted(c.ReportMirror(other.id, other.epoch, "n3"))
     cluster.deploy("worker", ["data", "uploads"])
@@ -160,7 +160,7 @@ def test_a_volume_that_no_mirror_has_yet_can_be_given_up_to_promote_the_others()
 
     def choose():
         return choose_mirror_to_promote(
-            cluster.state, cluster.group, answers, Leases(0.0), asked_s=11, wall_s=0, can_run=bool
+            cluster.state, cluster.group, answers, WriterLeases(0.0), asked_s=11, wall_s=0, can_run=bool
         )
 
     assert "node n2 lacks volume uploads" in choose()

@@ -11,11 +11,12 @@ from consensus import commands as c
 from consensus.commands.volume_group import GroupPlan
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app_spec import Port
-from consensus.model.copy_record import CopyName, is_pooled
 from consensus.model.http_route import HttpRoute
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
+from consensus.model.task_wait_reasons import AwaitsMove
 from consensus.model.volume import Volume
+from consensus.model.volume_copies import CopyName, is_pooled
 from consensus.model.volume_group import (
     LEASE_S,
     DamagedVolume,
@@ -25,22 +26,21 @@ from consensus.model.volume_group import (
     VolumePolicy,
     mirror_id,
 )
-from consensus.model.wait import AwaitsMove
 from consensus.outcomes import Refusal
-from consensus.queries.alerts import raise_alert
+from consensus.queries.alert_reconciliation import raise_alert
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.queries.volumes.volume_groups import find_group, has_lost_writer, is_in_pool
-from consensus.queries.volumes.volume_moves import explain_move
-from consensus.store.indexes import rebuild_indexes
+from consensus.queries.volumes.volume_drain_blockers import describe_move_off_draining_node
+from consensus.queries.volumes.volume_groups import find_volume_group, has_lost_writer, is_in_pool
+from consensus.store.index_rebuild import rebuild_indexes
 from hivemind.orchestrator.apps import replicas
 from hivemind.orchestrator.nodes import rescheduling
 from hivemind.orchestrator.placing import placement
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from hivemind.orchestrator.volumes.durable_alerts import list_unconfirmed_write_alerts
-from hivemind.orchestrator.volumes.failover import PromotionChoice, choose_mirror_to_promote
-from hivemind.orchestrator.volumes.groups import MountLayout, make_plan
-from hivemind.orchestrator.volumes.handovers import list_targets
-from hivemind.orchestrator.volumes.leases import Leases
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
+from hivemind.orchestrator.volumes.durable_response_alerts import list_unconfirmed_write_alerts
+from hivemind.orchestrator.volumes.failover import ChosenMirror, choose_mirror_to_promote
+from hivemind.orchestrator.volumes.group_planning import CoMountedVolumesCache, plan_volume_groups
+from hivemind.orchestrator.volumes.handovers import list_handover_target_nodes
+from hivemind.orchestrator.volumes.writer_leases import WriterLeases
 from runtime.volumes.mirrors.services import MirrorStatus
 from tests.consensus.making import Feed, facts, running, spec
 
@@ -62,7 +62,7 @@ class Cluster(Feed):
 
     @property
     def group(self):
-        return find_group(self.state, "data")
+        return find_volume_group(self.state, "data")
 
     def label(self, node_id, **labels):
         self.accepted(c.ChangeNodeLabels(node_id, labels))
@@ -81,17 +81,17 @@ class Cluster(Feed):
             before = self.fsm.index
             self.accepted(*rescheduling.plan(self.state, self.wall_s))
             self.accepted(*replicas.plan(self.state, self.state.apps))
-            self.accepted(*placement.plan(self.state, NodeMetrics()))
+            self.accepted(*placement.plan(self.state, NodeLoadAndCoordinates()))
             for copy in list(self.state.live_copies.values()):
                 if copy.status == "new" and copy.node_id in self.state.nodes:
                     self.accepted(c.ReportCopies(copy.node_id, present=(CopyName(copy.volume, copy.engine_name),)))
             for task in list(self.state.tasks.values()):
-                if task.node_id and self.state.nodes[task.node_id].has_live_tasks:
+                if task.node_id and self.state.nodes[task.node_id].tasks_count_as_alive:
                     if not task.wanted:
                         self.accepted(c.ReportTasks(task.node_id, [], removed=[task.id]))
                     elif not task.serving:
                         self.report(running(), task.id)
-            self.plan = make_plan(self.state, self.wall_s)
+            self.plan = plan_volume_groups(self.state, self.wall_s)
             self.accepted(*self.plan.commands)
             if self.fsm.index == before:
                 return
@@ -128,7 +128,7 @@ class Cluster(Feed):
         `errors_s`: by node, how far the writer's clock was ahead when it sent that data.
         """
         now_s = {each: 1e9 if errors_s is None else self.wall_s + errors_s.get(each, 0) for each in ages_s}
-        group, leases = self.group, Leases(-100.0)
+        group, leases = self.group, WriterLeases(-100.0)
         leases._granted_s = dict.fromkeys(group.volumes, 0.0)
         found = {
             node_id: MirrorStatus(round=f"r{age_s}", epoch=group.epoch, data_at_s=now_s[node_id] - age_s, age_s=age_s)
@@ -423,11 +423,11 @@ def test_the_newest_copy_is_promoted_whatever_the_clock_of_the_writer_said(error
 def test_a_copy_that_lags_more_than_max_loss_waits_for_an_order():
     cluster = make_copied(max_loss_s=30)
     cluster.lose_writer()
-    assert isinstance(cluster.choose(n2=40), PromotionChoice)
+    assert isinstance(cluster.choose(n2=40), ChosenMirror)
     assert "above max_loss (30 s)" in cluster.choose(n2=41)
     assert "node n2 does not respond" in cluster.choose()
     cluster.accepted(c.PromoteCopy("data"))
-    assert isinstance(cluster.choose(n2=4000), PromotionChoice)
+    assert isinstance(cluster.choose(n2=4000), ChosenMirror)
 
 
 @pytest.mark.parametrize(
@@ -446,12 +446,17 @@ def test_copies_prefer_the_architecture_of_the_writer_and_a_database_even_over_z
     cluster.accepted(c.SetVolumePolicy(VolumePolicy(volume="data", copies=3)))
     cluster.settle()
     cluster.complete()
-    assert list_targets(cluster.state, cluster.group, MountLayout(cluster.state).make_host_evaluator(["data"])) == [
+    assert list_handover_target_nodes(
+        cluster.state, cluster.group, CoMountedVolumesCache(cluster.state).make_host_evaluator(["data"])
+    ) == [
         "n3",
         "n2",
     ]
     cluster.accepted(c.BeginHandover("data", "n2", "drain"))
-    assert "written on amd64, and node n2 is arm64" in explain_move(cluster.state, cluster.group).message
+    assert (
+        "written on amd64, and node n2 is arm64"
+        in describe_move_off_draining_node(cluster.state, cluster.group).message
+    )
     cluster.lose_writer()
     assert cluster.choose(n2=12, n3=12).promotion.node_id == "n3"
 
@@ -476,7 +481,9 @@ def test_a_damaged_copy_takes_over_only_by_an_order_and_without_an_intact_one():
 def test_a_drain_prefers_an_intact_copy():
     cluster = make_copied(copies=3)
     report_damage(cluster, "n2")
-    assert list_targets(cluster.state, cluster.group, MountLayout(cluster.state).make_host_evaluator(["data"])) == [
+    assert list_handover_target_nodes(
+        cluster.state, cluster.group, CoMountedVolumesCache(cluster.state).make_host_evaluator(["data"])
+    ) == [
         "n3",
         "n2",
     ]
@@ -505,7 +512,7 @@ def test_an_app_with_reschedule_after_holds_the_failover_for_that_time():
     cluster.lose_writer()
     assert "reschedule_after" in cluster.choose(n2=12)
     cluster.later_s = 600
-    assert isinstance(cluster.choose(n2=12), PromotionChoice)
+    assert isinstance(cluster.choose(n2=12), ChosenMirror)
 
 
 def test_a_fenced_replica_with_keep_lost_fails_over_as_those_of_stateful_sets_must():
@@ -535,12 +542,12 @@ def test_a_writer_that_returns_in_time_keeps_its_volume():
 
 def test_leases_go_only_to_the_present_data_of_a_writer_that_is_not_being_replaced():
     cluster = make_copied()
-    name, leases = find_live_copy(cluster.state, "data", "n1").engine_name, Leases(0.0)
+    name, leases = find_live_copy(cluster.state, "data", "n1").engine_name, WriterLeases(0.0)
     assert leases.grant(cluster.state, "n1", {name: "data", "earlier": "data"}, 5.0) == {name: LEASE_S}
     assert leases.grant(cluster.state, "n2", {name: "data"}, 6.0) == {}
     cluster.lose_writer()
     assert leases.grant(cluster.state, "n1", {name: "data"}, 7.0) == {}
-    assert 5.0 + LEASE_S < leases.compute_end_s(cluster.group) < 6.0 + LEASE_S
+    assert 5.0 + LEASE_S < leases.compute_expiry_s(cluster.group) < 6.0 + LEASE_S
 
 
 def test_a_long_lease_outlasts_a_new_leader_a_new_group_and_a_late_report():
@@ -549,7 +556,7 @@ def test_a_long_lease_outlasts_a_new_leader_a_new_group_and_a_late_report():
     cluster.accepted(c.ExtendLease("n1", 70.0), late)
     cluster.deploy("worker", ["data", "uploads"])
     group = cluster.group
-    assert Leases(100.0).compute_end_s(group) > 170
+    assert WriterLeases(100.0).compute_expiry_s(group) > 170
     cluster.accepted(c.ReportFence(group.id, group.epoch, extended_at=group.extended_at))
     assert cluster.group.lease_s == LEASE_S
 
@@ -645,7 +652,7 @@ def test_records_stay_whole_and_plans_end_after_any_commands(seeds):
                 late.append(make_node_command(rng, cluster, rng.choice(groups)))
             else:
                 late.append(make_user_command(rng, cluster))
-            late += make_plan(cluster.state, cluster.wall_s).commands if rng.random() < 0.2 else []
+            late += plan_volume_groups(cluster.state, cluster.wall_s).commands if rng.random() < 0.2 else []
             while late and rng.random() < 0.8:
                 before, command = cluster.state, late.pop(rng.randrange(len(late)))
                 done[type(command)] += not isinstance(cluster(command), Refusal)

@@ -16,14 +16,14 @@ from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.job import JobSpec
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
-from consensus.model.strategy import BlueGreen, Canary, RollingUpdate, Simple, Strategy
 from consensus.model.task import Task, TaskState, TaskStatus
+from consensus.model.task_wait_reasons import AwaitsWriter, format_wait_reason
+from consensus.model.update_strategy import BlueGreen, Canary, RollingUpdate, Simple, Strategy
 from consensus.model.volume import Volume
-from consensus.model.wait import AwaitsWriter, format_wait_reason
 from consensus.outcomes import Refusal
 from consensus.queries.nodes.drain import measure_drain_progress
-from consensus.queries.volumes.writers import find_contested_volume, map_blocking_writers
-from hivemind.orchestrator.apps import global_apps, replicas, rolling, rollout
+from consensus.queries.volumes.single_writer_rule import find_contested_volume, map_blocking_writers
+from hivemind.orchestrator.apps import deployment_transitions, global_apps, replicas, rolling_replacement
 from hivemind.orchestrator.nodes import rescheduling
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import place_all
@@ -50,16 +50,16 @@ def rounds(feed: Feed, count: int = 30, *, alone: bool = True, after_s: float = 
         wall_s = 1000.0 + feed.fsm.index + after_s
         for plan in (
             lambda: rescheduling.plan(feed.state, wall_s),  # noqa: B023
-            lambda: global_apps.plan(feed.state, feed.state.apps),
-            lambda: rollout.plan(feed.state, wall_s),  # noqa: B023
+            lambda: global_apps.plan_global_app_nodes(feed.state, feed.state.apps),
+            lambda: deployment_transitions.plan_transitions(feed.state, wall_s),  # noqa: B023
             lambda: replicas.plan(feed.state, [*feed.state.apps, "pg"]),
-            lambda: rolling.plan(feed.state, feed.state.apps),
+            lambda: rolling_replacement.plan(feed.state, feed.state.apps),
         ):
             feed.accepted(*plan())  # type: ignore[operator]
         place_all(feed)
         least = min(least, sum(map(feed.state.serves, feed.state.tasks.values())))
         for task in list(feed.state.tasks.values()):
-            if task.node_id is not None and feed.state.nodes[task.node_id].has_live_tasks:
+            if task.node_id is not None and feed.state.nodes[task.node_id].tasks_count_as_alive:
                 _work(feed, task)
         if alone:
             everywhere = feed.state.volumes["data"].type == "nfs"
@@ -73,7 +73,7 @@ def _work(feed: Feed, task: Task) -> None:
     """The agent's next step. It starts a writer of a volume only after the other writer on its node has ended."""
     if not task.wanted:
         feed.accepted(c.ReportTasks(str(task.node_id), [], [task.id]))
-    elif feed.state.resolve_spec(task).image == "bad":
+    elif feed.state.resolve_task_spec(task).image == "bad":
         feed.report(TaskStatus(state=TaskState.FAILED, restart_count=2), task.id)
     elif not task.serving:
         here = [other for other in feed.state.list_node_tasks(str(task.node_id)) if other.status.engine_id is not None]
@@ -111,7 +111,7 @@ def test_an_update(strategy: Strategy | None, image: str) -> None:
     (deployment,) = feed.state.deployments.values()
     good = image == "new"
     assert deployment.status is (DeploymentStatus.COMPLETED if good else DeploymentStatus.ROLLED_BACK)
-    assert feed.state.resolve_spec(only(feed)).image == ("new" if good else "busybox")
+    assert feed.state.resolve_task_spec(only(feed)).image == ("new" if good else "busybox")
     if strategy is None:
         assert least == (0 if good else 1), "a bad image must not end the one that serves"
 
@@ -231,7 +231,9 @@ def test_a_strategy_that_needs_two_writers_is_refused(strategy: Strategy) -> Non
     update = c.CreateDeployment("pg", Change(image="new"), strategy, execute=True)
     refusal = deployed()(update)
     assert isinstance(refusal, Refusal)
-    assert refusal.message.startswith(f"update_strategy.{strategy.overlap_setting} runs old and new replicas")
+    assert refusal.message.startswith(
+        f"update_strategy.{strategy.setting_that_overlaps_replicas} runs old and new replicas"
+    )
     assert "shared: true where the volume is mounted" in refusal.message
     for several in (deployed(3), deployed(shared=True)):
         several.accepted(update)

@@ -11,7 +11,7 @@ import pytest
 import structlog
 import trio
 
-from hivemind.peer.ca import ClusterCA, make_csr, make_key
+from hivemind.peer.ca import ClusterCA, generate_private_key_pem, make_csr
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.identity import Identity
@@ -29,7 +29,7 @@ class Recorder:
         self.refusals: list[str] = []
         self._news = trio.Event()
 
-    def message(self, node_id: str, body: Any) -> None:
+    def on_message(self, node_id: str, body: Any) -> None:
         self.messages.append((node_id, body))
         self._tell()
 
@@ -59,14 +59,16 @@ class Authority:
     """A CA, and identities that it has signed."""
 
     def __init__(self, cluster_id: str = "alpha") -> None:
-        self.ca = ClusterCA.make(cluster_id, now_s=time.time())
+        self.ca = ClusterCA.generate(cluster_id, now_s=time.time())
 
     def identity(
         self, node_id: str, *, ca: ClusterCA | None = None, age_s: float = 0, lifetime_s: float = 90 * DAY_S
     ) -> Identity:
         ca = ca or self.ca
-        key = make_key()
-        certificate = ca.sign(make_csr(key, node_id), node_id, now_s=time.time() - age_s, lifetime_s=lifetime_s)
+        key = generate_private_key_pem()
+        certificate = ca.sign_node_csr(
+            make_csr(key, node_id), node_id, now_s=time.time() - age_s, lifetime_s=lifetime_s
+        )
         return Identity(
             node_id=node_id,
             cluster_id=ca.cluster_id,

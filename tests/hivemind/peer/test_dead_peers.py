@@ -23,11 +23,13 @@ async def test_a_stream_to_a_lost_machine_ends_and_one_to_a_slow_reader_goes_on(
     address = listener.socket.getsockname()
     paused, lost = [await trio.open_tcp_stream(*address) for _ in range(2)]
     others = [await listener.accept() for _ in range(2)]
-    real = dead_peers.count_unacknowledged
-    monkeypatch.setattr(dead_peers, "count_unacknowledged", lambda stream: 7 if stream is lost else real(stream))
+    real = dead_peers.count_unacknowledged_packets
+    monkeypatch.setattr(
+        dead_peers, "count_unacknowledged_packets", lambda stream: 7 if stream is lost else real(stream)
+    )
     machines = DeadPeerDetector(look_s=0.01)
     async with trio.open_nursery() as nursery:
-        with machines.watched(paused), machines.watched(lost):
+        with machines.monitor_stream(paused), machines.monitor_stream(lost):
             nursery.start_soon(machines.run)
             with trio.fail_after(20), pytest.raises(trio.BrokenResourceError):
                 await _fill(lost)

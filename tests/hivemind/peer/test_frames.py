@@ -6,10 +6,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hivemind.peer.admission import ConnectionLimiter, LogRateLimiter
+from hivemind.peer.certificate_names import CertificateName
 from hivemind.peer.config import PeerConfig
+from hivemind.peer.connection_limits import ConnectionLimiter, LogRateLimiter
 from hivemind.peer.frames import FrameDecoder, FrameError, pack_frame
-from hivemind.peer.hello import LocalNode, check_welcome, respond_to_hello
+from hivemind.peer.hello_handshake import LocalHandshakeInfo, check_welcome, respond_to_hello
 from hivemind.peer.messages import (
     Data,
     Hello,
@@ -20,12 +21,11 @@ from hivemind.peer.messages import (
     Welcome,
     decode_payload,
     encode_frame,
-    make_data_header,
+    make_data_frame_header,
 )
-from hivemind.peer.names import CertificateName
 from runtime.peers.errors import FrameTooLarge, PeerIncompatible, PeerUntrusted
 
-US = LocalNode(node_id="b", cluster_id="alpha")
+US = LocalHandshakeInfo(node_id="b", cluster_id="alpha")
 A = CertificateName(cluster_id="alpha", node_id="a")
 
 
@@ -87,9 +87,9 @@ def test_messages_round_trip_and_newer_fields_are_ignored() -> None:
         (payload,) = FrameDecoder(1000).feed(encode_frame(message, 1000))
         assert decode_payload(payload) == message
     data = bytes(70_000)
-    assert len(make_data_header(len(data)) + data) == len(encode_frame(Data(data), 100_000))
+    assert len(make_data_frame_header(len(data)) + data) == len(encode_frame(Data(data), 100_000))
     for length in (1, 300, len(data)):
-        (payload,) = FrameDecoder(100_000).feed(make_data_header(length) + data[:length])
+        (payload,) = FrameDecoder(100_000).feed(make_data_frame_header(length) + data[:length])
         assert decode_payload(payload) == Data(data[:length])
     assert decode_payload(b"\x94\x04\x07\x01\xa3new") == Response(7, 1)
     with pytest.raises(FrameTooLarge, match="the limit is 100"):
@@ -97,7 +97,7 @@ def test_messages_round_trip_and_newer_fields_are_ignored() -> None:
 
 
 def test_a_hello_chooses_the_highest_common_version() -> None:
-    newer = LocalNode(node_id="b", cluster_id="alpha", min_version=2, max_version=4)
+    newer = LocalHandshakeInfo(node_id="b", cluster_id="alpha", min_version=2, max_version=4)
     assert respond_to_hello(Hello(1, 3, "a", "alpha", "rpc"), A, newer) == Welcome(3, "b", "alpha")
     refused = respond_to_hello(Hello(1, 1, "a", "alpha", "rpc"), A, newer)
     assert refused == Refused("version", "you speak protocol versions 1 to 1, b speaks 2 to 4")
@@ -121,7 +121,7 @@ def test_a_hello_must_match_the_certificate(hello: Hello, certificate: Certifica
 
 def test_the_dialling_side_checks_the_welcome() -> None:
     b = CertificateName(cluster_id="alpha", node_id="b")
-    us = LocalNode(node_id="a", cluster_id="alpha")
+    us = LocalHandshakeInfo(node_id="a", cluster_id="alpha")
     check_welcome(Welcome(1, "b", "alpha"), b, "b", us)
     with pytest.raises(PeerUntrusted, match="the node at its address is b"):
         check_welcome(Welcome(1, "b", "alpha"), b, "c", us)
@@ -133,36 +133,36 @@ def test_the_dialling_side_checks_the_welcome() -> None:
 
 def test_admission_limits_strangers_by_address_and_in_total() -> None:
     admission = ConnectionLimiter(PeerConfig(max_handshakes=3, max_handshakes_per_address=2, max_streams_per_address=1))
-    assert admission.enter("x") is None
-    assert admission.enter("x") is None
-    assert admission.enter("x") == "too many handshakes at once from this address"
-    admission.known("x")
-    assert admission.enter("x") is None
-    admission.known("x")
-    admission.known("x")
+    assert admission.admit_connection("x") is None
+    assert admission.admit_connection("x") is None
+    assert admission.admit_connection("x") == "too many handshakes at once from this address"
+    admission.end_handshake("x")
+    assert admission.admit_connection("x") is None
+    admission.end_handshake("x")
+    admission.end_handshake("x")
     for address in "abc":
-        assert admission.enter(address) is None
-    assert admission.enter("d") == "too many handshakes at once"
+        assert admission.admit_connection(address) is None
+    assert admission.admit_connection("d") == "too many handshakes at once"
     for address in "abc":
-        admission.known(address)
+        admission.end_handshake(address)
     assert admission.unauthenticated_count == 0
 
 
 def test_admission_limits_the_streams_of_an_address_but_not_its_calls() -> None:
     admission = ConnectionLimiter(PeerConfig(max_streams_per_address=1))
-    with admission.stream("x"):
+    with admission.count_open_stream("x"):
         assert not admission.accepts_stream("x")
         assert admission.accepts_stream("y")
-        assert admission.enter("x") is None
+        assert admission.admit_connection("x") is None
     assert admission.accepts_stream("x")
 
 
 def test_log_lines_are_limited() -> None:
     budget = LogRateLimiter(burst=2, per_s=1)
-    assert [budget.take(0.0) for _ in range(4)] == [True, True, False, False]
+    assert [budget.may_log_now(0.0) for _ in range(4)] == [True, True, False, False]
     assert budget.suppressed == 2
-    assert budget.take(1.0)
-    assert not budget.take(1.5)
+    assert budget.may_log_now(1.0)
+    assert not budget.may_log_now(1.5)
 
 
 def test_settings_that_contradict_each_other_are_named() -> None:

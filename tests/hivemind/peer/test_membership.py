@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from hivemind.lifecycle.seeds import NotAMember, check_membership
+from hivemind.lifecycle.seed_cluster_check import NotAMember, check_node_is_in_named_cluster
 from hivemind.peer.ca import ClusterCA
-from hivemind.peer.join import UnverifiedPeer
-from hivemind.peer.token import make_token
+from hivemind.peer.join_client import UnverifiedPeer
+from hivemind.peer.join_token import make_token
 
 HERE, SECRET = Path("/data"), bytes(20)
 
@@ -27,15 +27,15 @@ def met(authority: Any, *others: tuple[str, str]) -> dict[str, UnverifiedPeer]:
 def test_a_member_starts_although_others_are_down(authority: Any, others: list[tuple[str, str]]) -> None:
     token = str(make_token(authority.ca.fingerprint, SECRET))
     for given in (None, "no token", token):
-        check_membership(authority.identity("a"), met(authority, *others), given, HERE)
+        check_node_is_in_named_cluster(authority.identity("a"), met(authority, *others), given, HERE)
 
 
 def test_the_answer_of_a_live_member_overrides_the_token(authority: Any) -> None:
     """The token may be from before a restore, which creates a new CA."""
-    stale = str(make_token(ClusterCA.make("old", now_s=0).fingerprint, SECRET))
-    check_membership(authority.identity("a"), met(authority, ("b", "alpha")), stale, HERE)
+    stale = str(make_token(ClusterCA.generate("old", now_s=0).fingerprint, SECRET))
+    check_node_is_in_named_cluster(authority.identity("a"), met(authority, ("b", "alpha")), stale, HERE)
     with pytest.raises(NotAMember, match="the join token belongs to another cluster, but node 'a' in /data"):
-        check_membership(authority.identity("a"), {}, stale, HERE)
+        check_node_is_in_named_cluster(authority.identity("a"), {}, stale, HERE)
 
 
 @pytest.mark.parametrize(
@@ -51,4 +51,4 @@ def test_the_answer_of_a_live_member_overrides_the_token(authority: Any) -> None
 def test_a_node_that_is_no_member_ends_with_advice(authority: Any, others: list[tuple[str, str]], words: str) -> None:
     token = str(make_token(authority.ca.fingerprint, SECRET))
     with pytest.raises(NotAMember, match=words):
-        check_membership(authority.identity("a"), met(authority, *others), token, HERE)
+        check_node_is_in_named_cluster(authority.identity("a"), met(authority, *others), token, HERE)

@@ -10,7 +10,7 @@ from msgspec import Struct
 
 from hivemind.peer.messages import Request
 from runtime.container_access import ContainerGone, GatewayError, NodeUnreachable
-from runtime.peers.nodes import Nodes, Service
+from runtime.peers.rpc import NodeRpc, Service
 
 
 class Query(Struct, frozen=True):
@@ -27,7 +27,9 @@ BARE = Service("test.bare", Query, Found, envelope="")
 
 @pytest.fixture
 async def two(cluster: Any) -> tuple[Any, Any, list[object]]:
-    """The channels and `Nodes` of n0, which has applied index 7, and of n1; and what n1 has waited for and handled."""
+    """The channels and `NodeRpc` of n0, which has applied index 7, and of n1; and what n1 has waited for and
+    handled.
+    """
     channels, seen = [cluster.channel(name) for name in ("n0", "n1")], []
 
     async def find(query: Query) -> Found:
@@ -42,7 +44,7 @@ async def two(cluster: Any) -> tuple[Any, Any, list[object]]:
     async def close(peer: str, body: Any, stream: Any) -> None:
         seen.append(body)
 
-    nodes = [Nodes(channel.node_id, channel, lambda: 7) for channel in channels]
+    nodes = [NodeRpc(channel.node_id, channel, lambda: 7) for channel in channels]
     channels[1].set_caller_index_barrier(wait_for_index)
     nodes[1].serve(FIND, find)
     nodes[1].serve(BARE, find)

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from hivemind.peer.removal_notices import RemovalNotices
+from hivemind.peer.removal_notices import RemovalRejectionTracker
 
 
 def test_only_uninterrupted_refusals_count() -> None:
-    notices = RemovalNotices()
-    assert notices.refused_for_s(100.0) == 0
+    notices = RemovalRejectionTracker()
+    assert notices.rejected_duration_s(100.0) == 0
     notices.refused("removed", 100.0)
     notices.refused("removed, says another", 103.0)
-    assert (notices.refused_for_s(104.0), notices.reason) == (4.0, "removed, says another")
+    assert (notices.rejected_duration_s(104.0), notices.reason) == (4.0, "removed, says another")
     # A member whose state lags may refuse this node while the others accept it.
     notices.record_accepted()
-    assert notices.refused_for_s(105.0) == 0
+    assert notices.rejected_duration_s(105.0) == 0
     notices.refused("removed", 106.0)
-    assert notices.refused_for_s(107.0) == 1.0
+    assert notices.rejected_duration_s(107.0) == 1.0

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from hivemind.peer import PeerConfig, PeerRefusal, PeerStream, PeerUnreachable
-from runtime.network.bulk import Steps, transfer
+from runtime.network.bulk_transfer import Steps, run_transfer_in_threads
 from tests.support.send_queues import wait_until_blocked
 
 
@@ -57,8 +57,8 @@ async def test_bulk_data_in_threads(cluster: Any, target: str) -> None:
 
     async def echo(peer: str, request: Any, stream: PeerStream) -> None:
         assert await stream.receive() == b"first"
-        received = await transfer(_received(stream))
-        await transfer(stream.sending(received))
+        received = await run_transfer_in_threads(_received(stream))
+        await run_transfer_in_threads(stream.sending(received))
         await stream.send(b"last")
 
     async def refuse(peer: str, request: Any, stream: PeerStream) -> None:
@@ -68,15 +68,15 @@ async def test_bulk_data_in_threads(cluster: Any, target: str) -> None:
     with trio.fail_after(30):
         async with a.open_stream(target, "echo", None) as stream:
             await stream.send(b"first")
-            await transfer(stream.sending(payload))
+            await run_transfer_in_threads(stream.sending(payload))
             await stream.send_eof()
-            assert await transfer(_received(stream)) == payload + b"last"
-            assert await transfer(stream.receiving()) == b""
+            assert await run_transfer_in_threads(_received(stream)) == payload + b"last"
+            assert await run_transfer_in_threads(stream.receiving()) == b""
             with pytest.raises(trio.ClosedResourceError):
-                await transfer(stream.sending(b"late"))
+                await run_transfer_in_threads(stream.sending(b"late"))
         async with a.open_stream(target, "refuse", None) as stream:
             with pytest.raises(PeerRefusal, match="the blob is gone"):
-                await transfer(stream.receiving())
+                await run_transfer_in_threads(stream.receiving())
 
 
 def _received(stream: PeerStream) -> Steps[bytes]:
@@ -174,7 +174,7 @@ async def test_a_handler_that_does_not_read_notices_that_its_client_has_left(
                 while True:
                     await stream.send(bytes(1 << 20))
             assert not noticed.is_set(), "the client is still there"
-            stream.discard_unsent()
+            stream.discard_unsent_on_close()
         await noticed.wait()
 
 

@@ -40,8 +40,8 @@ async def read(stream: TlsStream, count: int) -> bytes:
 
 async def test_a_message_is_sent_without_a_turn_of_the_loop(ends: tuple[TlsStream, TlsStream]) -> None:
     client, server = ends
-    assert client.send_now(b"one")
-    assert client.send_now(b"two")
+    assert client.try_send_without_waiting(b"one")
+    assert client.try_send_without_waiting(b"two")
     assert not client.has_unsent
     assert await read(server, 6) == b"onetwo"
     await server.send_all(b"back")
@@ -53,11 +53,11 @@ async def test_data_that_the_kernel_has_no_room_for_is_sent_first_later(ends: tu
     sent = b""
     for number in range(100_000):
         piece = b"%08d" % number * 1000
-        assert client.send_now(piece)
+        assert client.try_send_without_waiting(piece)
         sent += piece
         if client.has_unsent:
             break
-    assert not client.send_now(b"refused")
+    assert not client.try_send_without_waiting(b"refused")
     with trio.move_on_after(0.05) as scope:
         await client.send_all(b"cancelled, and still sent.")
     assert scope.cancelled_caught
@@ -100,18 +100,18 @@ async def test_the_rest_of_a_long_message_is_read_at_once(ends: tuple[TlsStream,
     # Small messages still arrive at once, also after a cancelled receive.
     with trio.move_on_after(0.02):
         await server.receive_some(100_000)
-    client.send_now(b"small")
+    client.try_send_without_waiting(b"small")
     assert await read(server, 5) == b"small"
 
 
 async def test_the_end_of_the_connection_is_the_end_of_the_data(ends: tuple[TlsStream, TlsStream]) -> None:
     client, server = ends
-    client.send_now(b"bye")
+    client.try_send_without_waiting(b"bye")
     await client.aclose()
     assert await read(server, 3) == b"bye"
     assert await server.receive_some() == b""
     with pytest.raises(trio.ClosedResourceError):
-        client.send_now(b"x")
+        client.try_send_without_waiting(b"x")
 
 
 async def test_invalid_data_breaks_the_stream(ends: tuple[TlsStream, TlsStream]) -> None:

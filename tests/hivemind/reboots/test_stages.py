@@ -7,14 +7,14 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.commands.reboot import RebootPosition
-from consensus.model.address import FloatingAddress
+from consensus.model.floating_address import FloatingAddress
 from consensus.outcomes import Refusal
-from consensus.queries.nodes.reboots import find_reboot
+from consensus.queries.nodes.reboots import find_latest_reboot
 from hivemind.reboots import downtime
-from hivemind.reboots.machine import MachineStatus
+from hivemind.reboots.machine_rebooter import MachineStatus
 from hivemind.reboots.node_inspection import fetch_address_holders
-from hivemind.reboots.stages import Observation, SendRebootRequest, decide_next_reboot_step
-from runtime.addresses.services import AddressStatus
+from hivemind.reboots.stages import RebootObservation, SendRebootRequest, decide_next_reboot_step
+from runtime.addresses.rpcs import AddressStatus
 from runtime.container_access import NodeUnreachable
 from tests.consensus.apply import overlaps
 from tests.consensus.making import running
@@ -28,8 +28,8 @@ ADDRESS = "203.0.113.50"
 def look(cluster, *, boot="first", ordered_by="", **changes):
     """Return the leader's decision about n1."""
     machine = MachineStatus(boot=boot, daemon=cluster.state.nodes["n1"].boot_id, ordered_by=ordered_by)
-    seen = Observation(leader_id="n2", voters=ALL, up=frozenset(ALL), machine=machine)
-    return decide_next_reboot_step(cluster.state, find_reboot(cluster.state), replace(seen, **changes))
+    seen = RebootObservation(leader_id="n2", voters=ALL, up=frozenset(ALL), machine=machine)
+    return decide_next_reboot_step(cluster.state, find_latest_reboot(cluster.state), replace(seen, **changes))
 
 
 def advance(cluster, **seen):
@@ -126,14 +126,14 @@ def test_a_machine_reboots_after_its_volume_has_moved_and_the_next_after_the_cop
     assert look(cluster, leader_id="n1").message == "the node is still the leader"
     advance(cluster)
     assert look(cluster) == SendRebootRequest()
-    assert isinstance(look(cluster, ordered_by=find_reboot(cluster.state).id), c.DelayReboot)
+    assert isinstance(look(cluster, ordered_by=find_latest_reboot(cluster.state).id), c.DelayReboot)
     assert look(cluster, machine=None).message == "the machine is not back"
     advance(cluster, boot="second")
     assert not cluster.state.nodes["n1"].maintenance
     assert look(cluster).message == "volume data has 1 of 2 copies"
     cluster.complete()
     advance(cluster, boot="second")
-    assert find_reboot(cluster.state).step.node_id == "n2"
+    assert find_latest_reboot(cluster.state).step.node_id == "n2"
 
 
 def test_a_quorum_that_is_lost_after_the_check_holds_the_order_back():
@@ -142,7 +142,7 @@ def test_a_quorum_that_is_lost_after_the_check_holds_the_order_back():
     advance(cluster)
     assert "quorum" in look(cluster, up=up).message
     cluster.accepted(look(cluster, up=up, is_overdue=True))
-    assert (find_reboot(cluster.state).status, cluster.state.nodes["n1"].maintenance) == ("failed", False)
+    assert (find_latest_reboot(cluster.state).status, cluster.state.nodes["n1"].maintenance) == ("failed", False)
 
 
 def test_a_status_from_before_the_reboot_does_not_count_as_recovered():
@@ -163,11 +163,11 @@ def test_no_order_follows_a_cancel_or_an_activation(stages, order):
     cluster = begin(Cluster())
     for _ in range(stages):
         advance(cluster)
-    run = find_reboot(cluster.state)
+    run = find_latest_reboot(cluster.state)
     cluster.accepted(order)
-    if find_reboot(cluster.state).status == "running":
+    if find_latest_reboot(cluster.state).status == "running":
         cluster.accepted(look(cluster))
-    assert (find_reboot(cluster.state).status, cluster.state.nodes["n1"].maintenance) == ("cancelled", False)
+    assert (find_latest_reboot(cluster.state).status, cluster.state.nodes["n1"].maintenance) == ("cancelled", False)
     assert isinstance(cluster(c.AdvanceReboot(RebootPosition(run.id, "n1", run.step.stage))), Refusal)
 
 
@@ -194,6 +194,6 @@ def test_a_hung_migration_on_the_node_is_interrupted_only_at_the_timeout_and_if_
     site.accepted(c.DeleteVolume("data"))
     overlaps.start_task(site, overlaps.add_migration(site), "n1")
     site.accepted(c.BeginReboot(("n1",), accept_gap, 60.0))
-    site.accepted(c.AdvanceReboot(RebootPosition(find_reboot(site.state).id, "n1", "checking")))
+    site.accepted(c.AdvanceReboot(RebootPosition(find_latest_reboot(site.state).id, "n1", "checking")))
     assert "`hivemind stop migrate -n default` ends it" in look(site).message
     assert isinstance(look(site, is_overdue=True), c.AdvanceReboot if accept_gap else c.EndReboot)

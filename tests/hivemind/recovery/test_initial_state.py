@@ -8,7 +8,7 @@ from consensus.log.entry import CommandId
 from consensus.model.backup import S3Target
 from consensus.model.pipeline_run import PipelineRunStatus
 from hivemind.machine.cluster_restore import restore_cluster
-from hivemind.recovery.cluster_plan import ClusterPlan
+from hivemind.recovery.cluster_restore_plan import ClusterRestorePlan
 from hivemind.recovery.offline import replay
 from runtime.backups.clusters.saved_states import SavedState
 from tests import stored
@@ -23,7 +23,7 @@ def test_no_work_of_the_lost_cluster_is_resumed(rehearsal, tmp_path):
     draft.put(run)
     image = replace(image, state=draft.state)
     saved = SavedState(compressed=b"", member_keys=(bytes(32),), settings={})
-    plan = ClusterPlan(saved=saved, image=image, saved_at_s=0, stacks=[], blobs=frozenset(), warnings=[])
+    plan = ClusterRestorePlan(saved=saved, image=image, saved_at_s=0, stacks=[], blobs=frozenset(), warnings=[])
     restore_cluster(plan, tmp_path, S3Target(bucket="b"), None, node_id="new", rehearsal=rehearsal, reset_admin=False)
     state = replay(tmp_path / "raft").state
     assert state.pipeline_runs[run.id].status is PipelineRunStatus.CANCELED

@@ -10,12 +10,12 @@ import msgspec
 import pytest
 
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry, make_point_id
-from consensus.model.stack_contents import StackContents, encode_contents
-from hivemind.recovery.export.point import ExportError
-from hivemind.recovery.export.stacks import StackPoint
-from hivemind.recovery.project_snapshot import add_project_snapshot
+from consensus.model.stack_backup_contents import StackContents, encode_contents
+from hivemind.recovery.export.exportable_point import ExportError
+from hivemind.recovery.export.stacks import StackRecoveryPoint
+from hivemind.recovery.project_snapshot import add_compose_project_snapshot
 from runtime.backups.repository.restic import store
-from runtime.volumes.archives import sealing
+from runtime.volumes.archives import encryption
 from tests.hivemind.recovery.test_stack_export import SHOP, WEB
 from tests.support.repositories import PASSPHRASE, make_repository
 from tests.support.restic import run_restic
@@ -31,7 +31,7 @@ STACK = SHOP | {"apps": SHOP["apps"] | {"web": WEB | MOUNTS}}
 
 @pytest.fixture
 async def repository(tmp_path, monkeypatch):
-    monkeypatch.setattr(sealing, "MEMORY_BYTES", 8192)
+    monkeypatch.setattr(encryption, "MEMORY_BYTES", 8192)
     monkeypatch.chdir(tmp_path)
     os.mkdir("source")
     return await make_repository(tmp_path / "backups")
@@ -54,7 +54,7 @@ async def back_up(repository, at_s=0, stack=STACK, *, complete=True):
         id=point_id, incarnation="first", name="shop", at_s=at_s, volumes=tuple(entries), complete=complete
     )
     contents = encode_contents(msgspec.convert(stack, StackContents))
-    point, warning = await add_project_snapshot(repository, point, contents)
+    point, warning = await add_compose_project_snapshot(repository, point, contents)
     return await repository.write_point(point, contents), warning
 
 
@@ -82,7 +82,7 @@ async def test_restic_returns_the_export_of_the_newest_complete_point_even_after
     await back_up(repository, 0)
     point, warning = await back_up(repository, 60)
     incomplete, _ = await back_up(repository, 120, complete=False)
-    await StackPoint(repository, point).extract(Path("export"))
+    await StackRecoveryPoint(repository, point).extract(Path("export"))
 
     assert run("restic", "forget", "--keep-daily", "1", "--prune").returncode == 0
     tags = {each["id"]: each["tags"] for each in json.loads(run_restic(FOLDER, "snapshots", "--json"))}
@@ -113,7 +113,7 @@ async def test_lost_snapshots_of_every_release_are_written_again(repository, mon
         return {"time": "1970-01-01T00:00:00.000000000Z", "tree": tree, **origin, "tags": [point_id, name]}
 
     with monkeypatch.context() as patch:
-        patch.setattr(store, "describe_snapshot", describe_as_0_7)
+        patch.setattr(store, "make_snapshot_document", describe_as_0_7)
         points = [(await back_up(repository))[0]]
     points += [(await back_up(repository, 60))[0], (await back_up(repository, 120, complete=False))[0]]
     before = describe(FOLDER / "snapshots")
@@ -149,6 +149,6 @@ async def test_a_damaged_project_fails_only_the_verification_and_is_replaced(rep
     pack = FOLDER / "data" / name[:2] / name
     pack.write_bytes(bytes(20) + pack.read_bytes()[20:])
     with pytest.raises(ExportError, match=name):
-        await StackPoint(repository, point).verify()
-    await StackPoint(repository, point).extract(Path("export"))
-    await StackPoint(repository, (await back_up(repository, 60))[0]).verify()
+        await StackRecoveryPoint(repository, point).verify()
+    await StackRecoveryPoint(repository, point).extract(Path("export"))
+    await StackRecoveryPoint(repository, (await back_up(repository, 60))[0]).verify()

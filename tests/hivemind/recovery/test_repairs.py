@@ -13,20 +13,20 @@ from click.testing import CliRunner, Result
 
 from consensus import apply
 from consensus import commands as c
-from consensus.log import features
+from consensus.log import feature_levels
 from consensus.log.entry import CommandId, Entry, encode
-from consensus.model.namespace import short
-from consensus.raft import offline as raft_files
-from consensus.raft.commit_mark import write_commit_mark
+from consensus.model.namespace import strip_namespace
+from consensus.raft import offline_tools as raft_files
+from consensus.raft.commit_index_file import write_commit_mark
 from consensus.raft.journal import Journal
-from consensus.raft.record import REGULAR
+from consensus.raft.log_record import REGULAR
 from consensus.raft.storage import create_storage, open_storage
 from consensus.replica import snapshot
 from consensus.replica.row_repair import DROPPABLE_TABLES, remove_row
 from consensus.replica.state_machine import StateMachine
 from hivemind.cli.commands.admin.admin import admin
 from hivemind.recovery import backup_file
-from hivemind.recovery.offline import replay, replay_entries
+from hivemind.recovery.offline import replay, replay_entries_skipping_failures
 from tests import stored
 from tests.consensus.making import ADMIN, CLUSTER, spec
 from tests.support.poisoned_daemon import deploy_or_raise
@@ -75,7 +75,7 @@ def run(*words: object) -> Result:
 
 
 def apps_of(fsm: StateMachine) -> list[str]:
-    return sorted(map(short, fsm.state.apps))
+    return sorted(map(strip_namespace, fsm.state.apps))
 
 
 def files_of(folder: Path) -> dict[Path, bytes]:
@@ -96,17 +96,17 @@ def test_inspect_backup_and_recover_name_the_entry_and_go_on(tmp_path: Path) -> 
 
 def test_a_skipped_entry_takes_its_repetitions_and_nothing_else(tmp_path: Path) -> None:
     node = make_node(tmp_path, [*LOG, *deployed(6, "poison-2")])
-    before, entries = files_of(node / "raft"), raft_files.read(node / "raft")[1]
+    before, entries = files_of(node / "raft"), raft_files.read_snapshot_and_entries(node / "raft")[1]
     done = run("skip-entry", 4, "--from", node)
     assert done.exit_code == 0
     assert "skip-entry 8" in done.stderr, "the next entry that fails"
     assert files_of(node / "raft.before-skip-4") == before
-    now = raft_files.read(node / "raft")[1]
+    now = raft_files.read_snapshot_and_entries(node / "raft")[1]
     assert [(e.index, e.term) for e in now] == [(e.index, e.term) for e in entries]
     assert [old.index for old, new in zip(entries, now, strict=True) if old != new] == [4, 6]
     again = run("skip-entry", 4, 8, 99, "--from", node)
     assert again.exit_code == 0
-    replayed = replay_entries(*raft_files.read(node / "raft"))
+    replayed = replay_entries_skipping_failures(*raft_files.read_snapshot_and_entries(node / "raft"))
     assert (apps_of(replayed.fsm), replayed.failed) == (["after", "before", "between"], [])
 
 
@@ -116,7 +116,7 @@ def test_an_entry_that_cannot_be_decoded_is_named_and_skipped(tmp_path: Path) ->
     node = make_node(tmp_path, [*HEALTHY, *broken, *broken, *deployed(4, "after")])
     assert "cannot apply entry 4 (AssignNamespace): Expected `str` matching" in run("inspect", node).stderr
     assert run("skip-entry", 4, "--from", node).exit_code == 0
-    replayed = replay_entries(*raft_files.read(node / "raft"))
+    replayed = replay_entries_skipping_failures(*raft_files.read_snapshot_and_entries(node / "raft"))
     assert (apps_of(replayed.fsm), replayed.failed) == (["after", "before"], [])
 
 
@@ -125,7 +125,7 @@ def test_an_entry_in_several_parts_is_skipped(tmp_path: Path) -> None:
     node = make_node(tmp_path, [*HEALTHY, *parts, *deployed(4, "after")])
     assert len(parts) > 1
     assert run("skip-entry", 3 + len(parts), "--from", node).exit_code == 0
-    replayed = replay_entries(*raft_files.read(node / "raft"))
+    replayed = replay_entries_skipping_failures(*raft_files.read_snapshot_and_entries(node / "raft"))
     assert (apps_of(replayed.fsm), replayed.failed) == (["after", "before"], [])
 
 
@@ -151,7 +151,7 @@ def test_a_refused_repair_changes_nothing(tmp_path: Path, words: tuple[object, .
 
 
 def test_an_entry_of_a_newer_version_is_neither_skipped_nor_left_out(tmp_path: Path) -> None:
-    node = make_node(tmp_path / "n1", [*HEALTHY, *logged(3, c.DeleteApp("before"), features.LEVEL + 1)])
+    node = make_node(tmp_path / "n1", [*HEALTHY, *logged(3, c.DeleteApp("before"), feature_levels.LEVEL + 1)])
     for words in (("skip-entry", 4), ("backup", tmp_path / "backup"), ("recover", "--yes")):
         done = run(*words, "--from", node)
         assert (done.exit_code, "upgrade this node" in done.stderr) == (1, True), done.output
@@ -210,7 +210,10 @@ def test_the_copy_undoes_a_repair(tmp_path: Path) -> None:
     run("skip-entry", 4, "--from", node)
     shutil.rmtree(node / "raft")
     (node / "raft.before-skip-4").rename(node / "raft")
-    assert [entry.index for entry in replay_entries(*raft_files.read(node / "raft")).failed] == [4, 6]
+    assert [
+        entry.index
+        for entry in replay_entries_skipping_failures(*raft_files.read_snapshot_and_entries(node / "raft")).failed
+    ] == [4, 6]
 
 
 @pytest.mark.parametrize("table", DROPPABLE_TABLES)

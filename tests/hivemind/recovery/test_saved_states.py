@@ -11,10 +11,19 @@ from consensus.store.tables import TABLES
 from hivemind.config import load
 from hivemind.recovery import portable_settings, user_changes
 from hivemind.settings import SETTINGS
-from runtime.backups.clusters.choice import ClusterChoice
-from runtime.backups.clusters.incarnations import choose_cluster, find_duplicate_cluster, list_history
-from runtime.backups.clusters.saved_states import Incarnation, Lineage, select_expired, select_state_time_s
-from runtime.backups.clusters.state_order import Position, sort_states
+from runtime.backups.clusters.cluster_choice import ClusterChoice
+from runtime.backups.clusters.incarnations import (
+    choose_cluster,
+    detect_duplicate_running_cluster,
+    list_cluster_and_ancestors,
+)
+from runtime.backups.clusters.saved_states import (
+    ClusterLineage,
+    Incarnation,
+    select_expired_state_times,
+    select_state_time_s,
+)
+from runtime.backups.clusters.state_order import SavedStatePosition, sort_state_times_by_write_order
 from tests.hivemind.test_config import _VALUES
 
 DAY_S = 86400.0
@@ -25,7 +34,7 @@ TIMES = st.integers(0, 1000).map(lambda number: number * 600.0)
 @given(st.lists(TIMES, min_size=50, unique=True), st.lists(TIMES, max_size=5), st.booleans())
 def test_retention_is_bounded_and_keeps_the_state_of_each_point(times_s, points_s, is_clock_right):
     before = sorted(times_s, reverse=True) if is_clock_right else times_s
-    expired = set(select_expired(before, points_s))
+    expired = set(select_expired_state_times(before, points_s))
     after = [at_s for at_s in before if at_s not in expired]
     for at_s in (*points_s, math.inf):
         assert select_state_time_s(after, at_s) == select_state_time_s(before, at_s)
@@ -44,13 +53,16 @@ def test_retention_is_bounded_and_keeps_the_state_of_each_point(times_s, points_
 )
 def test_states_without_a_recorded_order_are_sorted_by_their_contents(written, expected):
     """A state has its time, its index, and a letter for each session, of which the last has the highest time."""
-    states = [Position(at_s, index, {name: rank for rank, name in enumerate(names)}) for at_s, index, names in written]
-    assert sort_states(states) == sort_states(states[::-1]) == expected
+    states = [
+        SavedStatePosition(at_s, index, {name: rank for rank, name in enumerate(names)})
+        for at_s, index, names in written
+    ]
+    assert sort_state_times_by_write_order(states) == sort_state_times_by_write_order(states[::-1]) == expected
 
 
 def cluster(ids, first_day, last_day):
     """`ids` has a letter for each ancestor, and last the cluster's own."""
-    return Incarnation(Lineage(ids[-1], first_day * DAY_S, tuple(ids[:-1])), [last_day * DAY_S])
+    return Incarnation(ClusterLineage(ids[-1], first_day * DAY_S, tuple(ids[:-1])), [last_day * DAY_S])
 
 
 @pytest.mark.parametrize(
@@ -75,9 +87,9 @@ def test_a_cluster_is_chosen_only_if_that_is_unambiguous(found, expected):
         assert choose_cluster(found, None).lineage.id == expected
 
     points = make_points(sorted(((each.lineage.id, each.times_s[0]) for each in found), key=lambda each: -each[1]))
-    chosen = ClusterChoice(found).select(points)[0]
+    chosen = ClusterChoice(found).filter_points(points)[0]
     if expected is None:
-        note = ClusterChoice(found).describe_alternatives(chosen, points)
+        note = ClusterChoice(found).describe_diverging_clusters(chosen, points)
         assert all(f"{each.id} of cluster {each.incarnation}" in note for each in points)
     else:
         assert chosen.incarnation == expected
@@ -96,22 +108,22 @@ def make_points(written):
     ],
 )
 def test_the_points_of_a_returned_server_or_another_cluster_come_last(written, chosen, named):
-    choice, points = ClusterChoice(own=Incarnation(Lineage("own", 100, ("lost",)), [400])), make_points(written)
-    assert [each.at_s for each in choice.select(points)] == chosen
-    note = choice.describe_alternatives(choice.select(points)[0], points)
+    choice, points = ClusterChoice(own=Incarnation(ClusterLineage("own", 100, ("lost",)), [400])), make_points(written)
+    assert [each.at_s for each in choice.filter_points(points)] == chosen
+    note = choice.describe_diverging_clusters(choice.filter_points(points)[0], points)
     assert [each.at_s for each in points if each.id in note] == named
 
 
 def test_what_an_old_server_wrote_after_its_replacement_is_not_history():
     found = [cluster("a", 0, 9), cluster("ab", 3, 4), cluster("ax", 4, 5), cluster("abc", 6, 9)]
-    ends = [(each.lineage.id, end_s / DAY_S) for each, end_s in list_history(found, found[-1])]
+    ends = [(each.lineage.id, end_s / DAY_S) for each, end_s in list_cluster_and_ancestors(found, found[-1])]
     assert ends == [("c", float("inf")), ("b", 6), ("a", 3)]
 
 
 def test_unrelated_clusters_may_share_a_repository():
     own = cluster("ab", 3, 9).lineage
-    assert find_duplicate_cluster(own, [cluster("x", 0, 9)], 9 * DAY_S) is None
-    assert find_duplicate_cluster(own, [cluster("ac", 4, 9)], 9 * DAY_S) is not None
+    assert detect_duplicate_running_cluster(own, [cluster("x", 0, 9)], 9 * DAY_S) is None
+    assert detect_duplicate_running_cluster(own, [cluster("ac", 4, 9)], 9 * DAY_S) is not None
 
 
 def test_the_exceptions_name_tables():
@@ -123,7 +135,7 @@ def test_a_portable_setting_comes_back(name, tmp_path):
     (file := tmp_path / "config.yaml").write_text("advertise: 127.0.0.1")
     (field,) = (each.field for each in SETTINGS if each.name == name)
     lost = load({name: _VALUES[name][0]}, {}, file)
-    saved = portable_settings.collect(lost)
+    saved = portable_settings.collect_portable_settings(lost)
     assert list(saved) == [name]
     assert portable_settings.add_missing(saved, file) == {}
     assert getattr(load({}, {}, file), field) == getattr(lost, field)

@@ -19,12 +19,12 @@ import yaml
 import zstandard
 from click.testing import CliRunner
 
-from consensus.model.stack_contents import StackContents, encode_contents
+from consensus.model.stack_backup_contents import StackContents, encode_contents
 from hivemind.cli.main import cli
-from runtime.backups.repository.names import IMAGES, make_blob_name, make_wal_owner_prefix
+from runtime.backups.repository.object_names import IMAGES, make_blob_name, make_wal_owner_prefix
 from runtime.backups.repository.repository import Repository
-from runtime.databases.catalog import Base, BaseFacts, Chunk, History
-from runtime.volumes.archives import sealing
+from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Chunk, History
+from runtime.volumes.archives import encryption
 from runtime.volumes.archives.archive import write_archive
 from runtime.volumes.backups.dump_format import DumpPacker
 from tests.support.repositories import PASSPHRASE, back_up, make_repository
@@ -64,7 +64,7 @@ SHOP = {
 
 @pytest.fixture
 def repository(tmp_path, monkeypatch):
-    monkeypatch.setattr(sealing, "MEMORY_BYTES", 8192)
+    monkeypatch.setattr(encryption, "MEMORY_BYTES", 8192)
     monkeypatch.chdir(tmp_path)
     Path("passphrase.txt").write_text(f"{PASSPHRASE}\r\n", "utf-16")
     Path("data").mkdir()
@@ -231,7 +231,10 @@ def test_a_database_is_exported_with_its_wal(repository):
     store(repository, 1, number=7)
     history, folder = History(make_wal_owner_prefix("first"), "", "1"), repository.open_folder("wal", "shop", "data")
     facts = BaseFacts(major=18, image="db", directory="", preloaded="", segment_bytes=1 << 20)
-    objects = {Base(history, 1, 0, 1, 1000, 7): msgspec.json.encode(facts), Chunk(history, 1, 0, 6, 9000): b"commit"}
+    objects = {
+        BaseBackupEntry(history, 1, 0, 1, 1000, 7): msgspec.json.encode(facts),
+        Chunk(history, 1, 0, 6, 9000): b"commit",
+    }
     for entry, data in objects.items():
         trio.run(folder.put, entry.name, DumpPacker("zstd").pack(data, is_last=True))
     assert "compose.yaml" in export("--list").stdout
@@ -247,7 +250,7 @@ def test_wal_that_is_missing_before_later_wal_is_reported(repository):
     history, folder = History(make_wal_owner_prefix("first"), "", "1"), repository.open_folder("wal", "shop", "data")
     facts = BaseFacts(major=18, image="db", directory="", preloaded="", segment_bytes=1 << 20)
     at_ms = int(point.at_s * 1000)
-    objects = {Base(history, 1, 0, 1, at_ms, 7): msgspec.json.encode(facts)}
+    objects = {BaseBackupEntry(history, 1, 0, 1, at_ms, 7): msgspec.json.encode(facts)}
     objects |= {Chunk(history, 1, n, n + 1, at_ms + 1000 * (n + 1)): b"x" for n in range(3)}
     for entry, data in objects.items():
         trio.run(folder.put, entry.name, DumpPacker("zstd").pack(data, is_last=True))
@@ -271,7 +274,7 @@ def test_damage_that_affects_only_restic_is_described_as_such(repository):
 
 def test_a_file_is_extracted_on_windows(repository, monkeypatch):
     store(repository, 1)
-    monkeypatch.setattr(sealing, "MEMORY_BYTES", 256 << 20)
+    monkeypatch.setattr(encryption, "MEMORY_BYTES", 256 << 20)
     trio.run(repository.change_passphrase, PASSPHRASE)
     command = [sys.executable, "-m", "tests.support.other_systems", "win32", "backup", "export", "backups"]
     options = ["--passphrase-file", "passphrase.txt", "--file", "volumes/data/day", "--to", "-"]

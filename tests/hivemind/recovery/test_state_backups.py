@@ -8,8 +8,8 @@ from consensus.model.backup import DirectoryTarget
 from consensus.model.recovery_point import RepositoryAccess
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.recovery.lost_images import LostImageReloader
-from hivemind.recovery.state_backups import StateBackups
-from runtime.backups.repository.image_blobs import ImageBlobs
+from hivemind.recovery.state_backups import StateBackupUploader
+from runtime.backups.repository.image_blobs import ImageBlobReader
 from runtime.volumes.backups.store import StoreError
 from tests.runtime.registry.registries import Registries
 from tests.support.repositories import back_up, make_repository
@@ -23,7 +23,7 @@ async def test_images_are_kept_while_a_point_or_the_cluster_has_them_and_lost_on
     await world.join("n1")
     digests = {name: await first.push(name, name.encode()) for name in ("current", "in-point", "unused")}
     blobs = {name: set(world.image(f"{name}:1").current.blobs) for name in digests}
-    backups = StateBackups(world.fsm, world.proposer, lambda: repository, first.content, MemberKeys(list), {})
+    backups = StateBackupUploader(world.fsm, world.proposer, lambda: repository, first.content, MemberKeys(list), {})
     await backups._save_images()
     point = await back_up(repository, "shop", {}, images=tuple(blobs["in-point"]))
     for name in ("in-point", "unused"):
@@ -34,14 +34,16 @@ async def test_images_are_kept_while_a_point_or_the_cluster_has_them_and_lost_on
     (damaged := manifest.with_name(f"blog.{point.id}")).write_bytes(b"damaged")
     with pytest.raises(StoreError, match="unreadable recovery point"):
         await backups._prune()
-    assert blobs["unused"] <= await ImageBlobs(repository).list_digests()
+    assert blobs["unused"] <= await ImageBlobReader(repository).list_digests()
     damaged.unlink()
     await backups._prune()
-    assert await ImageBlobs(repository).list_digests() == blobs["current"] | blobs["in-point"]
+    assert await ImageBlobReader(repository).list_digests() == blobs["current"] | blobs["in-point"]
 
     await world.join("n2")
     await propose(commands.RemoveNode("n1", force=True))
-    nursery.start_soon(LostImageReloader("n2", world.fsm, world.proposer, lambda: repository, second.content).lead, 1)
+    nursery.start_soon(
+        LostImageReloader("n2", world.fsm, world.proposer, lambda: repository, second.content).run_as_leader, 1
+    )
     with trio.fail_after(30):
         await world.fsm.watch.wait_until(lambda: world.holders("current:1") == ["n2"])
     assert second.blobs == blobs["current"]

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from api.interfaces.upgrade import UpgradeRefused
 from consensus.model.node import Node, NodeFacts, NodeStatus
-from consensus.model.reboot import RebootRun, RebootStep
+from consensus.model.rolling_reboot import NodeRebootProgress, RebootRun
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from hivemind.installation.services import Installation, Method, Swap, SwapState
 from hivemind.upgrade import plan
-from hivemind.upgrade.commands import make_install_command
+from hivemind.upgrade.manual_upgrade_commands import make_install_command
 from tests.consensus.making import CLUSTER
 
 FACTS = NodeFacts(address="fd00::1", api_port=4483, peer_port=7946, architecture="arm64", version="0.0.9")
@@ -60,17 +60,17 @@ def survey(status: NodeStatus = NodeStatus.READY, **installations: Installation 
 )
 def test_the_newest_program_is_chosen_whichever_node_is_asked(newer: Installation, older: Installation | None) -> None:
     for (new, old), asked in itertools.product(("ab", "ba"), "ab"):
-        assert plan.choose_source_node(survey(**{new: newer, old: older}), asked) == new
+        assert plan.choose_newest_version_node(survey(**{new: newer, old: older}), asked) == new
 
 
 def test_a_program_is_as_old_as_its_first_installation() -> None:
     found = survey(a=program("old", at_s=1), b=program("new", at_s=2), c=program("old", at_s=3))
-    assert [plan.choose_source_node(found, asked) for asked in "abc"] == ["b"] * 3
+    assert [plan.choose_newest_version_node(found, asked) for asked in "abc"] == ["b"] * 3
 
 
 def test_programs_without_an_order_are_refused() -> None:
     with pytest.raises(UpgradeRefused, match="--from"):
-        plan.choose_source_node(survey(a=program("one"), b=program("other")), "a")
+        plan.choose_newest_version_node(survey(a=program("one"), b=program("other")), "a")
 
 
 @pytest.mark.parametrize("status", NodeStatus)
@@ -81,7 +81,7 @@ def test_only_ready_nodes_and_former_ones_allow_a_restart(status: NodeStatus) ->
 
 @pytest.mark.parametrize(("status", "absences"), [("running", ["a reboot of nodes is in progress"]), ("failed", [])])
 def test_no_daemon_restarts_during_a_reboot(status, absences: list[str]) -> None:
-    step = RebootStep(node_id="a", since_s=0)
+    step = NodeRebootProgress(node_id="a", since_s=0)
     run = RebootRun(id="1", node_ids=("a",), timeout_s=1, step=step, status=status, started_at_s=0)
     found = survey(a=program("old"))
     assert (

@@ -22,14 +22,14 @@ import trio
 from trio._core import _thread_cache
 
 from consensus.commands import AddNode, CreateAddress, SetMaintenance, StartNode
-from consensus.log.features import LEVEL
-from consensus.model.address import FloatingAddress
+from consensus.log.feature_levels import LEVEL
+from consensus.model.floating_address import FloatingAddress
 from consensus.model.node import NodeFacts
-from runtime.addresses import kernel
+from runtime.addresses import interface_addresses
 from runtime.addresses.holder import AddressHolder
 from runtime.addresses.keepalived import Keepalived
-from runtime.addresses.services import ADDRESS_STATUS
-from runtime.addresses.sites import find_held_address
+from runtime.addresses.rpcs import ADDRESS_STATUS
+from runtime.addresses.vrrp_sources import find_held_address
 from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.network.namespaces import run_in_new_netns
 from tests.runtime.local_cluster import LocalCluster
@@ -104,7 +104,7 @@ class StandInProxy:
     def is_alive(self):
         return self._process is not None
 
-    def end_keep_alives(self):
+    def close_keep_alive_connections(self):
         self.keep_alives_ended += 1
 
 
@@ -145,7 +145,7 @@ class Host:
 
     def list_addresses(self):
         with self.inside():
-            return kernel.read_addresses()
+            return interface_addresses.read_addresses()
 
     def holds(self, address):
         return find_held_address(address, self.list_addresses()) is not None

@@ -12,13 +12,13 @@ from msgspec.structs import replace
 from consensus.commands import DeleteAddress, LabelNode
 from consensus.model.setting import Setting
 from consensus.queries.network.domains import API_DOMAIN
-from runtime.addresses import connections, keepalived
+from runtime.addresses import connection_forwarding, keepalived
 from runtime.addresses import holder as holder_module
 from runtime.addresses.cleanup import remove_all
-from runtime.addresses.probe import probe
-from runtime.addresses.services import ADDRESS_PROBE, AddressStatus, ProbeRequest
-from runtime.addresses.sites import VrrpSource
-from runtime.addresses.vrrp import ADVERT_S
+from runtime.addresses.conflict_probe import probe_for_address_conflict
+from runtime.addresses.keepalived_config import ADVERT_S
+from runtime.addresses.rpcs import ADDRESS_PROBE, AddressStatus, ProbeRequest
+from runtime.addresses.vrrp_sources import VrrpSource
 from runtime.data_mounts.memory_folder import MemoryFolder
 from tests.runtime.addresses.lan import PORT, V4, V6, ask_name, open_lan, until
 from tests.runtime.network.conftest import own_network  # noqa: F401
@@ -79,7 +79,7 @@ async def test_a_drain_breaks_no_connection(lan_of, address):
 @soak
 async def test_connections_to_containers_outlast_the_lease(lan_of, monkeypatch):
     """A published port has no socket on the node, only an entry of connection tracking."""
-    monkeypatch.setattr("runtime.addresses.connections.LEASE_S", 3)
+    monkeypatch.setattr("runtime.addresses.connection_forwarding.LEASE_S", 3)
     monkeypatch.setattr("runtime.addresses.handover._RENEW_S", 0.5)
     async with lan_of(2) as lan:
         for host in lan.nodes:
@@ -299,14 +299,14 @@ async def test_a_holder_that_loses_its_label_hands_over(lan_of):
 
 @soak
 async def test_a_former_holder_whose_daemon_dies_loses_the_address_by_itself(lan_of, monkeypatch):
-    monkeypatch.setattr("runtime.addresses.connections.LEASE_S", 2)
+    monkeypatch.setattr("runtime.addresses.connection_forwarding.LEASE_S", 2)
     async with lan_of(1) as lan:
         (host,) = lan.nodes
         with host.inside():
-            await connections.keep_on_loopback(V4, VrrpSource("eth0", host.address))
+            await connection_forwarding.keep_on_loopback(V4, VrrpSource("eth0", host.address))
         assert any(each.ip == V4 for each in host.list_addresses())
         with lan.client.inside():
-            assert (await probe(ProbeRequest(V4))).used_by == ""
+            assert (await probe_for_address_conflict(ProbeRequest(V4))).used_by == ""
         await until(lambda: all(each.ip != V4 for each in host.list_addresses()), "the end of the lease")
 
 
@@ -334,7 +334,7 @@ async def test_another_keepalived_with_the_same_router_id_is_left_alone(lan_of, 
         host = lan.nodes[0]
         try:
             with host.inside():
-                await own.use(f"{config} virtual_ipaddress {{\n {other}\n }}\n}}\n")
+                await own.start_or_reload(f"{config} virtual_ipaddress {{\n {other}\n }}\n}}\n")
             await lan.create(V4)
             assert lan.cluster.fsm.state.addresses[V4].router_id == 50
             await lan.wait_until_fit(V4)

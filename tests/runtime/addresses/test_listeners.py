@@ -9,10 +9,10 @@ import pytest
 import trio
 
 from consensus import commands as c
-from consensus.model.address import FloatingAddress
-from runtime.addresses.listeners import AddressChanges, list_uncovered
-from runtime.network.group_sockets import open_socket
-from runtime.proxy.ports import check_shareable
+from consensus.model.floating_address import FloatingAddress
+from runtime.addresses.listeners import FloatingAddressWatcher, list_unbound_addresses
+from runtime.network.port_group_sockets import open_bound_socket
+from runtime.proxy.ports import check_port_shareable
 from tests.consensus.making import Feed, facts
 
 FOUR, SIX = "198.51.100.50", "2001:db8::50"
@@ -37,7 +37,7 @@ def with_addresses(*addresses: str) -> Feed:
     ],
 )
 def test_only_addresses_that_no_socket_answers_get_one(listening: list[str], expected: tuple[str, ...]) -> None:
-    assert list_uncovered(with_addresses(FOUR, SIX).state, listening) == expected
+    assert list_unbound_addresses(with_addresses(FOUR, SIX).state, listening) == expected
 
 
 async def test_servers_follow_the_table_and_outlast_a_taken_port(autojump_clock, nursery) -> None:
@@ -52,7 +52,7 @@ async def test_servers_follow_the_table_and_outlast_a_taken_port(autojump_clock,
         finally:
             served.remove(address)
 
-    nursery.start_soon(AddressChanges(feed.fsm).serve_floating_addresses, ["198.51.100.7"], serve)
+    nursery.start_soon(FloatingAddressWatcher(feed.fsm).serve_floating_addresses, ["198.51.100.7"], serve)
     await trio.sleep(1)
     feed.accepted(c.CreateAddress(FloatingAddress(address=SIX)))
     await trio.sleep(60)
@@ -65,18 +65,18 @@ async def test_servers_follow_the_table_and_outlast_a_taken_port(autojump_clock,
 
 def test_other_entries_wake_nobody() -> None:
     feed = with_addresses(FOUR)
-    changed = AddressChanges(feed.fsm).watch()
+    changed = FloatingAddressWatcher(feed.fsm).get_next_change_event()
     feed.accepted(c.AddNode(node_id="a", facts=facts(1)))
     assert not changed.is_set()
 
 
 def test_the_proxy_shares_a_port_only_with_itself() -> None:
-    with open_socket(FOUR, 0, "tcp") as other:
+    with open_bound_socket(FOUR, 0, "tcp") as other:
         port = other.getsockname()[1]
         with pytest.raises(OSError, match="in use"):
-            check_shareable(FOUR, port)
+            check_port_shareable(FOUR, port)
         other.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-        check_shareable(FOUR, port)
+        check_port_shareable(FOUR, port)
 
 
 def test_no_node_may_have_a_floating_address_as_its_own() -> None:

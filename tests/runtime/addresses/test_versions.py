@@ -5,15 +5,17 @@ from pathlib import Path
 
 import pytest
 
-from runtime.addresses import vrrp
-from runtime.addresses.keepalived import KeepalivedError, check_program
+from runtime.addresses import keepalived_config
+from runtime.addresses.keepalived import KeepalivedError, check_keepalived_compatibility
 from tests.lab.engines import why_no_releases
 from tests.support.debian_programs import link_program
 
 
 def test_no_script_is_behind_a_linked_folder(tmp_path):
-    instance = vrrp.Instance(address="192.0.2.1", router_id=1, interface="eth0", source="192.0.2.2")
-    programs = [Path(path) for path in re.findall(r'script "(\S+)', vrrp.render_config([instance], tmp_path))]
+    instance = keepalived_config.VrrpInstance(address="192.0.2.1", router_id=1, interface="eth0", source="192.0.2.2")
+    programs = [
+        Path(path) for path in re.findall(r'script "(\S+)', keepalived_config.render_config([instance], tmp_path))
+    ]
     assert programs
     assert all(program.parent == program.parent.resolve() for program in programs)
 
@@ -26,9 +28,9 @@ async def test_the_probe_finds_a_configuration_that_is_refused(suite, tmp_path, 
         pytest.skip(reason)
     link_program(suite, "keepalived", tmp_path)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    await check_program()
+    await check_keepalived_compatibility()
 
-    (tmp_path / "bin").symlink_to(vrrp._SHELL.parent)
-    monkeypatch.setattr(vrrp, "_SHELL", tmp_path / "bin/sh")
+    (tmp_path / "bin").symlink_to(keepalived_config._SHELL.parent)
+    monkeypatch.setattr(keepalived_config, "_SHELL", tmp_path / "bin/sh")
     with pytest.raises(KeepalivedError, match="refuses its configuration"):
-        await check_program()
+        await check_keepalived_compatibility()

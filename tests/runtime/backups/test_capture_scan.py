@@ -8,8 +8,8 @@ from contextlib import closing
 
 import pytest
 
-from runtime.backups.capture.scan import scan_directory
-from runtime.volumes import browsing
+from runtime.backups.capture.directory_scan import scan_directory
+from runtime.volumes import file_access
 from runtime.volumes.backups import increment_format
 from tests.support.waiting import wait_until
 
@@ -57,7 +57,7 @@ def test_a_header_is_read_again_only_after_a_change(tmp_path, monkeypatch):
     monkeypatch.setattr(increment_format, "SETTLED_S", -60)
     before = scan(root)
     with monkeypatch.context() as patch:
-        patch.setattr(browsing, "open_file", None)
+        patch.setattr(file_access, "open_file", None)
         assert scan_directory(root, lambda: None, ordinary=before.ordinary) == before
     wait_until(lambda: tmp_path.touch() or tmp_path.stat().st_ctime > before.changed_at_s, 5, "the next tick")
     (root / "pages").write_bytes(b"SQLite format 3\0".ljust(4096))

@@ -12,8 +12,8 @@ import pytest
 
 from consensus.model.backup_selection import make_exclusion_filter
 from consensus.store.state import State
-from runtime.backups.host_paths.access import HostPathAccess, ResolvedHostPath
-from runtime.backups.host_paths.exchange import open_work_directory
+from runtime.backups.host_paths.content_swap import open_work_directory
+from runtime.backups.host_paths.safe_access import HostPathAccess, ResolvedHostPath
 from runtime.backups.restore.excluded_files import keep_excluded
 from runtime.volumes.results import VolumeError
 
@@ -76,12 +76,12 @@ async def test_other_paths_are_refused(tmp_path, name, message):
 def test_a_download_is_out_of_the_reach_of_others(tmp_path):
     path = write(tmp_path / "media", OLD)
     with open_work_directory(ResolvedHostPath(tmp_path, str(path), {"own": str(path)}), is_file=False) as work:
-        work.require_private()
+        work.require_not_writable_by_containers()
     with (
         open_work_directory(ResolvedHostPath(tmp_path, str(path), {"/srv": str(tmp_path)}), is_file=False) as work,
         pytest.raises(VolumeError, match="mounts /srv"),
     ):
-        work.require_private()
+        work.require_not_writable_by_containers()
     (tmp_path / ".hivemind-restore-media").mkdir()
     (tmp_path / ".hivemind-restore-media").chmod(0o777)
     with (
@@ -129,7 +129,7 @@ def test_an_interrupted_exchange_is_resumed_or_undone(tmp_path, monkeypatch, err
 
 def test_a_mount_point_keeps_its_work_directory_inside(tmp_path, monkeypatch):
     path = write(tmp_path / "media", OLD)
-    monkeypatch.setattr("runtime.backups.host_paths.exchange._list_mount_points", lambda: mounts)
+    monkeypatch.setattr("runtime.backups.host_paths.content_swap._list_mount_points", lambda: mounts)
     mounts = ["/", str(path)]
     with open_work_directory(ResolvedHostPath(tmp_path, str(path), {}), is_file=False) as work:
         write(work.path / "new-1", NEW)

@@ -11,12 +11,12 @@ import pytest
 import zstandard
 
 from consensus.model.recovery_point import SavedImage
-from runtime.backups.image_archives import LayersMissing, build_archive, store_archive
+from runtime.backups.image_archives import LayersMissing, build_docker_load_archive, store_image_archive_as_blobs
 from runtime.backups.repository import image_blobs
+from runtime.backups.repository.encrypted_store import EncryptedStore
 from runtime.backups.repository.errors import RepositoryDamaged
-from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
+from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobReader
 from runtime.backups.repository.repository import Repository
-from runtime.backups.repository.sealed_store import SealedStore
 from runtime.registry.digests import compute_digest
 from tests.support.repositories import back_up, make_repository
 
@@ -28,19 +28,19 @@ LAYER = random.Random(1).randbytes(3 * PART + 100)
 @pytest.fixture
 async def repository(tmp_path, monkeypatch):
     monkeypatch.setattr(image_blobs, "PART_BYTES", PART)
-    monkeypatch.setattr("runtime.volumes.archives.sealing.MEMORY_BYTES", 1 << 16)
+    monkeypatch.setattr("runtime.volumes.archives.encryption.MEMORY_BYTES", 1 << 16)
     return await make_repository(tmp_path / "repository")
 
 
 @pytest.fixture
 def uploads(monkeypatch):
-    names, put = [], SealedStore.put
+    names, put = [], EncryptedStore.put
 
     async def record(store, name, data):
         names.append(name)
         return await put(store, name, data)
 
-    monkeypatch.setattr(SealedStore, "put", record)
+    monkeypatch.setattr(EncryptedStore, "put", record)
     return names
 
 
@@ -54,7 +54,7 @@ async def write(repository, data):
 
 
 async def read(repository, digest):
-    return b"".join([piece async for piece in ImageBlobs(repository).read(digest)])
+    return b"".join([piece async for piece in ImageBlobReader(repository).read(digest)])
 
 
 def list_objects(tmp_path):
@@ -82,16 +82,16 @@ async def test_an_interrupted_upload_resumes(repository, tmp_path, uploads):
 async def test_the_next_backup_replaces_any_damaged_objects_without_deleting(repository, tmp_path, monkeypatch):
     digest = await write(repository, LAYER)
     files = list_objects(tmp_path)
-    monkeypatch.delattr(SealedStore, "remove_many")
+    monkeypatch.delattr(EncryptedStore, "remove_many")
     for damaged in (*([each] for each in files), [each for each in files if not each.suffix]):
         for file in damaged:
             file.write_bytes(file.read_bytes()[:-1] + b"??")
-        for check in (ImageBlobs.check, ImageBlobs.measure):
+        for check in (ImageBlobReader.check, ImageBlobReader.measure):
             with pytest.raises(RepositoryDamaged, match=digest):
-                await check(ImageBlobs(repository), digest)
+                await check(ImageBlobReader(repository), digest)
         await write(repository, LAYER)
         assert await read(repository, digest) == LAYER
-        assert await ImageBlobs(repository).measure(digest) > len(LAYER)
+        assert await ImageBlobReader(repository).measure(digest) > len(LAYER)
 
 
 async def test_a_reader_continues_from_another_incarnation_or_the_old_format(repository, tmp_path):
@@ -144,15 +144,17 @@ async def test_an_archive_gives_the_same_blobs_however_its_layers_are_compressed
     files = {"a": compress(empty), "b": config, "VERSION": b"1.0", "c": compress(base)}
     files["manifest.json"] = b'[{"Config": "b", "Layers": ["c", "a", "a"]}]'
     folder = await BlobFolder.open(repository)
-    found = await store_archive(folder, stream(pack(files)))
+    found = await store_image_archive_as_blobs(folder, stream(pack(files)))
     assert found == [(compute_digest(each), len(each)) for each in (config, *layers)]
 
     image = SavedImage(name="web", blobs=tuple(each for each, _ in found), sizes=tuple(each for _, each in found))
-    archive = b"".join([piece async for piece in build_archive(ImageBlobs(repository), image)])
+    archive = b"".join([piece async for piece in build_docker_load_archive(ImageBlobReader(repository), image)])
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
         (entry,) = json.load(tar.extractfile("manifest.json"))
         assert [tar.extractfile(name).read() for name in (entry["Config"], *entry["Layers"])] == [config, *layers]
 
     for lacking in ("b", "c", "manifest.json"):
         with pytest.raises(LayersMissing):
-            await store_archive(folder, stream(pack({name: files[name] for name in files if name != lacking})))
+            await store_image_archive_as_blobs(
+                folder, stream(pack({name: files[name] for name in files if name != lacking}))
+            )

@@ -10,7 +10,7 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from runtime.builds.node import NodeBuilder
+from runtime.builds.node_builder import NodeBuilder
 from runtime.engine.base import ImageRef
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
@@ -18,9 +18,9 @@ from runtime.engine.errors import EngineBusy, EngineError, EngineUnavailable, Im
 from runtime.engine.image_build import BuildRequest
 from runtime.engine.registry_login import NoLogins
 from runtime.node.conditions import NodeConditions
-from runtime.tasks.image_pulls import ImagePulls, ImageRequest, PullSource
+from runtime.tasks.image_pulls import ImagePuller, ImageRequest, PullSource
 from runtime.tasks.temporary_image_tags import TemporaryImageTags
-from tests.runtime.builds.test_node import _KEEPER, _LIMITS, _context, _make_content
+from tests.runtime.builds.test_node_builder import _KEEPER, _LIMITS, _context, _make_content
 from tests.support.images import BUSYBOX_IMAGE
 
 PRIVATE, USUAL = "sha256:private", {"web:latest": "sha256:usual"}
@@ -67,7 +67,7 @@ async def test_others_keep_their_image_while_a_build_has_its_name(docker_host, t
 
     async with Docker(docker_host) as docker:
         engine = DockerEngine(docker)
-        pulls = ImagePulls(
+        pulls = ImagePuller(
             engine, source=source, parallel_pulls=1, lent_names=TemporaryImageTags(engine.builds, tmp_path)
         )
         await engine.builds.tag(BUSYBOX_IMAGE, [plain])
@@ -84,7 +84,9 @@ async def test_others_keep_their_image_while_a_build_has_its_name(docker_host, t
                 with pytest.raises(EngineBusy, match="a build on this node"):
                     await pulls.ensure(ImageRequest(fresh, "blog"), print)
                 # A new daemon finds the engine and the folder as a killed one leaves them.
-                restarted = ImagePulls(engine, parallel_pulls=1, lent_names=TemporaryImageTags(engine.builds, tmp_path))
+                restarted = ImagePuller(
+                    engine, parallel_pulls=1, lent_names=TemporaryImageTags(engine.builds, tmp_path)
+                )
                 seen.append((await restarted.ensure(ImageRequest(plain, "blog", "never"), print)).image_id)
                 with pytest.raises(ImageNotFound):
                     await restarted.ensure(ImageRequest(fresh, "blog", "never"), print)
@@ -118,7 +120,7 @@ async def test_a_name_is_lent_only_after_the_calls_that_use_it():
     names, lent, done = TemporaryImageTags(Names(USUAL)), trio.Event(), trio.Event()
 
     async def build():
-        async with names.lend({"web:latest": PRIVATE}):
+        async with names.override_tags({"web:latest": PRIVATE}):
             lent.set()
             await done.wait()
 
@@ -142,7 +144,7 @@ async def assert_usual_images(engine, names):
     """Containers neither get the lent image nor wait for it."""
     with names.use("web:latest") as image:
         assert await engine.image_id(image) == USUAL["web:latest"], "for a container that exists already"
-    pulls = ImagePulls(engine, parallel_pulls=1, lent_names=names)
+    pulls = ImagePuller(engine, parallel_pulls=1, lent_names=names)
     assert (await pulls.ensure(ImageRequest("web:latest", "blog", "always"), print)).image_id == USUAL["web:latest"]
     with pytest.raises(ImageNotFound):
         await pulls.ensure(ImageRequest("fresh:1", "blog"), print)
@@ -158,7 +160,7 @@ async def test_a_daemon_may_be_killed_at_any_point_of_a_build(tmp_path):
 
     engine, folder = Names(USUAL, keep_remains), tmp_path / "daemon"
     folder.mkdir()
-    async with TemporaryImageTags(engine, folder).lend(LOANS):
+    async with TemporaryImageTags(engine, folder).override_tags(LOANS):
         assert LOANS.items() <= engine.ids.items()
     assert len(remains) == 3 * 8
     for asks, left, data_dir in remains:
@@ -166,7 +168,7 @@ async def test_a_daemon_may_be_killed_at_any_point_of_a_build(tmp_path):
         if asks == "container":
             await assert_usual_images(left, names)
         elif asks == "build":
-            async with names.lend({}):
+            async with names.override_tags({}):
                 assert left.ids == Names(USUAL).ids
         else:
             async with trio.open_nursery() as nursery:
@@ -183,7 +185,7 @@ async def test_names_stay_guarded_if_the_engine_fails_at_the_end_of_a_build(tmp_
     engine = Names(USUAL)
     names = TemporaryImageTags(engine, tmp_path)
     with pytest.raises(EngineUnavailable):
-        async with names.lend(LOANS):
+        async with names.override_tags(LOANS):
             engine.changed = fail
     engine.changed = lambda: None
     await assert_usual_images(engine, names)
@@ -191,7 +193,7 @@ async def test_names_stay_guarded_if_the_engine_fails_at_the_end_of_a_build(tmp_
 
 async def test_a_name_that_a_person_has_given_anew_stays(tmp_path):
     engine = Names(USUAL)
-    async with TemporaryImageTags(engine, tmp_path).lend(LOANS):
+    async with TemporaryImageTags(engine, tmp_path).override_tags(LOANS):
         engine.ids["fresh:1"] = USUAL["web:latest"]
     assert engine.ids["fresh:1"] == USUAL["web:latest"]
 
@@ -199,6 +201,6 @@ async def test_a_name_that_a_person_has_given_anew_stays(tmp_path):
 async def test_no_name_is_lent_without_its_record(tmp_path):
     engine = Names(USUAL)
     with pytest.raises(EngineError, match="cannot be recorded"):
-        async with TemporaryImageTags(engine, tmp_path / "missing").lend(LOANS):
+        async with TemporaryImageTags(engine, tmp_path / "missing").override_tags(LOANS):
             pass
     assert engine.ids == Names(USUAL).ids

@@ -13,7 +13,7 @@ from consensus.model.tenant import Quotas, Tenant
 from runtime.builds.placement import choose_build_node, choose_platform
 from runtime.builds.step_limits import MIN_LIMITS, compute_step_limits
 from runtime.container_access import GatewayError
-from runtime.engine.docker.step_cgroups import StepLimits
+from runtime.engine.docker.build_step_cgroups import StepLimits
 from tests.consensus.making import ADMIN, Feed
 
 

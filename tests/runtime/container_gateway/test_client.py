@@ -13,13 +13,13 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.task import Health, Task
 from runtime.container_access import ContainerGone, EngineTrouble, GatewayError, LogLine, NodeUnreachable
 from runtime.container_gateway.client import ContainerGateway
-from runtime.container_gateway.local import CPU_TIMES, NODE_HISTORY, NodeContainers
-from runtime.node.resource_sample import NodeVitals
+from runtime.container_gateway.local_handlers import CPU_TIMES, NODE_HISTORY, LocalContainerHandlers
+from runtime.node.resource_sample import NodeResourceSample
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import LocalCluster
 from tests.runtime.peer_net import PeerNet
 
-VITALS = [NodeVitals(timestamp_s=1.0, cpu_percent=3.5), NodeVitals(timestamp_s=2.0, cpu_percent=4.5)]
+VITALS = [NodeResourceSample(timestamp_s=1.0, cpu_percent=3.5), NodeResourceSample(timestamp_s=2.0, cpu_percent=4.5)]
 
 
 class Pair:
@@ -49,12 +49,12 @@ async def pair() -> AsyncIterator[Pair]:
         (task_id,) = await cluster.deploy(AppSpec(name="web", image="i"))
         with trio.fail_after(5):
             while not cluster.task(task_id).serving:
-                await cluster.fsm.watch.wait_past(cluster.fsm.watch.index)
+                await cluster.fsm.watch.wait_past_index(cluster.fsm.watch.index)
         it = Pair(net, engine, cluster, task_id)
         for node_id in ("n1", "n2"):
             channel = net.channel(node_id)
             # Node n2 has no containers, so all its answers come from n1.
-            local = NodeContainers(agent, engine if node_id == "n1" else FakeEngine(), lambda: VITALS)
+            local = LocalContainerHandlers(agent, engine if node_id == "n1" else FakeEngine(), lambda: VITALS)
             it.gateways[node_id] = ContainerGateway(channel.nodes, local)
         yield it
         nursery.cancel_scope.cancel()

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from runtime.container_access import EngineTrouble, FileMissing, GatewayError, NodeUnreachable
-from runtime.container_gateway.local import READ_FILES, WRITE_FILES, FileRequest
+from runtime.container_gateway.local_handlers import READ_FILES, WRITE_FILES, FileRequest
 from tests.runtime.peer_net import PeerNet
 
 

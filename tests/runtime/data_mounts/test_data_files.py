@@ -13,7 +13,7 @@ from consensus.model.container_settings import ContainerSettings
 from consensus.model.mounts import DataDirectory, DataMount, ScratchMount
 from runtime.data_mounts import files
 from runtime.data_mounts.memory_folder import MemoryFolder, find_mount_point
-from runtime.data_mounts.plan import DataVersion, path_on_node, plan_data_mounts
+from runtime.data_mounts.plan import SecretOrConfigVersion, path_on_node, plan_data_mounts
 
 ROOT = os.geteuid() == 0
 SETTINGS = ContainerSettings(
@@ -38,7 +38,7 @@ def test_a_plan_mounts_two_folders_whole_and_other_files_singly() -> None:
         ("/mem/files/motd", "/motd", True),
         ("/mem/files/run/configs", "/run/configs", True),
     ]
-    assert plan.variables == {"TOKEN": DataVersion("secret", "shop/token", 2)}
+    assert plan.variables == {"TOKEN": SecretOrConfigVersion("secret", "shop/token", 2)}
     assert [(file.path, file.in_place, file.signal) for file in plan.files] == [
         ("/run/secrets/password", False, ""),
         ("/run/secrets/tls/key.pem", False, ""),

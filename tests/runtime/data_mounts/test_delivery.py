@@ -14,7 +14,7 @@ from consensus.model.mounts import DataKind, DataMount, ScratchMount, VolumeMoun
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.task import Task
 from runtime.data_mounts import delivery
-from runtime.data_mounts.delivery import DataDelivery
+from runtime.data_mounts.delivery import SecretAndConfigDelivery
 from runtime.data_mounts.memory_folder import MemoryFolder, default_path
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import NODE, LocalCluster
@@ -38,7 +38,7 @@ class Values:
 async def memory(place: Place) -> AsyncIterator[MemoryFolder]:
     # Not below `tmp_path`, where only root gets.
     folder = MemoryFolder(default_path(place.cluster_id))
-    place.data = DataDelivery(place.cluster.fsm, place.engine, folder, Values())
+    place.data = SecretAndConfigDelivery(place.cluster.fsm, place.engine, folder, Values())
     about = {"created_at_s": 1.0, "created_by": "a", "updated_at_s": 1.0, "updated_by": "a"}
     for name in ("password", "lost"):
         await place.cluster.do(CreateSecret(row=Secret(name=name, **about), value=SEALED))
@@ -100,7 +100,7 @@ async def test_files_and_variables_come_change_and_go(place: Place, memory: Memo
 
 
 async def test_an_engine_on_another_machine_gets_no_files(place: Place, memory: MemoryFolder) -> None:
-    place.data = DataDelivery(place.cluster.fsm, place.engine, memory, Values(), remote=True)
+    place.data = SecretAndConfigDelivery(place.cluster.fsm, place.engine, memory, Values(), remote=True)
     async with running(place):
         await place.cluster.deploy(spec_of_web(LOOP, secrets=[DataMount(name="password")]))
         (task,) = await place.until(lambda tasks: any(task.status.state.terminal for task in tasks))
@@ -132,17 +132,17 @@ async def test_files_are_written_again_after_a_failure_but_not_without_reason(
                 raise LookupError("sealed with a key that this node does not have")
             return super().value(kind, name, version)
 
-    data = DataDelivery(cluster.fsm, FakeEngine(), memory_folder, Opened())
+    data = SecretAndConfigDelivery(cluster.fsm, FakeEngine(), memory_folder, Opened())
     about = {"created_at_s": 1.0, "created_by": "a", "updated_at_s": 1.0, "updated_by": "a"}
     await cluster.add_node()
     await cluster.do(CreateSecret(row=Secret(name="password", **about), value=SEALED))
     own = VolumeMount(name="data", mount_path="/data", per_replica=True)
     spec = spec_of_web(LOOP, secrets=[DataMount(name="password", on_change="write")], volumes=[own])
     (task_id,) = await cluster.deploy(spec)
-    await data.provide(task_id, cluster.fsm.state.resolve_spec(cluster.fsm.state.tasks[task_id]))
+    await data.write_container_files(task_id, cluster.fsm.state.resolve_task_spec(cluster.fsm.state.tasks[task_id]))
     file = memory_folder.path / task_id / "_main/files/run/secrets/password"
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(data.follow, NODE, cluster.caught_up, lambda _: None)
+        nursery.start_soon(data.keep_files_updated, NODE, cluster.caught_up, lambda _: None)
         await cluster.do(UpdateSecret(name="password", by="a", version=2, value=SEALED))
         await cluster.do(CreateDeployment(app="web", change=Change(), execute=True, reason="a new version"))
         with trio.fail_after(60):

@@ -7,7 +7,7 @@ import trio
 
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import StoredBackup
-from tests.runtime.databases.test_archiver import OWNER, FakeServer
+from tests.runtime.databases.test_wal_archiver import OWNER, FakeServer
 
 LATENCY_S = 0.1
 PAGE = 1000

@@ -12,10 +12,10 @@ from consensus.model.backup import BackupSpec, S3Target
 from consensus.model.database import DataFacts
 from runtime.databases.archiving import MAX_ARCHIVE_LAG_S, ArchiverManager
 from runtime.databases.repository_archive import open_archive
-from runtime.volumes.backups.names import backup_name
+from runtime.volumes.backups.naming_and_retention import make_backup_name
 from tests.api.copied_volumes import CopyWorld, mount
 from tests.runtime.databases.simulated_archive import Bucket, SlowStore, TimedServer, make_backups, run_threads_inline
-from tests.runtime.databases.test_archiver import OWNER
+from tests.runtime.databases.test_wal_archiver import OWNER
 
 pytestmark = pytest.mark.slow
 NOTICED_S = 10
@@ -62,7 +62,7 @@ class Site:
 
     async def end_backup(self):
         about = {"compression": "zstd", "sealed": False, "owner": OWNER, "line": self.data.line}
-        name, moment = backup_name("data", began_s=0, number=1, **about), await self.server.read_wal_clock()
+        name, moment = make_backup_name("data", began_s=0, number=1, **about), await self.server.read_wal_clock()
         self.bucket.objects[""][name] = b""
         self.archiving.archivers["nightly"].register_base_backup(moment, moment, 1)
         await self.world.do(commands.EndBackup(name="nightly", number=1, stored=name))
@@ -81,7 +81,7 @@ async def open_site(monkeypatch, *, backup_s=10):
     site = Site(world, data)
     async with trio.open_nursery() as site.nursery:
         site.nursery.start_soon(site.keep_sessions)
-        site.nursery.start_soon(site.archiving.run_alert_loop)
+        site.nursery.start_soon(site.archiving.run_late_archive_alerts)
         await trio.sleep(backup_s)
         assert not site.is_reported
         await site.end_backup()

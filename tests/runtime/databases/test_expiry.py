@@ -10,10 +10,10 @@ import trio
 
 from consensus.model.backup import S3Target
 from consensus.model.database import ARCHIVE_PERIOD_S
-from runtime.databases.archive import WalArchive
-from runtime.databases.archiver import Archiver, ArchiverDeps
-from runtime.databases.catalog import Base, BaseFacts, Chunk, History
-from runtime.volumes.backups.names import backup_name
+from runtime.databases.wal_archive import WalArchive
+from runtime.databases.wal_archiver import ArchiverDeps, WalArchiver
+from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Chunk, History
+from runtime.volumes.backups.naming_and_retention import make_backup_name
 from runtime.volumes.backups.s3_store import S3Store
 from tests.runtime.databases.simulated_archive import (
     LATENCY_S,
@@ -23,7 +23,7 @@ from tests.runtime.databases.simulated_archive import (
     make_backups,
     run_threads_inline,
 )
-from tests.runtime.databases.test_archiver import LINE, OWNER, SEGMENT, SYSTEM
+from tests.runtime.databases.test_wal_archiver import LINE, OWNER, SEGMENT, SYSTEM
 from tests.support.garage import BUCKET, serve_garage, why_no_garage
 
 WEEK = int(7 * 86400 / ARCHIVE_PERIOD_S)
@@ -35,7 +35,7 @@ HISTORY = History(OWNER, LINE, SYSTEM)
 def list_old_names():
     """The backup of this base has expired. All of the WAL ends before the segment of the next base."""
     chunks = (Chunk(HISTORY, 1, position, position + 1, 1000 + position) for position in range(WEEK))
-    return [each.name for each in (Base(HISTORY, 1, 0, 0, 1000, 1), *chunks)]
+    return [each.name for each in (BaseBackupEntry(HISTORY, 1, 0, 0, 1000, 1), *chunks)]
 
 
 async def expire_week(open_store, count_old):
@@ -58,13 +58,13 @@ async def expire_week(open_store, count_old):
         report_gap=report_gap,
         renew_line=trio.lowlevel.checkpoint,
     )
-    archiver = Archiver("nightly", server, deps)
+    archiver = WalArchiver("nightly", server, deps)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(archiver.run)
         await archiver.flush()
         assert await count_old() == WEEK + 1
         nursery.start_soon(server.keep_committing)
-        name = backup_name("data", began_s=0, number=2, compression="zstd", sealed=False, owner=OWNER, line=LINE)
+        name = make_backup_name("data", began_s=0, number=2, compression="zstd", sealed=False, owner=OWNER, line=LINE)
         await open_store("").write(name, pieces())
         moment, began_s = await server.read_wal_clock(), trio.current_time()
         archiver.register_base_backup(moment, moment, 2)

@@ -8,48 +8,48 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import make_spec
+from api.deploy_engine.database_specs import make_database_app_spec
 from consensus.model.mounts import VolumeMount
-from runtime.databases import positions, replay, settings
-from runtime.databases.conversion import choose_layout
-from runtime.databases.positions import Timeline
-from runtime.databases.versions import check_major_version, locate_in_volume
+from runtime.databases import config_files, failover_wal, wal_positions
+from runtime.databases.major_version_check import check_major_version, map_container_path_to_volume
+from runtime.databases.major_version_conversion import choose_data_mount_layout
+from runtime.databases.wal_positions import Timeline
 from runtime.engine.errors import InvalidSpec
 from runtime.volumes.results import DatabaseFailed, VolumeError
 from tests.consensus.making import spec
 
 PAGE = 8192
 SEGMENT = 4 * PAGE
-FIRST, SECOND, THIRD = (positions.format_segment_name(1, number * SEGMENT, SEGMENT) for number in (1, 2, 3))
+FIRST, SECOND, THIRD = (wal_positions.format_segment_name(1, number * SEGMENT, SEGMENT) for number in (1, 2, 3))
 
 # -- positions
 
 
 def test_names_are_those_of_postgresql():
-    position = positions.parse_position("16/B374D848")
-    assert positions.format_segment_name(2, position, 16 << 20) == "0000000200000016000000B3"
-    assert positions.format_segment_name(2, position, 1 << 30) == "000000020000001600000002"
-    assert positions.name_history(11) == "0000000B.history"
+    position = wal_positions.parse_position("16/B374D848")
+    assert wal_positions.format_segment_name(2, position, 16 << 20) == "0000000200000016000000B3"
+    assert wal_positions.format_segment_name(2, position, 1 << 30) == "000000020000001600000002"
+    assert wal_positions.name_history(11) == "0000000B.history"
 
 
 @given(st.integers(0, 2**64 - 1), st.integers(20, 30))
 def test_a_position_is_in_its_segment(position, power):
-    start = positions.parse_segment_start(positions.format_segment_name(1, position, 1 << power), 1 << power)
-    assert start == positions.floor_to_segment(position, 1 << power) <= position < start + (1 << power)
-    assert positions.parse_position(positions.format_position(position)) == position
+    start = wal_positions.parse_segment_start(wal_positions.format_segment_name(1, position, 1 << power), 1 << power)
+    assert start == wal_positions.floor_to_segment(position, 1 << power) <= position < start + (1 << power)
+    assert wal_positions.parse_position(wal_positions.format_position(position)) == position
 
 
 def test_a_history_file_may_skip_timelines():
     text = "1\t0/3000158\tno recovery target specified\n\n  # a note\n3\t1/0\tbefore 2000-01-01\n"
     timelines = [Timeline(1), Timeline(3, 1, 0x3000158), Timeline(4, 3, 1 << 32)]
-    assert positions.parse_history(text, 4) == timelines
-    assert positions.parse_history(positions.format_history(timelines[1:]), 4) == timelines
+    assert wal_positions.parse_timeline_history(text, 4) == timelines
+    assert wal_positions.parse_timeline_history(wal_positions.format_timeline_history(timelines[1:]), 4) == timelines
 
 
 @pytest.mark.parametrize("text", ["1", "x 0/1", "1 01"])
 def test_a_damaged_history_file_is_refused(text):
     with pytest.raises(ValueError, match=r"unpack|invalid literal"):
-        positions.parse_history(text, 2)
+        wal_positions.parse_timeline_history(text, 2)
 
 
 # -- settings
@@ -60,23 +60,23 @@ _OWN_LINES = ["# Do not edit", "work_mem = '8MB'", "max_slot_wal_keep_size = '1G
 @given(st.lists(st.sampled_from(_OWN_LINES)), st.booleans(), st.integers(0, 2))
 def test_only_hiveminds_lines_are_added_and_taken_out(lines, limits_slots, replays):
     own = "".join(f"{line}\n" for line in lines)
-    rendered = settings.render_auto_conf(own, "/data", limits_slots=limits_slots)
+    rendered = config_files.render_auto_conf(own, "/data", limits_slots=limits_slots)
     assert rendered.endswith("include_if_exists '/.hivemind-database/../data/hivemind.conf'\n")
     assert ("2047MB" in rendered) == limits_slots
-    promoted = rendered + settings.REPLAY_SETTINGS * replays
-    assert settings.render_auto_conf(promoted, "/data", limits_slots=limits_slots) == rendered
-    assert settings.strip_auto_conf(promoted) == own
+    promoted = rendered + config_files.REPLAY_SETTINGS * replays
+    assert config_files.render_auto_conf(promoted, "/data", limits_slots=limits_slots) == rendered
+    assert config_files.strip_auto_conf(promoted) == own
 
 
 def test_the_standby_that_alter_system_has_copied_is_taken_out():
     assert (
-        settings.strip_auto_conf(settings.render_hivemind_conf("hivemind_1") + "hot_standby = 'off'")
+        config_files.strip_auto_conf(config_files.render_hivemind_conf("hivemind_1") + "hot_standby = 'off'")
         == "hot_standby = 'off'\n"
     )
 
 
 def test_the_path_is_quoted():
-    assert "/it''s\\\\/hivemind.conf'" in settings.render_auto_conf("", "/it's\\", limits_slots=False)
+    assert "/it''s\\\\/hivemind.conf'" in config_files.render_auto_conf("", "/it's\\", limits_slots=False)
 
 
 # -- replay
@@ -92,7 +92,7 @@ def make_copy(root):
 
 
 def add_wal(root):
-    replay.add_wal(root / "volume", "pg", [root / "received"], SEGMENT)
+    failover_wal.add_wal_to_data_directory(root / "volume", "pg", [root / "received"], SEGMENT)
 
 
 @pytest.mark.slow
@@ -113,19 +113,24 @@ def test_the_copy_gets_the_longer_wal(tmp_path_factory, own_words, received_word
 
 def test_new_segments_are_whole_and_the_next_start_replays_them(tmp_path):
     data, received = make_copy(tmp_path)
-    (data / settings.AUTO_CONF).write_text("work_mem = '8MB'")
+    (data / config_files.AUTO_CONF).write_text("work_mem = '8MB'")
     for name, content in {FIRST: _WAL, f"{FIRST}.partial": b"old", f"{SECOND}.partial": _WAL[:90], "note": b""}.items():
         (received / name).write_bytes(content)
     add_wal(tmp_path)
     files = {path.name: path.read_bytes() for path in (data / "pg_wal").iterdir()}
     assert files == {FIRST: _WAL, SECOND: _WAL[:90].ljust(SEGMENT, b"\0")}
     assert (data / "recovery.signal").exists()
-    assert (data / settings.AUTO_CONF).read_text() == "work_mem = '8MB'" + settings.REPLAY_SETTINGS
+    assert (data / config_files.AUTO_CONF).read_text() == "work_mem = '8MB'" + config_files.REPLAY_SETTINGS
 
 
 @pytest.mark.parametrize(
     "link",
-    [f"volume/pg/pg_wal/{FIRST}", f"volume/pg/{settings.AUTO_CONF}", "volume/pg/recovery.signal", f"received/{SECOND}"],
+    [
+        f"volume/pg/pg_wal/{FIRST}",
+        f"volume/pg/{config_files.AUTO_CONF}",
+        "volume/pg/recovery.signal",
+        f"received/{SECOND}",
+    ],
 )
 def test_no_link_to_a_file_is_followed(tmp_path, link):
     data, received = make_copy(tmp_path)
@@ -154,7 +159,7 @@ def test_no_link_to_a_directory_is_followed(tmp_path):
 def test_a_missing_segment_is_noticed(tmp_path, names, is_unbroken):
     for name in names:
         (tmp_path / name).touch()
-    assert replay.is_unbroken(tmp_path, SEGMENT) == is_unbroken
+    assert failover_wal.is_unbroken(tmp_path, SEGMENT) == is_unbroken
 
 
 # -- versions and layouts
@@ -176,12 +181,12 @@ def mount(**paths):
     ],
 )
 def test_a_path_is_in_the_deepest_volume_above_it(path, place):
-    assert locate_in_volume(mount(data=HOME, inner=f"{HOME}/in/"), path) == place
+    assert map_container_path_to_volume(mount(data=HOME, inner=f"{HOME}/in/"), path) == place
 
 
 def test_a_sub_path_counts_from_the_root_of_the_volume():
     own = spec("db", volumes=[VolumeMount("data", HOME, sub_path="pg")])
-    assert locate_in_volume(own, f"{HOME}/data") == ("data", "pg/data")
+    assert map_container_path_to_volume(own, f"{HOME}/data") == ("data", "pg/data")
 
 
 @pytest.mark.parametrize(
@@ -219,7 +224,7 @@ async def test_an_added_database_with_the_wrong_image_names_the_command_that_set
     async def existing(name):
         return SimpleNamespace(path=str(tmp_path))
 
-    added = replace(make_spec("db", "postgres", "postgres:17"), namespace="shop")
+    added = replace(make_database_app_spec("db", "postgres", "postgres:17"), namespace="shop")
     with pytest.raises(InvalidSpec, match="database add postgres --name db -n shop --image postgres:18`"):
         await check_major_version(added, SimpleNamespace(env={"PG_MAJOR": "17"}), SimpleNamespace(existing=existing))
 
@@ -233,7 +238,7 @@ async def test_an_added_database_with_the_wrong_image_names_the_command_that_set
     ],
 )
 def test_the_volume_moves_up_only_if_the_new_image_needs_that(path, data_directory, layout):
-    chosen = choose_layout(mount(data=path), "data", data_directory)
+    chosen = choose_data_mount_layout(mount(data=path), "data", data_directory)
     assert (chosen.mount_path, chosen.directory) == layout
 
 
@@ -243,4 +248,4 @@ def test_the_volume_moves_up_only_if_the_new_image_needs_that(path, data_directo
 )
 def test_data_outside_of_the_volume_is_refused(paths, data_directory):
     with pytest.raises(DatabaseFailed, match="set PGDATA"):
-        choose_layout(replace(mount(**paths), image="postgres:18"), "data", data_directory)
+        choose_data_mount_layout(replace(mount(**paths), image="postgres:18"), "data", data_directory)

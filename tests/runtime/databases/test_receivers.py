@@ -4,10 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
+from runtime.databases.peer_calls import ReceiveRequest
 from runtime.databases.receivers import WalReceivers
-from runtime.databases.services import ReceiveRequest
 from runtime.volumes.results import VolumeBusy, VolumeNotHere
-from tests.consensus.apply.test_database import make_site
+from tests.consensus.apply.test_database_reports import make_site
 
 
 async def resume(state, root, task_id):

@@ -7,18 +7,18 @@ import pytest
 
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry, make_point_id
 from runtime.backups.repository.repository import Repository
-from runtime.databases.archive import ObjectDamaged
-from runtime.databases.catalog import Base, BaseFacts, Chunk
-from runtime.databases.point_replay import plan_replay
+from runtime.databases.recovery_point_replay import plan_replay
 from runtime.databases.repository_archive import RepositoryArchive
-from runtime.volumes.archives import sealing
+from runtime.databases.wal_archive import ObjectDamaged
+from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Chunk
+from runtime.volumes.archives import encryption
 from tests.support.damage import BAD_SECTOR, emulate_bad_sectors
 from tests.support.repositories import make_repository
 
 
 @pytest.mark.slow
 async def test_wal_is_kept_for_a_week_and_a_later_cluster_only_reads_it(tmp_path, monkeypatch):
-    monkeypatch.setattr(sealing, "MEMORY_BYTES", 1 << 16)
+    monkeypatch.setattr(encryption, "MEMORY_BYTES", 1 << 16)
     repository = await make_repository(tmp_path / "repository")
     archive = RepositoryArchive(repository, "shop", "shop/data", ["first"])
     history = await archive.name_history("ab", "1")
@@ -30,7 +30,7 @@ async def test_wal_is_kept_for_a_week_and_a_later_cluster_only_reads_it(tmp_path
             entry = VolumeEntry(name="data", consistency="snapshot", line="ab", data=await files.finish())
         manifest = RecoveryPoint(id=point, incarnation="first", name="shop", at_s=at_s, number=number, volumes=(entry,))
         await repository.write_point(manifest, b"{}")
-        await archive.write(Base(history, 1, number, number, at_s * 1000, number), b"{}")
+        await archive.write(BaseBackupEntry(history, 1, number, number, at_s * 1000, number), b"{}")
         await archive.write(chunk := Chunk(history, 1, number, number + 1, at_s * 1000), b"x")
     # The WAL of a point whose manifest is absent only looks expired.
     (absent := sorted(tmp_path.glob("repository/*/*/points/*"))[1]).rename(tmp_path / "away")
@@ -55,7 +55,7 @@ async def test_wal_is_kept_for_a_week_and_a_later_cluster_only_reads_it(tmp_path
 
 @pytest.mark.slow
 async def test_a_replay_reports_any_gap_and_salvages_the_wal_before_damage(tmp_path, monkeypatch):
-    monkeypatch.setattr(sealing, "MEMORY_BYTES", 1 << 16)
+    monkeypatch.setattr(encryption, "MEMORY_BYTES", 1 << 16)
     repository = await make_repository(tmp_path / "repository")
     archive = RepositoryArchive(repository, "shop", "data", ["first"])
     history, point_id = await archive.name_history("ab", "1"), make_point_id(100, "seed")
@@ -66,7 +66,7 @@ async def test_a_replay_reports_any_gap_and_salvages_the_wal_before_damage(tmp_p
     point = RecoveryPoint(id=point_id, incarnation="first", name="shop", at_s=100, number=1, volumes=(entry,))
     point = await repository.write_point(point, b"{}")
     facts = BaseFacts(major=18, image="db", directory="", preloaded="", segment_bytes=1 << 20)
-    await archive.write(base := Base(history, 1, 0, 0, 100_000, point.number), msgspec.json.encode(facts))
+    await archive.write(base := BaseBackupEntry(history, 1, 0, 0, 100_000, point.number), msgspec.json.encode(facts))
     chunks = [Chunk(history, 1, n, n + 1, 101_000 + 1000 * n) for n in range(3)]
     for chunk in chunks:
         await archive.write(chunk, b"x")

@@ -12,14 +12,14 @@ from consensus import clock, commands
 from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.backup_policy import BackupCheck, CheckReport, StackBackup
 from consensus.model.database import DataFacts
-from runtime.databases.archive import WalArchive
-from runtime.databases.catalog import Base, BaseFacts, Chunk
+from runtime.databases.peer_calls import RestoreRequest
 from runtime.databases.repository_archive import open_archive
 from runtime.databases.restore import Restorer
-from runtime.databases.services import RestoreRequest
-from runtime.volumes.archives import sealing
+from runtime.databases.wal_archive import WalArchive
+from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Chunk
+from runtime.volumes.archives import encryption
 from runtime.volumes.backups.directory_store import DirectoryStore
-from runtime.volumes.backups.names import backup_name
+from runtime.volumes.backups.naming_and_retention import make_backup_name
 from runtime.volumes.results import ArchiveRefused, VolumeError
 from tests.api.copied_volumes import CopyWorld, mount
 
@@ -100,10 +100,10 @@ class Site:
             chunk = Chunk(history, 1, n * SEGMENT, (n + 1) * SEGMENT, (start_s + 100 * (n + 1)) * 1000)
             await archive.write(chunk, bytes([n + 1]) * SEGMENT)
         for n in bases:
-            base = Base(history, 1, n * SEGMENT, n * SEGMENT, (start_s + 100 * n) * 1000, n + 1)
+            base = BaseBackupEntry(history, 1, n * SEGMENT, n * SEGMENT, (start_s + 100 * n) * 1000, n + 1)
             await archive.write(base, msgspec.json.encode(FACTS))
             about = {"compression": "zstd", "sealed": False, "owner": history.owner, "line": history.line}
-            (self.parts.root / schedule / backup_name("data", began_s=0, number=n + 1, **about)).touch()
+            (self.parts.root / schedule / make_backup_name("data", began_s=0, number=n + 1, **about)).touch()
         return history
 
     async def restore(self, at_s=None, **more):
@@ -112,8 +112,8 @@ class Site:
 
 @pytest.fixture(autouse=True)
 def quick_keys(monkeypatch):
-    monkeypatch.setattr(sealing, "OPERATIONS", 1)
-    monkeypatch.setattr(sealing, "MEMORY_BYTES", 8192)
+    monkeypatch.setattr(encryption, "OPERATIONS", 1)
+    monkeypatch.setattr(encryption, "MEMORY_BYTES", 8192)
 
 
 @pytest.mark.parametrize("at_s", [None, START_S + 250])

@@ -14,8 +14,8 @@ import msgspec
 import pytest
 
 from runtime.databases import restore_losses
-from runtime.databases.conversion import parse_loss_warnings, read_losses_query
-from runtime.databases.workbench import build_script
+from runtime.databases.major_version_conversion import parse_loss_warnings, read_upgrade_losses_sql
+from runtime.databases.workbench import build_function_call_script
 from tests.support.postgres_images import find_bin, why_missing
 from tests.support.waiting import wait_until
 
@@ -97,7 +97,7 @@ class Site:
 
     def call(self, major, function, *, as_root=False, **variables):
         variables = {"WORK": self.work, "SUPERUSER": "own er", "PRELOADED": "", "PART": "", **variables}
-        return run(major, "sh", "-c", build_script(function), as_root=as_root, **variables)
+        return run(major, "sh", "-c", build_function_call_script(function), as_root=as_root, **variables)
 
     def upgrade(self, old, options="", *, mode="fast"):
         """Return the started new server, and the losses. `options` are the arguments of the service."""
@@ -108,7 +108,7 @@ class Site:
         places = {"VOLUME": volume, "DATA": volume, "NEW": new.data, "OWNER": _OWNER}
         self.call(NEW, "clear", as_root=True, **places)
         self.call(NEW, "initialize", **places)
-        losses = parse_loss_warnings(self.call(NEW, "list_losses", QUERY=read_losses_query(), **places))
+        losses = parse_loss_warnings(self.call(NEW, "list_losses", QUERY=read_upgrade_losses_sql(), **places))
         self.call(NEW, "furnish", as_root=True, **places)
         new.start(options)
         self.call(NEW, "load_as_service", **places)
@@ -251,7 +251,7 @@ def test_an_upgrade_lists_all_that_it_drops_and_its_advice_resumes_a_subscriptio
     assert affected == restore_losses.AffectedObjects(
         slots=["feed", "standby"], subscriptions=["s"], unlogged=["postgres"]
     )
-    assert [len(restore_losses.describe_losses(affected, replaces=each)) for each in (True, False)] == [3, 1]
+    assert [len(restore_losses.describe_restore_losses(affected, replaces=each)) for each in (True, False)] == [3, 1]
 
     new, losses = site.upgrade(old, mode="immediate")
     assert len(losses) == len(DROPPED) + 1, losses

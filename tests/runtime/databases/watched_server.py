@@ -21,15 +21,15 @@ import trio
 from msgspec.structs import replace
 
 from consensus.model.alert import AlertKind
+from runtime.databases.config_files import MARKER_DIRECTORY, ROLE
+from runtime.databases.peer_calls import RECEIVE
 from runtime.databases.server import STREAM_SLOTS
-from runtime.databases.services import RECEIVE
-from runtime.databases.settings import MARKER_DIRECTORY, ROLE
 from runtime.databases.supervisor import ServerSupervisor, SupervisorDeps
 from runtime.databases.sync_replication import make_standby_name
 from runtime.engine.base import ContainerState
 from runtime.engine.errors import EngineUnavailable
 from runtime.volumes.results import VolumeError
-from tests.consensus.apply.test_database import OLD_PATH, make_site
+from tests.consensus.apply.test_database_reports import OLD_PATH, make_site
 from tests.consensus.making import running
 
 DATA = OLD_PATH
@@ -162,7 +162,7 @@ class WatchedServer:
             is_unfenced=lambda: False,
             locate_volume=locate_volume,
         )
-        self.watch = ServerSupervisor(task, self.site.state.resolve_spec(task), "no-container", deps)
+        self.watch = ServerSupervisor(task, self.site.state.resolve_task_spec(task), "no-container", deps)
         self._watching, self._has_stopped_watching = trio.CancelScope(), trio.Event()
         self._nursery.start_soon(self._run_watch)
 

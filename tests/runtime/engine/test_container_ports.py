@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from runtime.container_access import ContainerGone
-from runtime.container_gateway.ports import open_port
+from runtime.container_gateway.ports import connect_to_container_port
 from runtime.engine.base import ContainerPort
 
 
@@ -26,12 +26,12 @@ async def test_any_port_of_a_container_is_reached(bench: Any, address: str) -> N
     with trio.fail_after(60):
         while not output:
             try:
-                async with open_port(state, "web.1", 80, own_network=own_network) as stream:
+                async with connect_to_container_port(state, "web.1", 80, own_network=own_network) as stream:
                     await stream.send(b"GET / HTTP/1.0\r\n\r\n")
                     output = (await stream.receive())[1]
             except ContainerGone:
                 await trio.sleep(0.05)
     assert output.startswith(b"HTTP/1.")
     with pytest.raises(ContainerGone, match=r"does not listen on port 81|its ports are: 80"):
-        async with open_port(state, "web.1", 81, own_network=own_network):
+        async with connect_to_container_port(state, "web.1", 81, own_network=own_network):
             pass

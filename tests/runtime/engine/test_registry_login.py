@@ -4,7 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from runtime.engine.registry_login import RegistryLogin, find_longest_prefix, normalize_registry_prefix, refusal
+from runtime.engine.registry_login import (
+    RegistryLogin,
+    find_longest_registry_prefix,
+    format_access_denied,
+    normalize_registry_prefix,
+)
 
 
 @pytest.mark.parametrize(
@@ -36,12 +41,14 @@ def test_places_as_people_write_them(text: str, place: str) -> None:
     ],
 )
 def test_the_longest_place_that_has_the_image(image: str, place: str | None) -> None:
-    assert find_longest_prefix(image, ("docker.io", "docker.io/team", "ghcr.io", "ghcr.io/team")) == place
+    assert find_longest_registry_prefix(image, ("docker.io", "docker.io/team", "ghcr.io", "ghcr.io/team")) == place
 
 
 def test_no_message_has_the_password() -> None:
     login = RegistryLogin(place="ghcr.io", username="ann", password="s3cret", source="secret 'ghcr'")
-    for text in (repr(login), str(login), refusal("ghcr.io/web:1", "shop", login, "unauthorized")):
+    for text in (repr(login), str(login), format_access_denied("ghcr.io/web:1", "shop", login, "unauthorized")):
         assert "s3cret" not in text
         assert "ghcr" in text
-    assert "`hivemind registry login ghcr.io -n shop`" in refusal("ghcr.io/web:1", "shop", None, "unauthorized")
+    assert "`hivemind registry login ghcr.io -n shop`" in format_access_denied(
+        "ghcr.io/web:1", "shop", None, "unauthorized"
+    )

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from consensus.model.container_settings import Ulimit
-from consensus.model.container_values import Device
+from consensus.model.container_value_parsers import Device
 from runtime.engine.errors import EngineError
 
 root = pytest.mark.needs("root")

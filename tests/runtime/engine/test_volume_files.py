@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.engine.access import Access, apply_access
 from runtime.engine.base import Mount
-from runtime.engine.docker import volume_access
+from runtime.engine.docker import volume_permissions
 from runtime.engine.errors import InvalidSpec
 from runtime.engine.sub_directories import make_sub_directory
+from runtime.engine.volume_permissions import DirectoryPermissions, apply_directory_permissions
 
 pytestmark = pytest.mark.needs("root")
 
@@ -23,13 +23,13 @@ async def test_access(bench: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     engine, image = bench.engine, "busybox:local"
     for reachable in (True, False) if engine.name == "docker" else (True,):
         if not reachable:
-            monkeypatch.setattr(volume_access, "is_reachable", lambda volume: False)
+            monkeypatch.setattr(volume_permissions, "is_reachable", lambda volume: False)
         name = f"{bench.labels['hivemind.test']}-{reachable}"
         volume = await engine.create_volume(name, labels=bench.labels)
         os.chown(volume.path, 999, 0)
         os.chmod(volume.path, 0o750)
-        await engine.set_access(volume, Access(gid=4000), image=image)
-        await engine.set_access(volume, Access(gid=4000), image=image)
+        await engine.set_access(volume, DirectoryPermissions(gid=4000), image=image)
+        await engine.set_access(volume, DirectoryPermissions(gid=4000), image=image)
         if reachable:
             await engine.make_directory(volume, "a", image=image)
         for path in (volume.path, *([f"{volume.path}/a"] if reachable else [])):
@@ -46,7 +46,7 @@ def test_the_group_may_write_to_all_files_of_the_volume(tmp_path: Path) -> None:
     (volume / "folder/file").write_text("")
     (volume / "folder/file").chmod(0o700)
     (volume / "folder/link").symlink_to(outside)
-    apply_access(volume, Access(gid=4000))
+    apply_directory_permissions(volume, DirectoryPermissions(gid=4000))
     assert [
         (path.stat().st_gid, path.stat().st_mode & 0o7777) for path in (volume / "folder", volume / "folder/file")
     ] == [
@@ -56,7 +56,7 @@ def test_the_group_may_write_to_all_files_of_the_volume(tmp_path: Path) -> None:
     assert (outside.stat().st_gid, outside.stat().st_mode & 0o7777) == (0, 0o600)
     (volume / "folder/late").write_text("")
     os.chown(volume / "folder/late", 0, 0)
-    apply_access(volume, Access(gid=4000))
+    apply_directory_permissions(volume, DirectoryPermissions(gid=4000))
     assert (volume / "folder/late").stat().st_gid == 0
 
 
@@ -72,7 +72,7 @@ def test_files_that_another_container_removes_meanwhile_are_passed_over(
     for name in names:
         (tmp_path / name).touch()
     monkeypatch.setattr(os, "chown", remove_first)
-    apply_access(tmp_path, Access(gid=4000))
+    apply_directory_permissions(tmp_path, DirectoryPermissions(gid=4000))
     assert {(path.name, path.stat().st_gid) for path in tmp_path.iterdir()} == {("a", 4000), ("c", 4000)}
 
 
@@ -82,11 +82,11 @@ def test_a_container_may_change_the_permissions_afterwards(tmp_path: Path) -> No
         os.setxattr(tmp_path, "trusted.test", b"")
     except OSError:
         pytest.skip("this file system has no trusted attributes, or they need more rights")
-    apply_access(tmp_path, Access(gid=4000))
+    apply_directory_permissions(tmp_path, DirectoryPermissions(gid=4000))
     tmp_path.chmod(0o700)
-    apply_access(tmp_path, Access(gid=4000))
+    apply_directory_permissions(tmp_path, DirectoryPermissions(gid=4000))
     assert tmp_path.stat().st_mode & 0o7777 == 0o700
-    apply_access(tmp_path, Access(gid=4001))
+    apply_directory_permissions(tmp_path, DirectoryPermissions(gid=4001))
     assert (tmp_path.stat().st_gid, tmp_path.stat().st_mode & 0o7777) == (4001, 0o2770)
 
 

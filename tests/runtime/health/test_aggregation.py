@@ -13,30 +13,30 @@ from runtime.health.aggregation import (
     READY_WITHIN_S,
     CheckName,
     HealthAggregator,
-    Verdict,
+    HealthVerdict,
     defer_restart_until_first_pass,
     make_check_verdict,
     make_initial_verdict,
     restore_verdict_from_status,
 )
-from runtime.health.plan import Checks, CommandTarget, ProbePlan, ProbeRules, ResolvedAction
+from runtime.health.probe_plan import CommandTarget, ContainerChecks, ProbePlan, ProbeRules, ResolvedLifecycleAction
 from runtime.health.tracker import START_INTERVAL_S
 
 TARGET = CommandTarget("c1", ("true",))
 PLAN = ProbePlan(TARGET, ProbeRules(interval_s=10.0, timeout_s=1.0, unhealthy_threshold=3))
-ACTION = ResolvedAction(TARGET, 5.0)
+ACTION = ResolvedLifecycleAction(TARGET, 5.0)
 
 
-def _checkup(since: Verdict | None = None, **checks: Any) -> HealthAggregator:
-    plans = Checks(**checks)
+def _checkup(since: HealthVerdict | None = None, **checks: Any) -> HealthAggregator:
+    plans = ContainerChecks(**checks)
     return HealthAggregator(plans, since=since or make_initial_verdict(plans), now_s=0.0)
 
 
-def _give(checkup: HealthAggregator, name: CheckName, *problems: str) -> list[Verdict]:
-    return [checkup.record(name, problem, float(n)) for n, problem in enumerate(problems)]
+def _give(checkup: HealthAggregator, name: CheckName, *problems: str) -> list[HealthVerdict]:
+    return [checkup.record_probe_result(name, problem, float(n)) for n, problem in enumerate(problems)]
 
 
-def _health(verdicts: list[Verdict]) -> list[Health]:
+def _health(verdicts: list[HealthVerdict]) -> list[Health]:
     return [verdict.health for verdict in verdicts]
 
 
@@ -62,7 +62,7 @@ def test_the_newest_results_are_kept() -> None:
     checkup = _checkup(health=PLAN)
     assert checkup.report().last_check_s is None
     for n in range(HISTORY_LENGTH + 10):
-        checkup.record("health_check", "no", 100.0 + n)
+        checkup.record_probe_result("health_check", "no", 100.0 + n)
     report = checkup.report()
     assert len(report.history) == HISTORY_LENGTH
     assert report.history[0].timestamp_s == report.last_check_s == 100.0 + HISTORY_LENGTH + 9
@@ -85,7 +85,7 @@ def test_a_readiness_check_only_keeps_requests_away() -> None:
     assert _give(checkup, "health_check", "") == [
         make_check_verdict(Health.UNREADY, "readiness_check", "readiness_check: x")
     ]
-    assert _give(checkup, "readiness_check", "") == [Verdict(Health.HEALTHY)]
+    assert _give(checkup, "readiness_check", "") == [HealthVerdict(Health.HEALTHY)]
     assert _give(checkup, "health_check", "z") == [
         make_check_verdict(Health.DEGRADED, "health_check", "health_check: z")
     ]
@@ -99,7 +99,7 @@ def test_a_container_that_does_not_get_ready_reports_few_of_its_failures() -> No
     assert changes == [f"readiness_check: {2**n}" for n in range(1, 9)]
     assert checkup.report().history[0].message == "readiness_check: 500"
     assert checkup.report().consecutive_failures == 500
-    late = [checkup.record("readiness_check", "late", READY_WITHIN_S + n) for n in range(4)]
+    late = [checkup.record_probe_result("readiness_check", "late", READY_WITHIN_S + n) for n in range(4)]
     assert _health(late) == [Health.STARTING, Health.STARTING, Health.UNREADY, Health.UNREADY]
 
 
@@ -116,21 +116,21 @@ def test_other_checks_wait_for_the_startup_check() -> None:
 def test_too_many_failures_of_the_startup_check_are_unhealthy() -> None:
     """Three failures at intervals of 10 s take 20 s. Probes are more frequent, but the container has this time."""
     checkup = _checkup(startup=PLAN)
-    assert checkup.record("startup_check", "a", 1.0) == Verdict(Health.STARTING)
+    assert checkup.record_probe_result("startup_check", "a", 1.0) == HealthVerdict(Health.STARTING)
     pauses = []
     for at_s in (1.0, 3.0, 7.0, 12.0, 17.0):
         pauses.append(checkup.pause_s("startup_check", at_s))
-        assert checkup.record("startup_check", "b", at_s).health is Health.STARTING
+        assert checkup.record_probe_result("startup_check", "b", at_s).health is Health.STARTING
     assert pauses == [1.0, 2.0, 4.0, START_INTERVAL_S, START_INTERVAL_S]
-    assert checkup.record("startup_check", "c", 21.0) == make_check_verdict(
+    assert checkup.record_probe_result("startup_check", "c", 21.0) == make_check_verdict(
         Health.UNHEALTHY, "startup_check", "startup_check: c"
     )
     slow = _checkup(startup=PLAN)
-    assert _health([slow.record("startup_check", "timeout", at_s) for at_s in (25.0, 50.0, 75.0)]) == [
+    assert _health([slow.record_probe_result("startup_check", "timeout", at_s) for at_s in (25.0, 50.0, 75.0)]) == [
         *(Health.STARTING, Health.STARTING, Health.UNHEALTHY)
     ]
     checkup = _checkup(startup=PLAN)
-    assert _give(checkup, "startup_check", "") == [Verdict(Health.HEALTHY)]
+    assert _give(checkup, "startup_check", "") == [HealthVerdict(Health.HEALTHY)]
     assert checkup.due == ()
 
 
@@ -138,9 +138,9 @@ def test_nothing_is_checked_before_post_start_has_succeeded() -> None:
     checkup = _checkup(post_start=ACTION, health=PLAN)
     assert checkup.verdict == make_check_verdict(Health.STARTING, "post_start", "post_start is running")
     assert (checkup.awaits_post_start, checkup.due) == (True, ())
-    assert checkup.record_post_start("", 1.0) == Verdict(Health.STARTING)
+    assert checkup.record_post_start("", 1.0) == HealthVerdict(Health.STARTING)
     assert (checkup.awaits_post_start, checkup.due) == (False, ("health_check",))
-    assert _checkup(post_start=ACTION).record_post_start("", 1.0) == Verdict(Health.HEALTHY)
+    assert _checkup(post_start=ACTION).record_post_start("", 1.0) == HealthVerdict(Health.HEALTHY)
     failed = _checkup(post_start=ACTION).record_post_start("exit code 3", 1.0)
     assert failed == make_check_verdict(Health.UNHEALTHY, "post_start", "post_start: exit code 3")
     assert failed.awaits_post_start
@@ -178,7 +178,7 @@ def test_a_restarted_daemon_keeps_the_health_until_a_check_changes_it() -> None:
     ]
     assert _give(checkup, "readiness_check", "no", "") == [
         make_check_verdict(Health.UNREADY, "readiness_check", "readiness_check: no"),
-        Verdict(Health.HEALTHY),
+        HealthVerdict(Health.HEALTHY),
     ]
     # Whether an unhealthy container is ready must be found out first.
     checkup = _checkup(
@@ -192,12 +192,14 @@ def test_a_restarted_daemon_keeps_the_health_until_a_check_changes_it() -> None:
 def test_a_recovery_of_any_length_is_never_unhealthy() -> None:
     plan = defer_restart_until_first_pass(PLAN)
     checkup = _checkup(health=plan)
-    seen = {at_s: checkup.record("health_check", "recovering", at_s).health for at_s in range(0, 7200, 10)}
+    seen = {at_s: checkup.record_probe_result("health_check", "recovering", at_s).health for at_s in range(0, 7200, 10)}
     assert {health for at_s, health in seen.items() if at_s < READY_WITHIN_S} == {Health.STARTING}
     assert set(seen.values()) == {Health.STARTING, Health.UNREADY}
     assert checkup.verdict.message == "its health check has not passed yet: recovering"
 
     # A new daemon takes the container over.
     checkup = _checkup(checkup.verdict, health=plan)
-    assert Health.UNHEALTHY not in {checkup.record("health_check", "no", at_s).health for at_s in range(0, 7200, 10)}
+    assert Health.UNHEALTHY not in {
+        checkup.record_probe_result("health_check", "no", at_s).health for at_s in range(0, 7200, 10)
+    }
     assert _health(_give(checkup, "health_check", "", "a", "b", "c"))[::3] == [Health.HEALTHY, Health.UNHEALTHY]

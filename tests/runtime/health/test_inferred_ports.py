@@ -10,8 +10,8 @@ import trio
 
 from consensus.queries.apps.expected_ports import ExpectedPorts
 from runtime.engine.base import ImageRef
-from runtime.health.inferred_ports import list_image_ports, plan_port_wait
-from runtime.health.postgres_ping import is_rejecting
+from runtime.health.inferred_ports import list_awaited_image_ports, plan_port_wait
+from runtime.health.postgres_ping import is_rejecting_connections
 
 
 @pytest.mark.parametrize(
@@ -35,7 +35,7 @@ def test_expose_counts_only_for_the_server_of_the_image(own, given, is_server):
     image = ImageRef(
         image_id="", digest=None, architecture="", ports=(8000,), entrypoint=("init",), command=tuple(own.split())
     )
-    assert list_image_ports(image, None, shlex.split(given) or None) == (8000,) * is_server
+    assert list_awaited_image_ports(image, None, shlex.split(given) or None) == (8000,) * is_server
 
 
 def plan(*, previous=None, declared=(), image=(), has_check=False, has_awaited=False, **more):
@@ -97,6 +97,6 @@ async def test_a_postgres_in_recovery_is_not_ready(nursery, response, rejects):
         await stream.send_all(response[7:])
 
     (listener,) = await nursery.start(partial(trio.serve_tcp, respond, 0, host="127.0.0.1"))
-    assert await is_rejecting(*listener.socket.getsockname(), is_postgres=True) is rejects
+    assert await is_rejecting_connections(*listener.socket.getsockname(), is_postgres=True) is rejects
     # Another program may use the port, and never respond.
-    assert await is_rejecting(*listener.socket.getsockname()) is (rejects and bool(response))
+    assert await is_rejecting_connections(*listener.socket.getsockname()) is (rejects and bool(response))

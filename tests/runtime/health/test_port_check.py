@@ -12,13 +12,13 @@ import trio
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from consensus.model.findings import FindingKind, TaskFinding
-from consensus.model.legacy_messages import read_findings
+from consensus.model.container_findings import FindingKind, TaskFinding
+from consensus.model.legacy_messages import parse_task_findings
 from consensus.model.task import Health, TaskStatus
 from consensus.queries.apps.awaited_ports import AwaitedPorts
 from runtime.engine.base import ContainerState
-from runtime.health.aggregation import Verdict
-from runtime.health.port_check import check_ports
+from runtime.health.aggregation import HealthVerdict
+from runtime.health.port_check import probe_ports_until_open
 from runtime.health.port_verdict import PORTS_OPEN_VERDICT, ListeningSocket, PortEvaluator, PortTarget, SocketSnapshot
 from runtime.health.sockets import inspect_sockets
 
@@ -34,7 +34,7 @@ def judge_for(seconds, sockets, *, tcp=(8080,), udp=(), is_routed=False, serves=
     )
     for now_s in range(seconds + 1):
         judge.record_socket_snapshot(SocketSnapshot(listeners, cores * now_s), now_s)
-        verdict = judge.judge(now_s)
+        verdict = judge.compute_verdict(now_s)
     return verdict
 
 
@@ -46,12 +46,12 @@ def judge_for(seconds, sockets, *, tcp=(8080,), udp=(), is_routed=False, serves=
     ],
 )
 def test_a_wrong_port_names_those_that_listen(sockets, others, listening):
-    assert judge_for(10, sockets) == Verdict(
+    assert judge_for(10, sockets) == HealthVerdict(
         Health.STARTING,
         f"nothing listens on 8080 in web-1 yet; it listens on {others}",
         (TaskFinding(FindingKind.SLOW_START, ((8080, 8080),), listening),),
     )
-    assert judge_for(21, sockets) == Verdict(
+    assert judge_for(21, sockets) == HealthVerdict(
         Health.UNREADY,
         f"nothing listens on 8080 in web-1; it listens on {others}",
         (TaskFinding(FindingKind.WRONG_PORT, ((8080, 8080),), listening),),
@@ -97,7 +97,7 @@ def test_a_replica_that_serves_keeps_its_requests():
 )
 def test_older_nodes_read_the_same_finding_from_the_message(ports, sockets, seconds):
     verdict = judge_for(seconds, sockets, tcp=ports)
-    assert read_findings(verdict.message) == verdict.findings
+    assert parse_task_findings(verdict.message) == verdict.findings
 
 
 @pytest.mark.slow
@@ -144,5 +144,5 @@ async def test_probes_end_when_the_port_accepts_connections():
         ports = AwaitedPorts(replica="web-1", tcp=frozenset([80]))
         target = PortTarget(ports, "127.0.0.1", {80: server.getsockname()[1]})
         with trio.fail_after(60):
-            await check_ports(target, this_process("127.0.0.1"), serves=False, age_s=0, changed=note)
+            await probe_ports_until_open(target, this_process("127.0.0.1"), serves=False, age_s=0, changed=note)
     assert verdicts == [Health.STARTING, Health.HEALTHY]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from runtime.health.postgres_ping import is_rejecting
+from runtime.health.postgres_ping import is_rejecting_connections
 from tests.runtime.databases import test_workbench
 from tests.runtime.databases.test_workbench import NEW, run
 from tests.support.addresses import free_port
@@ -20,7 +20,7 @@ def test_a_server_in_recovery_listens_but_is_not_ready(site):
     server, port = site.create(NEW, settings="hot_standby = off\n"), free_port("127.0.0.1")
     (server.data / "standby.signal").touch()
     server.start(f"-c listen_addresses=127.0.0.1 -p {port}")
-    assert trio.run(is_rejecting, "127.0.0.1", port)
+    assert trio.run(is_rejecting_connections, "127.0.0.1", port)
     run(NEW, "pg_ctl", "promote", "-D", server.data)
-    wait_until(lambda: not trio.run(is_rejecting, "127.0.0.1", port), 60, "the end of the recovery")
+    wait_until(lambda: not trio.run(is_rejecting_connections, "127.0.0.1", port), 60, "the end of the recovery")
     assert "accepting" in run(NEW, "pg_isready", "-h", "127.0.0.1", "-p", port, "-U", "postgres")

@@ -19,7 +19,7 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.health_check import HealthCheck, HttpProbe, TcpProbe
 from consensus.model.service import ServiceCheck
 from runtime.engine.base import ContainerState
-from runtime.health.plan import (
+from runtime.health.probe_plan import (
     CommandTarget,
     GrpcTarget,
     HttpTarget,
@@ -27,7 +27,7 @@ from runtime.health.plan import (
     make_probe_plan,
     make_service_probe_plan,
 )
-from runtime.health.probes import ProbeResult, Probes
+from runtime.health.probes import ProbeResult, ProbeRunner
 from tests.runtime.fake_engine import FakeEngine
 
 CONTAINER = ContainerState(
@@ -125,13 +125,13 @@ def _target(port: int, **probe: Any) -> HttpTarget:
 )
 async def test_only_the_status_of_an_http_probe_counts(status: int, expected: int | str, message: str) -> None:
     async with _server(f"HTTP/1.1 {status} X\r\nContent-Length: 3\r\n\r\nabc".encode()) as port:
-        result = await Probes(FakeEngine()).probe(_target(port, status=expected), timeout_s=5.0)
+        result = await ProbeRunner(FakeEngine()).probe(_target(port, status=expected), timeout_s=5.0)
     assert result == ProbeResult(message)
 
 
 async def test_headers_are_sent_and_an_invalid_answer_fails() -> None:
     async with _server(b"rubbish\r\n\r\n") as port:
-        result = await Probes(FakeEngine()).probe(_target(port, headers={"X-Probe": "1"}), timeout_s=5.0)
+        result = await ProbeRunner(FakeEngine()).probe(_target(port, headers={"X-Probe": "1"}), timeout_s=5.0)
     assert result is not None
     assert result.message.startswith("GET /: ")
 
@@ -147,19 +147,19 @@ async def test_headers_are_sent_and_an_invalid_answer_fails() -> None:
 async def test_a_stored_header_that_cannot_be_sent_fails_the_probe(headers: dict[str, str], reason: str) -> None:
     assert list(HealthCheck(http=HttpProbe(headers=headers)).problems(has_tcp_port=True))
     async with _server(None) as port:
-        result = await Probes(FakeEngine()).probe(_target(port, headers=headers), timeout_s=5.0)
+        result = await ProbeRunner(FakeEngine()).probe(_target(port, headers=headers), timeout_s=5.0)
     assert result is not None
     assert reason in result.message
 
 
 async def test_a_probe_without_an_answer_in_time_fails(autojump_clock: MockClock) -> None:
     async with _server(None) as port:
-        result = await Probes(FakeEngine()).probe(_target(port), timeout_s=2.0)
+        result = await ProbeRunner(FakeEngine()).probe(_target(port), timeout_s=2.0)
     assert result == ProbeResult("no response within 2 s")
 
 
 async def test_an_accepted_connection_passes_and_a_closed_port_fails() -> None:
-    probes = Probes(FakeEngine())
+    probes = ProbeRunner(FakeEngine())
     async with _server(b"") as port:
         assert await probes.probe(TcpTarget("127.0.0.1", port), timeout_s=5.0) == ProbeResult()
     closed = f"127.{random.randint(1, 254)}.{random.randint(0, 254)}.9"
@@ -204,7 +204,7 @@ async def test_a_grpc_health_service(service: str, message: str) -> None:
         listeners = await nursery.start(trio.serve_tcp, serve, 0)
         port = listeners[0].socket.getsockname()[1]
         target = GrpcTarget("127.0.0.1", port, service)
-        assert await Probes(FakeEngine()).probe(target, timeout_s=5) == ProbeResult(message)
+        assert await ProbeRunner(FakeEngine()).probe(target, timeout_s=5) == ProbeResult(message)
         nursery.cancel_scope.cancel()
 
 

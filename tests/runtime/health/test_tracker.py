@@ -5,22 +5,22 @@ from __future__ import annotations
 import pytest
 
 from consensus.model.task import Health
-from runtime.health.plan import ProbeRules
+from runtime.health.probe_plan import ProbeRules
 from runtime.health.tracker import FIRST_PROBE_S, START_INTERVAL_S, HealthTracker
 
 CHECK = ProbeRules(interval_s=30.0, timeout_s=5.0, unhealthy_threshold=3, start_period_s=60.0)
 
 
 def _fail(tracker: HealthTracker, now_s: float) -> Health:
-    return tracker.record(passed=False, now_s=now_s)
+    return tracker.record_probe_result(passed=False, now_s=now_s)
 
 
 def test_a_pass_is_healthy_at_once_and_retries_failures_are_unhealthy() -> None:
     tracker = HealthTracker(CHECK, started_at_s=0.0)
     assert tracker.health is Health.STARTING
-    assert tracker.record(passed=True, now_s=1.0) is Health.HEALTHY
+    assert tracker.record_probe_result(passed=True, now_s=1.0) is Health.HEALTHY
     assert [_fail(tracker, now_s) for now_s in (2.0, 3.0, 4.0)] == [Health.DEGRADED, Health.DEGRADED, Health.UNHEALTHY]
-    assert tracker.record(passed=True, now_s=5.0) is Health.HEALTHY
+    assert tracker.record_probe_result(passed=True, now_s=5.0) is Health.HEALTHY
     assert tracker.consecutive_failures == 0
 
 
@@ -36,7 +36,7 @@ def test_the_first_probe_is_early_and_intervals_are_shorter_in_the_start_period(
     _fail(tracker, 1.0)
     assert tracker.pause_s(1.0) == START_INTERVAL_S
     assert tracker.pause_s(61.0) == 30.0
-    tracker.record(passed=True, now_s=2.0)
+    tracker.record_probe_result(passed=True, now_s=2.0)
     assert tracker.pause_s(2.0) == 30.0
 
 
@@ -52,7 +52,7 @@ def test_an_unhealthy_container_needs_the_threshold_of_passes() -> None:
     tracker = HealthTracker(rules, started_at_s=0.0)
 
     def passes(now_s: float) -> Health:
-        return tracker.record(passed=True, now_s=now_s)
+        return tracker.record_probe_result(passed=True, now_s=now_s)
 
     assert passes(1.0) is Health.HEALTHY
     assert [_fail(tracker, 2.0), _fail(tracker, 3.0)] == [Health.DEGRADED, Health.UNHEALTHY]

@@ -75,6 +75,6 @@ def test_many_lines_are_returned_in_several_batches() -> None:
         buffer.put(lines)
     taken = []
     while buffer:
-        taken.append(sum(len(line.text) for line in buffer.take()))
+        taken.append(sum(len(line.text) for line in buffer.take_batch()))
     assert sum(taken) == 1_000_000
     assert max(taken) < BATCH_BYTES + 10_000

@@ -15,15 +15,15 @@ from msgspec.structs import replace
 from consensus.model.task import DesiredState, Health, Task, TaskState
 from runtime import labels
 from runtime.container_access import ContainerGone, LogLine, LogSearch
-from runtime.container_gateway.local import NodeContainers
+from runtime.container_gateway.local_handlers import LocalContainerHandlers
 from runtime.container_gateway.logs import LogRequest
 from runtime.engine.base import LogFiles
-from runtime.engine.docker.json_file import json_files
-from runtime.logs.former_container import FormerContainer
+from runtime.engine.docker.json_file_logs import json_files
+from runtime.logs.removed_container import FormerContainer
 from runtime.logs.retained_logs import MAX_AGE_S, MAX_BYTES, MAX_LOGS, RetainedLogs
-from runtime.tasks.effects import Remove, Stop
-from runtime.tasks.former_container import identify_former_container
-from runtime.tasks.inputs import Succeeded
+from runtime.tasks.lifecycle_effects import Remove, StopContainer
+from runtime.tasks.lifecycle_inputs import OperationSucceeded
+from runtime.tasks.orphaned_container import identify_former_container
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.tasks.test_transitions import Bench, container
 
@@ -48,8 +48,8 @@ def engine() -> FakeEngine:
 
 async def test_a_log_is_read_after_its_container_is_gone(engine: FakeEngine, tmp_path: Path) -> None:
     kept = RetainedLogs(tmp_path / "kept")
-    await kept.keep(engine, "c1", failed="web.1.aa")
-    node = NodeContainers(NoTasks(), engine, list, kept)
+    await kept.retain_log(engine, "c1", failed="web.1.aa")
+    node = LocalContainerHandlers(NoTasks(), engine, list, kept)
     for request, expected in (
         (LogRequest(task_id="web.1.aa", follow=True), engine.log_lines),
         (LogRequest(task_id="web.1.aa", tail=1), engine.log_lines[1:]),
@@ -66,19 +66,19 @@ async def test_a_log_is_read_after_its_container_is_gone(engine: FakeEngine, tmp
 async def test_old_logs_are_deleted_by_number_and_age(engine: FakeEngine, tmp_path: Path) -> None:
     kept = RetainedLogs(tmp_path, now_s=lambda: 1_000_000.0)
     for number in range(MAX_LOGS):
-        await kept.keep(engine, "c1", failed=f"web.{number}")
+        await kept.retain_log(engine, "c1", failed=f"web.{number}")
         os.utime(tmp_path / f"web.{number}", (1_000_000 - MAX_AGE_S + number,) * 2)
     kept = RetainedLogs(tmp_path, now_s=lambda: 1_000_000.0)
-    await kept.keep(engine, "c1", failed="last")
-    assert [kept.has(f"web.{number}") for number in (0, 1, 2, MAX_LOGS - 1)] == [False, True, True, True]
+    await kept.retain_log(engine, "c1", failed="last")
+    assert [kept.has_log(f"web.{number}") for number in (0, 1, 2, MAX_LOGS - 1)] == [False, True, True, True]
     later = RetainedLogs(tmp_path, now_s=lambda: 1_000_000.0 + MAX_AGE_S)
-    await later.keep(engine, "c1", failed="later")
-    assert [later.has(name) for name in (f"web.{MAX_LOGS - 1}", "last", "later")] == [False, True, True]
+    await later.retain_log(engine, "c1", failed="later")
+    assert [later.has_log(name) for name in (f"web.{MAX_LOGS - 1}", "last", "later")] == [False, True, True]
     (tmp_path / "stray").mkdir()
     much_later = RetainedLogs(tmp_path, now_s=lambda: time.time() + MAX_AGE_S + 60)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(much_later.run)
-        while much_later.has("later") or much_later.has("stray"):
+        while much_later.has_log("later") or much_later.has_log("stray"):
             await trio.lowlevel.checkpoint()
         nursery.cancel_scope.cancel()
 
@@ -86,7 +86,7 @@ async def test_old_logs_are_deleted_by_number_and_age(engine: FakeEngine, tmp_pa
 async def test_the_end_of_a_long_log_is_kept(engine: FakeEngine, tmp_path: Path) -> None:
     engine.log_lines = [LogLine("stdout", number, b"x" * 1000) for number in range(2000)]
     kept = RetainedLogs(tmp_path)
-    await kept.keep(engine, "c1", failed="web.1.aa")
+    await kept.retain_log(engine, "c1", failed="web.1.aa")
     found = [line async for lines in kept.lines("web.1.aa", tail=None, since_s=None, until_s=None) for line in lines]
     assert found == engine.log_lines[-(MAX_BYTES // 1000) :]
 
@@ -120,7 +120,7 @@ async def test_every_removed_container_leaves_its_log_where_the_files_are_here(t
     (engine.folder / "c1-json.log.1").write_bytes(rows[1])
     (engine.folder / "c1-json.log").write_bytes(rows[2])
     kept = RetainedLogs(tmp_path / "kept")
-    await kept.keep(engine, "c1", former("web.1.aa"))
+    await kept.retain_log(engine, "c1", former("web.1.aa"))
     shutil.rmtree(engine.folder)
     for again in (kept, RetainedLogs(tmp_path / "kept")):
         found = [
@@ -139,17 +139,17 @@ async def test_logs_of_failed_tasks_outlast_those_of_others(tmp_path: Path) -> N
     engine = LocalFiles(tmp_path / "engine")
     (engine.folder / "c1-json.log").write_bytes(b"")
     kept = RetainedLogs(tmp_path / "kept")
-    await kept.keep(engine, "c1", former("web.1.failed"), failed="web.1.failed")
+    await kept.retain_log(engine, "c1", former("web.1.failed"), failed="web.1.failed")
     for number in range(MAX_LOGS):
-        await kept.keep(engine, "c1", former(f"web.{number}.aa"))
-    assert [kept.has(name) for name in ("web.1.failed", "web.0.aa", "web.1.aa")] == [True, False, True]
+        await kept.retain_log(engine, "c1", former(f"web.{number}.aa"))
+    assert [kept.has_log(name) for name in ("web.1.failed", "web.0.aa", "web.1.aa")] == [True, False, True]
 
 
 async def test_a_search_counts_only_lines_with_the_text(engine: FakeEngine, tmp_path: Path) -> None:
     engine.log_lines = [LogLine("stdout", number, b"GET /%d" % (number % 3)) for number in range(9)]
     kept = RetainedLogs(tmp_path)
-    await kept.keep(engine, "c1", failed="web.1.aa")
-    node = NodeContainers(NoTasks(), engine, list, kept)
+    await kept.retain_log(engine, "c1", failed="web.1.aa")
+    node = LocalContainerHandlers(NoTasks(), engine, list, kept)
     for tail, search, expected in (
         (None, LogSearch("T /1"), [1, 4, 7]),
         (2, LogSearch("T /1"), [4, 7]),
@@ -165,8 +165,8 @@ async def test_a_search_counts_only_lines_with_the_text(engine: FakeEngine, tmp_
 async def test_a_missing_log_does_not_delay_the_removal(engine: FakeEngine, tmp_path: Path) -> None:
     engine.down = True
     kept = RetainedLogs(tmp_path)
-    await kept.keep(engine, "c1", failed="web.1.aa")
-    assert not kept.has("web.1.aa")
+    await kept.retain_log(engine, "c1", failed="web.1.aa")
+    assert not kept.has_log("web.1.aa")
 
 
 @pytest.mark.parametrize(
@@ -178,7 +178,7 @@ def test_only_tasks_that_failed_or_did_not_serve_leave_a_log(change: dict[str, H
     bench.running()
     bench.task = replace(bench.task, desired_state=DesiredState.REMOVED, status=replace(bench.status, **change))
     bench.desire()
-    bench.give(Succeeded(bench.only(Stop).number))
+    bench.give(OperationSucceeded(bench.only(StopContainer).number))
     removal = bench.only(Remove)
     assert removal.failed == failed
     assert removal.former is not None
@@ -194,8 +194,8 @@ async def test_containers_of_forgotten_tasks_belong_to_the_app_that_their_label_
     kept = RetainedLogs(tmp_path / "kept", namespace_of=lambda task: {"web": "shop"}.get(task.app))
     for app in ("web", "gone"):
         found = identify_former_container(f"{app}.2.aa", replace(unknown, labels={**unknown.labels, labels.APP: app}))
-        await kept.keep(engine, "c1", found)
+        await kept.retain_log(engine, "c1", found)
     (web,) = await kept.former(namespace="shop", app="web")
     assert (web.task.id, web.task.slot, web.task.node_id) == ("web.2.aa", 2, "n1")
-    assert not kept.has("gone.2.aa")
+    assert not kept.has_log("gone.2.aa")
     assert identify_former_container("strange", unknown) is None

@@ -7,9 +7,9 @@ from itertools import count
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.app_spec import STACK_LABEL
-from consensus.model.network import OverlayMode
+from consensus.model.overlay_network import OverlayMode
 from consensus.model.task import Health, TaskState, TaskStatus
 from tests.consensus.making import Feed, facts, spec
 

@@ -27,7 +27,7 @@ def balancer(
 def firsts(made: Balancer, count: int, *, now_s: float = 0.0, client: str = "") -> Counter[str]:
     picked: Counter[str] = Counter()
     for n in range(count):
-        order = made.candidates(client or f"10.0.{n // 250}.{n % 250}", now_s)
+        order = made.rank_backends(client or f"10.0.{n // 250}.{n % 250}", now_s)
         assert len({backend.task_id for backend in order}) == len(order)
         picked[order[0].task_id] += 1
     return picked
@@ -62,44 +62,44 @@ def test_random_and_hashed_choices_follow_the_weights(strategy: str) -> None:
 def test_a_hashed_client_moves_only_if_its_backend_is_removed() -> None:
     made = balancer(strategy="ip-hash")
     clients = [f"10.1.0.{n}" for n in range(60)]
-    before = {client: made.candidates(client, 0.0)[0] for client in clients}
-    assert before == {client: made.candidates(client, 0.0)[0] for client in clients}
+    before = {client: made.rank_backends(client, 0.0)[0] for client in clients}
+    assert before == {client: made.rank_backends(client, 0.0)[0] for client in clients}
     made.set_route(Route("s", BalancingPolicy(strategy="ip-hash"), BACKENDS[:2], (1, 1)))
-    after = {client: made.candidates(client, 0.0)[0] for client in clients}
+    after = {client: made.rank_backends(client, 0.0)[0] for client in clients}
     assert all(after[client] == kept for client, kept in before.items() if kept in BACKENDS[:2])
 
 
 def test_least_connections_counts_open_connections() -> None:
     made = balancer(strategy="least-connections")
-    with made.connected(BACKENDS[0]), made.connected(BACKENDS[1]), made.connected(BACKENDS[1]):
-        assert [b.task_id for b in made.candidates("c", 0.0)] == ["t2", "t0", "t1"]
+    with made.track_connection(BACKENDS[0]), made.track_connection(BACKENDS[1]), made.track_connection(BACKENDS[1]):
+        assert [b.task_id for b in made.rank_backends("c", 0.0)] == ["t2", "t0", "t1"]
     assert set(firsts(made, 9).values()) == {3}
 
 
 def test_session_affinity_lasts_until_its_timeout_or_a_failure() -> None:
     made = balancer(sticky_s=10.0)
-    (first,) = (made.candidates("c", 0.0)[0],)
+    (first,) = (made.rank_backends("c", 0.0)[0],)
     made.record_success(first, "c", 0.0)
-    assert all(made.candidates("c", 9.0)[0] == first for _ in range(5))
-    assert len({made.candidates("c", 11.0)[0] for _ in range(3)}) == 3
+    assert all(made.rank_backends("c", 9.0)[0] == first for _ in range(5))
+    assert len({made.rank_backends("c", 11.0)[0] for _ in range(3)}) == 3
     made.record_success(first, "c", 20.0)
     made.record_failure(first, 21.0)
-    assert made.candidates("c", 21.0)[0] != first
+    assert made.rank_backends("c", 21.0)[0] != first
 
 
 def test_local_backends_are_preferred_while_they_work() -> None:
     made = balancer(prefer_local=True)
-    assert {made.candidates("c", 0.0, local="n1")[0].task_id for _ in range(6)} == {"t1"}
-    assert len(made.candidates("c", 0.0, local="n1")) == 3
+    assert {made.rank_backends("c", 0.0, local="n1")[0].task_id for _ in range(6)} == {"t1"}
+    assert len(made.rank_backends("c", 0.0, local="n1")) == 3
     made.record_failure(BACKENDS[1], 1.0)
-    assert {made.candidates("c", 1.0, local="n1")[0].task_id for _ in range(6)} == {"t0", "t2"}
-    assert {made.candidates("c", 9.0, local="elsewhere")[0].task_id for _ in range(6)} == {"t0", "t1", "t2"}
+    assert {made.rank_backends("c", 1.0, local="n1")[0].task_id for _ in range(6)} == {"t0", "t2"}
+    assert {made.rank_backends("c", 9.0, local="elsewhere")[0].task_id for _ in range(6)} == {"t0", "t1", "t2"}
 
 
 def test_a_failed_backend_is_the_last_candidate_for_a_while() -> None:
     made = balancer()
     made.record_failure(BACKENDS[1], 10.0)
-    assert all(made.candidates("c", 10.0 + n / 10)[-1] is BACKENDS[1] for n in range(6))
+    assert all(made.rank_backends("c", 10.0 + n / 10)[-1] is BACKENDS[1] for n in range(6))
     assert set(firsts(made, 9, now_s=10.0 + AVOID_S)) == {"t0", "t1", "t2"}
     made.record_failure(BACKENDS[0], 20.0)
     made.record_success(BACKENDS[0], "c", 20.0)
@@ -116,11 +116,11 @@ def test_the_circuit_stays_open_longer_after_each_further_failure() -> None:
             now_s += 1.0
         pauses.append(now_s - began_s)
     assert pauses == [AVOID_S, AVOID_S, 10.0, 20.0, 40.0, MAX_AVOID_S, MAX_AVOID_S, MAX_AVOID_S]
-    assert circuit.broken(now_s - 1.0) == ["t1"]
+    assert circuit.list_failing_backends(now_s - 1.0) == ["t1"]
     circuit.record_success("t1")
-    assert not circuit.broken(now_s - 1.0)
+    assert not circuit.list_failing_backends(now_s - 1.0)
 
 
 def test_without_backends_there_are_no_candidates() -> None:
-    assert Balancer(random.Random(1)).candidates("c", 0.0) == []
-    assert balancer(weights=(0, 0, 0)).candidates("c", 0.0) == []
+    assert Balancer(random.Random(1)).rank_backends("c", 0.0) == []
+    assert balancer(weights=(0, 0, 0)).rank_backends("c", 0.0) == []

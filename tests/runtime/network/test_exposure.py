@@ -13,17 +13,17 @@ from msgspec.structs import replace
 from trio.testing import wait_all_tasks_blocked
 
 from consensus import commands as c
-from consensus.model.address import FloatingAddress
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.deployment import Change
+from consensus.model.floating_address import FloatingAddress
 from consensus.model.published_port import PublishedPort
 from consensus.model.service import GivenEndpoint, ServicePort, Strategy
-from runtime import user_urls
-from runtime.addresses.listeners import list_uncovered
-from runtime.network.frontends import ServiceAddress, first_port
-from runtime.network.group_sockets import open_socket
-from runtime.network.host_ports import ports_listened_on
-from runtime.network.nft.balance import kernel_can_balance
+from runtime import ssrf_protection
+from runtime.addresses.listeners import list_unbound_addresses
+from runtime.network.frontends import VirtualAddressPort, first_port
+from runtime.network.host_ports import list_listening_ports
+from runtime.network.nft.load_balancing import kernel_can_balance
+from runtime.network.port_group_sockets import open_bound_socket
 from runtime.network.route_table import RouteTable
 from tests.consensus.making import running, spec
 from tests.runtime.network.nft.overlay_state import overlay_cluster
@@ -53,7 +53,7 @@ def test_with_any_policy_the_kernel_leads_a_port_of_the_mode_host_only_to_local_
                 assert [backend.node_id for backend in route.backends] == [node_id] * local
                 assert kernel_can_balance(route, OVERLAY)
                 assert affinity == "none" or route.policy.strategy == Strategy.IP_HASH
-            assert any(isinstance(frontend, ServiceAddress) for frontend in routes)
+            assert any(isinstance(frontend, VirtualAddressPort) for frontend in routes)
             assert all({"n1", "n2"} <= {each.node_id for each in route.backends} for route in routes.values())
 
 
@@ -94,7 +94,7 @@ async def test_ipv4_works_while_a_program_has_the_port_for_ipv6(nursery, first: 
     def is_open(port: PublishedPort) -> bool:
         return port in mesh.open_ports or mesh._groups.sockets.is_open(port)
 
-    with open_socket("::1", first, "tcp"):
+    with open_bound_socket("::1", first, "tcp"):
         await _deploy(net, [*ports, Port(80, probe)])
         await until(lambda: is_open(ports[0].published) and is_open(PublishedPort(probe, "tcp", "::")))
         net.addresses["n1"] = "127.0.0.1"
@@ -119,7 +119,7 @@ async def test_ipv4_works_while_a_program_has_the_port_for_ipv6(nursery, first: 
 async def test_a_port_for_ipv4_stays_closed_at_floating_addresses_of_ipv6(nursery, monkeypatch, protocol: str) -> None:
     """The daemon listens at one address. The sockets bind freely, so no address is put on an interface."""
     four, six = "198.51.100.50", "2001:db8::50"
-    monkeypatch.setattr("runtime.addresses.listeners.list_uncovered", _as_if_on_a_lan)
+    monkeypatch.setattr("runtime.addresses.listeners.list_unbound_addresses", _as_if_on_a_lan)
     net = Net(nursery)
     net.addresses = {"n1": "127.0.0.1"}
     await net.start()
@@ -128,7 +128,7 @@ async def test_a_port_for_ipv4_stays_closed_at_floating_addresses_of_ipv6(nurser
     number = free_port("127.0.0.1")
 
     def list_open() -> set[str]:
-        return {each for each in (four, six) if ports_listened_on(each, protocol, lambda port: port == number)}
+        return {each for each in (four, six) if list_listening_ports(each, protocol, lambda port: port == number)}
 
     await _deploy(net, [Port(80, number, protocol=protocol)])
     await until(lambda: list_open() == {four, six})
@@ -143,13 +143,13 @@ async def test_a_port_for_ipv4_stays_closed_at_floating_addresses_of_ipv6(nurser
 
 async def test_urls_of_users_do_not_lead_to_a_program_that_has_a_published_port_for_ipv6(nursery, monkeypatch) -> None:
     four, six = "198.51.100.7", "2001:db8::7"
-    monkeypatch.setattr(user_urls, "own_addresses", lambda: {ip_address(four), ip_address(six)})
+    monkeypatch.setattr(ssrf_protection, "own_addresses", lambda: {ip_address(four), ip_address(six)})
     net = Net(nursery)
     net.addresses = {"n1": "::"}
     await net.start()
     mesh, number = net.meshes["n1"], free_port("0.0.0.0")
-    urls, second = user_urls.UserUrls(leads_to_apps=mesh.has_opened), PublishedPort(number, "tcp", "::")
-    with open_socket("::1", number, "tcp"):
+    urls, second = ssrf_protection.UserUrlGuard(leads_to_apps=mesh.has_opened), PublishedPort(number, "tcp", "::")
+    with open_bound_socket("::1", number, "tcp"):
         await _deploy(net, [Port(80, number)])
         await until(lambda: mesh.has_opened(number) and second in mesh.taken)
         assert await urls.addresses(four, number) == [ip_address(four)]
@@ -160,4 +160,4 @@ async def test_urls_of_users_do_not_lead_to_a_program_that_has_a_published_port_
 
 
 def _as_if_on_a_lan(state, listening):
-    return list_uncovered(state, ["198.51.100.7" if each == "127.0.0.1" else each for each in listening])
+    return list_unbound_addresses(state, ["198.51.100.7" if each == "127.0.0.1" else each for each in listening])

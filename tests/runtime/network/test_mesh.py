@@ -25,7 +25,7 @@ from consensus.commands import (
     TaskReport,
     UpdateService,
 )
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.node import NodeFacts
 from consensus.model.published_port import PublishedPort
@@ -224,7 +224,7 @@ async def test_a_connection_may_wait_for_its_turn_to_dial(autojump_clock: Any) -
         return b"\x01hello"
 
     dialer = Dialer("n1", cast("Any", Busy()))
-    async with dialer.dial(Backend("web.1", "n2", "10.0.0.1", 80, 80)) as stream:
+    async with dialer.dial_tcp(Backend("web.1", "n2", "10.0.0.1", 80, 80)) as stream:
         assert await stream.receive() == b"hello"
 
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.model.published_port import PublishedPort
 from runtime.network.policy_check import AllowedClients, PolicyCheck, find_allowed_clients
-from runtime.network.routes import Backend, ServiceAddress
+from runtime.network.routes import Backend, VirtualAddressPort
 from tests.consensus.making import running, spec
 from tests.runtime.network.nft.overlay_state import add_ipv6, overlay_cluster, policy, serve
 
@@ -151,7 +151,7 @@ def test_a_problem_names_the_field(fields: dict[str, Any], path: str) -> None:
 @pytest.mark.parametrize("guard", ["internal", "egress"])
 def test_an_unknown_client_is_restricted_like_the_containers_that_start_on_its_node(guard: str) -> None:
     feed, check, client = overlay_cluster(), PolicyCheck("n1"), "10.244.0.9"
-    outside, frontend = Backend("", "", 80, OUTSIDE, 80), ServiceAddress("10.96.0.9", 80, "tcp")
+    outside, frontend = Backend("", "", 80, OUTSIDE, 80), VirtualAddressPort("10.96.0.9", 80, "tcp")
     if guard == "egress":
         feed.accepted(c.CreateNetworkPolicy(policy(policy_types=["egress"])))
     assert check.allows(feed.state, client, outside, frontend)

@@ -18,9 +18,9 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.published_port import PublishedPort, group_into_ranges
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.network import port_layout
+from runtime.network.fd_budget import FileDescriptorBudget
 from runtime.network.frontends import PortGroup, port_number
-from runtime.network.group_sockets import open_socket
-from runtime.network.open_files import FileBudget
+from runtime.network.port_group_sockets import open_bound_socket
 from runtime.network.route_table import RouteTable
 from runtime.network.routes import Route, compute_service_routes, offset_backend_port
 from tests.consensus.making import Feed, spec
@@ -86,7 +86,7 @@ def test_a_range_is_two_frontends_and_reports_of_replicas_do_not_lay_it_out_agai
     feed.accepted(c.DeployApp(spec("turn", 3, ports=port_range(10_001))))
     assert len(table.update(feed.state, {"turn"})) == 2
     serve(feed, "turn")
-    with patch("runtime.network.routes.lay_out", side_effect=AssertionError("laid out again")):
+    with patch("runtime.network.routes.compute_port_layout", side_effect=AssertionError("laid out again")):
         assert len(table.update(feed.state, {"turn"})) == 2
     assert [len(route.backends) for route in table.routes.values()] == [3, 3]
 
@@ -100,14 +100,14 @@ def test_ranges_have_exactly_the_numbers_and_never_touch(numbers: set[int]) -> N
 
 def test_groups_leave_files_for_single_ports_and_those_for_the_daemon(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("resource.getrlimit", lambda _: (1024, 1024))
-    files = FileBudget()
-    files.take(512, for_group=True)
+    files = FileDescriptorBudget()
+    files.acquire(512, for_group=True)
     with pytest.raises(OSError, match="limit of 1024 open files") as raised:
-        files.take(1, for_group=True)
+        files.acquire(1, for_group=True)
     assert raised.value.errno == errno.EMFILE
-    files.take(128)
+    files.acquire(128)
     with pytest.raises(OSError, match="limit of 1024 open files"):
-        files.take(1)
+        files.acquire(1)
 
 
 async def until(condition) -> None:
@@ -121,7 +121,7 @@ async def test_ports_of_a_group_reach_their_container_ports_on_another_node(nurs
     net = Net(nursery)
     await net.start()
     mesh, held = net.meshes["n2"], PublishedPort(FIRST + 7, "tcp")
-    with open_socket(net.addresses["n2"], held.host_port, "tcp"):
+    with open_bound_socket(net.addresses["n2"], held.host_port, "tcp"):
         (task_id,) = await net.cluster.deploy(
             AppSpec(name="turn", image="i", ports=port_range(64, shift=-20_000, protocol="tcp")), "n1"
         )
@@ -148,7 +148,7 @@ async def test_a_udp_client_follows_its_replica_to_another_port(nursery: trio.Nu
     await until(lambda: len(net.meshes["n2"].list_own_port_numbers()["udp"]) == count)
     with trio.socket.socket(type=socket.SOCK_DGRAM) as client:
         for _ in range(2):
-            with trio.socket.from_stdlib_socket(open_socket(net.container_address, 0, "udp")) as server:
+            with trio.socket.from_stdlib_socket(open_bound_socket(net.container_address, 0, "udp")) as server:
                 status = TaskStatus(
                     state=TaskState.RUNNING,
                     health=Health.HEALTHY,

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from consensus.model.published_port import PublishedPort
-from runtime.network.port_reporter import ports_in_use
+from runtime.network.occupied_port_reporter import ports_in_use
 from runtime.network.proc_net import parse_listening_tcp_ports, parse_listening_udp_ports
 
 _REST = "00000000:00000000 00:00000000 00000000     0        0 21 1 0000000000000000 100 0 0 10 0"

@@ -8,14 +8,14 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.app_spec import Port
-from consensus.model.deployment import Change, Move
+from consensus.model.deployment import Change, DeploymentAction
 from consensus.model.published_port import PublishedPort
 from consensus.model.service import GivenEndpoint, ServicePort
-from consensus.model.strategy import Canary
 from consensus.model.task import Health, TaskState, TaskStatus
+from consensus.model.update_strategy import Canary
 from consensus.outcomes import Refusal
 from runtime.network.route_table import RouteTable
-from runtime.network.routes import Frontend, Route, ServiceAddress, compute_service_routes, restrict_to_node
+from runtime.network.routes import Frontend, Route, VirtualAddressPort, compute_service_routes, restrict_host_mode_route
 from tests.consensus.making import Feed, spec
 from tests.consensus.random_commands import random_command
 
@@ -55,7 +55,7 @@ def test_a_virtual_address_has_all_apps_and_external_endpoints_by_weight() -> No
         c.DeployApp(spec("new", 1, service="shop", ports=[Port(80)])),
     )
     serve(feed, "old", "new")
-    address = ServiceAddress(feed.state.services["shop"].virtual_ip, 80, "tcp")
+    address = VirtualAddressPort(feed.state.services["shop"].virtual_ip, 80, "tcp")
     routes = all_routes(feed)
     assert set(routes) == {PublishedPort(8080, "tcp"), PublishedPort(9000, "tcp"), address}
     assert routes[address].weights == (1, 1, 1, 1, 1)
@@ -78,7 +78,7 @@ def test_a_service_port_leads_to_the_container_port_of_each_revision() -> None:
         return {
             frontend.port: sorted(backend.container_port for backend in route.backends)
             for frontend, route in all_routes(feed).items()
-            if isinstance(frontend, ServiceAddress)
+            if isinstance(frontend, VirtualAddressPort)
         }
 
     assert ports() == {8080: [8080], 81: [9090]}
@@ -87,7 +87,7 @@ def test_a_service_port_leads_to_the_container_port_of_each_revision() -> None:
     (deployment,) = feed.state.deployments.values()
     feed.accepted(c.CreateTasks("web", [1], deployment.new_revision))
     assert ports() == {8080: [8080, 8080], 81: [9090, 9091]}
-    feed.accepted(c.AdvanceDeployment(deployment.id, deployment.version, Move.PROMOTE, "m"))
+    feed.accepted(c.AdvanceDeployment(deployment.id, deployment.version, DeploymentAction.PROMOTE, "m"))
     assert ports() == {80: [8080, 8080], 81: [9090, 9091], 82: [8080, 8080]}
 
 
@@ -137,7 +137,7 @@ def test_a_canary_gets_its_percentage_regardless_of_its_replica_count() -> None:
     feed.accepted(c.CreateDeployment("web", Change(image="new"), Canary(percentage=10), execute=True))
     (deployment,) = feed.state.deployments.values()
     if deployment.step == 0:
-        feed.accepted(c.AdvanceDeployment(deployment.id, deployment.version, Move.STEP, "m"))
+        feed.accepted(c.AdvanceDeployment(deployment.id, deployment.version, DeploymentAction.STEP, "m"))
         (deployment,) = feed.state.deployments.values()
     feed.accepted(c.RemoveTasks([feed.tasks()[0].id]))
     feed.accepted(c.CreateTasks("web", [1], deployment.new_revision))
@@ -165,7 +165,7 @@ def test_a_node_with_only_a_rejected_replica_still_serves_its_host_port() -> Non
     feed.report(RUNNING, canary)
     feed.accepted(c.RollbackDeployment(key))
     for port, is_served in ((8080, True), (8081, False)):
-        route = restrict_to_node(all_routes(feed)[PublishedPort(port, "tcp")], "n2")
+        route = restrict_host_mode_route(all_routes(feed)[PublishedPort(port, "tcp")], "n2")
         weights = {backend.task_id: weight for backend, weight in zip(route.backends, route.weights, strict=True)}
         assert bool(weights[canary]) == is_served
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.model.network import OverlayMode
+from consensus.model.overlay_network import OverlayMode
 from runtime.network.dns.clients import ClientIdentifier
 from runtime.network.nft.compiler import RulesetCompiler
 from tests.consensus.making import Feed, facts
@@ -25,7 +25,7 @@ def test_a_start_visits_no_more_rows_among_ten_times_the_apps():
         (task_id,) = serve(feed, f"new-{number}", {f"10.244.0.{number}": "n1"}, host_port=8080 + number)
         with count_visits() as visits:
             after = compiler.update(feed.state, touched, {})
-            ClientIdentifier(feed.state).describe(feed.state, feed.state.tasks[task_id])
+            ClientIdentifier(feed.state).make_client_for_task(feed.state, feed.state.tasks[task_id])
         assert after.chains.keys() > before.chains.keys()
         counts.append(visits)
     assert not find_growth(*counts)

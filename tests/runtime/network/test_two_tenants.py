@@ -19,13 +19,13 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from api import catch_up
+from api import state_catch_up
 from consensus import commands as c
 from consensus.model.cluster_image import ImageVersion
-from consensus.model.network import IPV6, Capability, OverlayMode, OverlayReport, OverlayStatus
+from consensus.model.overlay_network import IPV6, Capability, OverlayMode, OverlayReport, OverlayStatus
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.data_mounts.plan import plan_data_mounts
-from runtime.network.dns import names
+from runtime.network.dns import name_resolution
 from runtime.network.dns.clients import ClientIdentifier
 from runtime.network.frontends import first_port, port_number
 from runtime.network.nft.compiler import RulesetCompiler
@@ -240,13 +240,13 @@ class Scene:
         """All that decides what the shop's containers find, mount and run."""
         state, seen = self.state, {}
         for address in (WEB, DB):
-            client = ClientIdentifier(state).at(state, address)
+            client = ClientIdentifier(state).find_by_address(state, address)
             for name in (*OWN_NAMES, *FOREIGN_NAMES):
-                found = names.targets(state, set(), name, client)
+                found = name_resolution.resolve_name(state, set(), name, client)
                 seen["name", address, name] = found and [(each.address, list(each.ports)) for each in found]
-            if state.is_isolated("shop") or state.is_isolated("blog"):
+            if state.is_namespace_isolated("shop") or state.is_namespace_isolated("blog"):
                 for name in BARE:
-                    assert names.targets(state, set(), f"{name}.blog", client) is None
+                    assert name_resolution.resolve_name(state, set(), f"{name}.blog", client) is None
         table = RouteTable("n1")
         table.update(state, state.apps)
         for frontend, route in table.routes.items():
@@ -256,16 +256,16 @@ class Scene:
             ):
                 seen["port", frontend] = route
         for task in state.tasks.values():
-            spec = state.resolve_spec(task)
+            spec = state.resolve_task_spec(task)
             if spec.namespace == "shop":
                 seen["container", task.id] = task, spec, plan_data_mounts(spec, Path("/files"))
-                seen["image", task.id] = state.find_held_image(spec.pinned_image, "shop")
+                seen["image", task.id] = state.find_registry_image(spec.pinned_image, "shop")
             else:
                 used = [("volumes", spec.volumes), ("secrets", spec.secrets), ("config_files", spec.configs)]
                 for kind, mount in ((kind, mount) for kind, mounts in used for mount in mounts):
                     assert getattr(getattr(state, kind).get(mount.name), "namespace", None) != "shop", mount
-                held = state.find_held_image(spec.pinned_image, spec.namespace)
-                assert held is None or held != state.find_held_image("app:1", "shop")
+                held = state.find_registry_image(spec.pinned_image, spec.namespace)
+                assert held is None or held != state.find_registry_image("app:1", "shop")
         for kind in ("apps", "services", "volumes", "secrets", "config_files", "network_policies", "cluster_images"):
             for key, stored in getattr(state, kind).items():
                 if getattr(stored, "spec", stored).namespace == "shop":
@@ -295,7 +295,7 @@ class Scene:
 
 @pytest.fixture
 def wiring(own_network, monkeypatch):
-    monkeypatch.setattr(catch_up, "CHECK_INTERVAL_S", 0.0)
+    monkeypatch.setattr(state_catch_up, "CHECK_INTERVAL_S", 0.0)
     with ExitStack() as stack:
         yield Wiring([WEB, DB, OTHER, OUTSIDE], stack, ipv6=True)
 

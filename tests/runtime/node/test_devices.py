@@ -6,9 +6,9 @@ import json
 
 import pytest
 
-from runtime.engine.docker.values import make_device_request
+from runtime.engine.docker.json_conversion import make_cdi_device_request
 from runtime.engine.errors import InvalidSpec
-from runtime.node.devices import map_device_units, read_devices
+from runtime.node.devices import map_cdi_names_to_devices, read_cdi_devices
 
 NVIDIA = """
 cdiVersion: 0.5.0
@@ -30,9 +30,11 @@ def test_each_device_counts_once_and_a_broken_file_hides_no_other(tmp_path):
     broken = {"a.yaml": "{", "b.json": "[]", "c.yaml": NVIDIA.replace("nvidia.com/gpu", "no kind"), "d.yaml": ""}
     for name, text in broken.items():
         (tmp_path / name).write_text(text)
-    files, problems = read_devices([str(tmp_path), str(tmp_path / "missing")])
+    files, problems = read_cdi_devices([str(tmp_path), str(tmp_path / "missing")])
     assert [problem.partition(": ")[0] for problem in problems] == [str(tmp_path / name) for name in broken]
-    offer = {name: [unit.partition("=")[2] for unit in units] for name, units in map_device_units(files).items()}
+    offer = {
+        name: [unit.partition("=")[2] for unit in units] for name, units in map_cdi_names_to_devices(files).items()
+    }
     assert offer == {
         "x.test/fpga=a": ["a"],
         "x.test/fpga=b": ["b"],
@@ -45,7 +47,7 @@ def test_each_device_counts_once_and_a_broken_file_hides_no_other(tmp_path):
 
 
 def test_docker_without_cdi_gets_only_gpus_of_nvidia():
-    request = make_device_request(["nvidia.com/gpu=1", "nvidia.com/gpu=GPU-f00d"], has_cdi=False)
+    request = make_cdi_device_request(["nvidia.com/gpu=1", "nvidia.com/gpu=GPU-f00d"], has_cdi=False)
     assert (request["Driver"], request["DeviceIDs"]) == ("nvidia", ["1", "GPU-f00d"])
     with pytest.raises(InvalidSpec, match="fpga=a needs CDI"):
-        make_device_request(["x.test/fpga=a"], has_cdi=False)
+        make_cdi_device_request(["x.test/fpga=a"], has_cdi=False)

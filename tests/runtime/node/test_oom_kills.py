@@ -9,14 +9,14 @@ from pathlib import Path
 import pytest
 
 from runtime.engine.cgroups import Cgroups
-from runtime.node.oom_kills import LOOK_BACK_S, OomKill, OomKills
+from runtime.node.oom_kills import LOOK_BACK_S, OomKill, OomKillDetector
 
 SIZES = "total-vm:530000kB, anon-rss:327680kB, file-rss:0kB, shmem-rss:0kB, UID:0 pgtables:700kB oom_score_adj:0"
 
 
-def watch(folder: Path, *, look_back: bool = False) -> closing[OomKills]:
+def watch(folder: Path, *, look_back: bool = False) -> closing[OomKillDetector]:
     (folder / "cgroup.controllers").touch()
-    return closing(OomKills(look_back=look_back, cgroups=Cgroups(folder), kernel_log=str(folder / "kmsg")))
+    return closing(OomKillDetector(look_back=look_back, cgroups=Cgroups(folder), kernel_log=str(folder / "kmsg")))
 
 
 def write_log(folder: Path, text: str, *, priority: int = 3, age_s: float = 0) -> None:

@@ -8,8 +8,8 @@ import pytest
 import trio
 import trio.testing
 
-from runtime.node.resource_sample import NodeVitals
-from runtime.node.resource_sampler import MAX_PACKED_BYTES, SAMPLE_S, ResourceSampler, pack, unpack
+from runtime.node.resource_sample import NodeResourceSample
+from runtime.node.resource_sampler import MAX_PACKED_BYTES, SAMPLE_S, ResourceSampler, encode_sample, unpack
 
 
 async def test_samples_are_published_and_kept(tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
@@ -30,7 +30,7 @@ async def test_samples_are_published_and_kept(tmp_path: Path, autojump_clock: tr
 
 
 def test_vitals_fit_in_a_packet() -> None:
-    most = NodeVitals(
+    most = NodeResourceSample(
         timestamp_s=1e300,
         cpu_percent=1e300,
         load=1e300,
@@ -41,14 +41,14 @@ def test_vitals_fit_in_a_packet() -> None:
         disk_available_bytes=2**63,
         container_count=2**63,
     )
-    assert len(pack(most)) <= MAX_PACKED_BYTES
-    assert unpack(pack(most)) == most
+    assert len(encode_sample(most)) <= MAX_PACKED_BYTES
+    assert unpack(encode_sample(most)) == most
 
 
 def test_invalid_vitals_are_ignored() -> None:
     for data in (b"", b"\xff", b"\x91\xa1x", b"\x90" * 1000):
         assert unpack(data) is None
-    assert unpack(b"\x90") == NodeVitals()
+    assert unpack(b"\x90") == NodeResourceSample()
 
 
 @pytest.mark.parametrize(("nodes", "expected"), [(0, 10), (20, 10), (21, 5), (100, 2), (1000, 1)])

@@ -13,12 +13,12 @@ from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_trigger import PipelineTriggers
 from runtime.pipelines.checkout import CheckoutOptions, Repository, _make_auth_headers
 from runtime.pipelines.git_urls import CheckoutFailed
-from runtime.user_urls import UserUrls
+from runtime.ssrf_protection import UserUrlGuard
 from tests.support.git_server import GitServer
 
 
 def _at(url: str, login: str = "") -> Repository:
-    return Repository(url, login, UserUrls([ip_network("127.0.0.0/8")]))
+    return Repository(url, login, UserUrlGuard([ip_network("127.0.0.0/8")]))
 
 
 async def _ignore(line: str) -> None:
@@ -121,7 +121,7 @@ async def test_a_repository_that_has_moved(tmp_path: Path, monkeypatch: pytest.M
 async def test_the_node_itself_is_no_server_of_users(tmp_path: Path) -> None:
     for host in ("127.0.0.1", "localhost"):
         with pytest.raises(CheckoutFailed, match="URLs may not lead to the node itself"):
-            await Repository(f"https://{host}:1/a", "", UserUrls()).check_out("main", None, tmp_path, _ignore)
+            await Repository(f"https://{host}:1/a", "", UserUrlGuard()).check_out("main", None, tmp_path, _ignore)
 
 
 @pytest.mark.slow

@@ -19,9 +19,9 @@ from consensus.model.ssh import PinnedHostKey, compute_fingerprint, parse_host_k
 from consensus.outcomes import Refusal
 from runtime.pipelines.checkout import Repository
 from runtime.pipelines.deploy_keys import generate_key_pair
+from runtime.pipelines.deps import StepFailed, open_pipeline_repository
 from runtime.pipelines.git_urls import CheckoutFailed
-from runtime.pipelines.tools import StepFailed, repository_of
-from runtime.user_urls import UserUrls
+from runtime.ssrf_protection import UserUrlGuard
 from tests.consensus.making import Feed
 from tests.support.git_server import GitServer, needs_lfs
 from tests.support.gitea import Gitea
@@ -34,7 +34,7 @@ class Node:
     """A node with the pipeline `web`, whose repository_secret has the value `secret`."""
 
     def __init__(self, folder: Path, url: str, secret: bytes = b"") -> None:
-        self.feed, self.secret, self.urls = Feed(), secret, UserUrls([ip_network("127.0.0.0/8")])
+        self.feed, self.secret, self.urls = Feed(), secret, UserUrlGuard([ip_network("127.0.0.0/8")])
         self.folders = (folder / f"checkout-{number}" for number in count())
         self.feed.accepted(c.CreatePipeline(Pipeline(name="web", spec=PipelineSpec(repository_url=url))))
 
@@ -52,7 +52,7 @@ class Node:
 
         tools = SimpleNamespace(secret=lambda *_: self.secret, urls=self.urls, report=report)
         pipeline = replace(self.pipeline, spec=replace(self.pipeline.spec, repository_secret="key"))
-        return repository_of(pipeline, cast(Any, tools))
+        return open_pipeline_repository(pipeline, cast(Any, tools))
 
     async def check_out(self, repository: Repository | None = None) -> Path:
         async def ignore(line: str) -> None:
@@ -160,7 +160,7 @@ async def test_a_deploy_key_at_gitea(gitea: Gitea, tmp_path: Path) -> None:
     node.update(repository_url=gitea.create_repository("other").ssh_url)
     with pytest.raises(CheckoutFailed, match="not authorized"):
         await node.check_out()
-    node.urls = UserUrls()
+    node.urls = UserUrlGuard()
     with pytest.raises(CheckoutFailed, match="URLs may not lead to the node itself"):
         await node.check_out()
 

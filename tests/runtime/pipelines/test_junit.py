@@ -39,7 +39,7 @@ _GO = b"""<testsuite><testcase classname="app" name="TestA"><error></error><syst
     ],
 )
 def test_the_results_of_a_report(report: bytes, expected: CaseCounts) -> None:
-    assert junit.read(report) == expected
+    assert junit.parse_report(report) == expected
 
 
 @pytest.mark.parametrize(
@@ -52,10 +52,10 @@ def test_the_results_of_a_report(report: bytes, expected: CaseCounts) -> None:
 )
 def test_what_is_no_report(report: bytes, reason: str) -> None:
     with pytest.raises(junit.ReportInvalid, match=reason):
-        junit.read(report)
+        junit.parse_report(report)
 
 
 def test_secrets_are_hidden_before_texts_are_cut() -> None:
     token = "t0ken" * 100
     report = f'<testcase name="a"><failure message="no {token}"/></testcase>'.encode()
-    assert junit.read(report, lambda text: text.replace(token, "***")).failures == ["a: no ***"]
+    assert junit.parse_report(report, lambda text: text.replace(token, "***")).failures == ["a: no ***"]

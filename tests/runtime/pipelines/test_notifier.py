@@ -21,15 +21,15 @@ from consensus.model.pipeline_run import Commit, PipelineRun, PipelineRunStatus
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.outcomes import RunStarted
 from runtime.pipelines.logs import RunLogs
-from runtime.pipelines.notice import Notice, commit_status
+from runtime.pipelines.notification_requests import NotificationRequest, build_commit_status_request
+from runtime.pipelines.notification_sender import NoticePoster, NotTaken
 from runtime.pipelines.notifier import Notifier
-from runtime.pipelines.poster import NoticePoster, NotTaken
-from runtime.user_urls import UserUrls
+from runtime.ssrf_protection import UserUrlGuard
 from tests.consensus.making import Feed
 from tests.support.notice_receiver import COMMIT, REPOSITORY, Receiver
 from tests.support.waiting import wait_until_async
 
-LOCAL = UserUrls([ip_network("127.0.0.0/8")])
+LOCAL = UserUrlGuard([ip_network("127.0.0.0/8")])
 
 
 @pytest.fixture
@@ -128,7 +128,7 @@ def test_the_status_of_a_canceled_run() -> None:
     pipeline = Pipeline(name="web", spec=PipelineSpec(repository_url=REPOSITORY))
     run = PipelineRun(id="r", pipeline="web", namespace="default", number=7, reason="push", created_at_s=1.0)
     canceled = replace(run, status=PipelineRunStatus.CANCELED, ended_at_s=9.0)
-    notice = commit_status(pipeline, canceled, COMMIT, CommitStatus(type="gitea"), "token")
+    notice = build_commit_status_request(pipeline, canceled, COMMIT, CommitStatus(type="gitea"), "token")
     assert json.loads(notice.body)["description"] == "run 7 was canceled"
 
 
@@ -156,7 +156,7 @@ async def test_the_pause_that_a_server_asks_for_is_kept(
 ) -> None:
     feed, times_s = _feed(receiver, "github"), []
 
-    async def post(self: NoticePoster, notice: Notice) -> None:
+    async def post(self: NoticePoster, notice: NotificationRequest) -> None:
         if notice.target == "status_config":
             times_s.append(trio.current_time())
             if len(times_s) == 1:
@@ -167,7 +167,7 @@ async def test_the_pause_that_a_server_asks_for_is_kept(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_notifier(feed, "n1", RunLogs(tmp_path), 0.0).run)
         while feed.state.pipeline_notices:
-            await feed.fsm.watch.wait_past(feed.fsm.watch.index)
+            await feed.fsm.watch.wait_past_index(feed.fsm.watch.index)
         nursery.cancel_scope.cancel()
     assert times_s[1] - times_s[0] >= 0.2
 
@@ -190,7 +190,7 @@ async def test_notices_that_wait_for_their_server_outlive_the_daemon(receiver: R
         nursery.start_soon(_notifier(feed, "n1", logs).run)
         await _until(receiver, 2)
         while feed.state.pipeline_notices:
-            await feed.fsm.watch.wait_past(feed.fsm.watch.index)
+            await feed.fsm.watch.wait_past_index(feed.fsm.watch.index)
         nursery.cancel_scope.cancel()
     assert len(receiver.taken) == 2
 
@@ -198,9 +198,9 @@ async def test_notices_that_wait_for_their_server_outlive_the_daemon(receiver: R
 @pytest.mark.slow
 @pytest.mark.parametrize("host", ["localhost", "[::ffff:127.0.0.1]"])
 async def test_nothing_is_sent_to_this_machine(receiver: Receiver, host: str) -> None:
-    notice = Notice("webhook_url", receiver.url.replace("127.0.0.1", host), {}, b"{}")
+    notice = NotificationRequest("webhook_url", receiver.url.replace("127.0.0.1", host), {}, b"{}")
     with pytest.raises(NotTaken, match="URLs may not lead to the node itself"):
-        await NoticePoster(UserUrls()).post(notice)
+        await NoticePoster(UserUrlGuard()).post(notice)
     assert not receiver.taken
 
 
@@ -232,4 +232,6 @@ def test_where_the_status_of_a_commit_is_set(kind: Any, repository: str, api_url
 )
 async def test_what_cannot_be_sent_is_no_crash(url: str, token: str, expected: str) -> None:
     with pytest.raises(NotTaken, match=expected):
-        await NoticePoster(LOCAL).post(Notice("webhook_url", url, {"Authorization": f"Bearer {token}"}, b"{}"))
+        await NoticePoster(LOCAL).post(
+            NotificationRequest("webhook_url", url, {"Authorization": f"Bearer {token}"}, b"{}")
+        )

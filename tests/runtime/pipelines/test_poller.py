@@ -17,7 +17,7 @@ from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.outcomes import Done, RunStarted
 from runtime.pipelines import poller
-from runtime.user_urls import UserUrls
+from runtime.ssrf_protection import UserUrlGuard
 from tests.consensus.making import Feed
 from tests.support.contained import record_failures
 from tests.support.git_server import GitServer
@@ -45,7 +45,7 @@ def test_a_run_begins_once_for_each_new_commit() -> None:
     feed = _feed()
 
     def command(commit: str) -> c.PushToPipeline | None:
-        return poller.build_run_command(feed.state, feed.state.pipelines["web-1"], Commit(commit))
+        return poller.build_start_run_command(feed.state, feed.state.pipelines["web-1"], Commit(commit))
 
     first = command(OLD)
     assert first is not None
@@ -67,10 +67,10 @@ def test_a_run_without_a_known_commit_is_waited_for() -> None:
     outcome = feed(c.TriggerPipeline("web-1"))
     assert isinstance(outcome, RunStarted)
     pipeline = feed.state.pipelines["web-1"]
-    assert poller.build_run_command(feed.state, pipeline, Commit(NEW)) is None
+    assert poller.build_start_run_command(feed.state, pipeline, Commit(NEW)) is None
     feed.accepted(c.AdvancePipelineRun(run_id=outcome.run_id, attempt=0, step="clone"))
     feed.accepted(c.EndPipelineRun(run_id=outcome.run_id, attempt=0, reason="clone: the server did not respond"))
-    assert poller.build_run_command(feed.state, pipeline, Commit(NEW)) is not None
+    assert poller.build_start_run_command(feed.state, pipeline, Commit(NEW)) is not None
 
 
 class _Applying:
@@ -94,10 +94,10 @@ async def test_a_repository_that_crashes_the_look_ends_no_daemon(
     feed.add_nodes(1, engine="docker")
     spec = PipelineSpec(repository_url="https://git..invalid/ann/web", poll_interval="1m")
     feed.accepted(c.CreatePipeline(Pipeline(name="web", spec=spec)))
-    tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "runs", urls=UserUrls())
+    tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "runs", urls=UserUrlGuard())
     made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
     with record_failures() as errors:
-        await made.check_once(feed.state.pipelines["web"])
+        await made.poll_repository(feed.state.pipelines["web"])
     assert {unit: type(error) for unit, error in errors.items()} == {"pipeline web": UnicodeError}
 
 
@@ -110,7 +110,7 @@ async def test_only_commits_that_change_the_paths_are_built(tmp_path: Path, monk
         triggers = PipelineTriggers(paths=["src", "!**/*.txt"])
         spec = PipelineSpec(repository_url=git.url, poll_interval="1m", trigger_config=triggers)
         feed.accepted(c.CreatePipeline(Pipeline(name="web", spec=spec)))
-        urls = UserUrls([ip_network("127.0.0.0/8")])
+        urls = UserUrlGuard([ip_network("127.0.0.0/8")])
         tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "data" / "runs", urls=urls)
         tools.folder.parent.mkdir()
         made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
@@ -118,7 +118,7 @@ async def test_only_commits_that_change_the_paths_are_built(tmp_path: Path, monk
         for files in ({"src/a": "1"}, {"src/a.txt": "1", "b": "1"}, {"b": "2"}, {"src/a": "2"}):
             commit = git.push("Change", files)
             for _ in range(2):
-                await made.check_once(feed.state.pipelines["web"])
+                await made.poll_repository(feed.state.pipelines["web"])
             newest = max(feed.state.pipeline_runs.values(), key=lambda run: run.number).commit
             built.append(newest is not None and newest.hash == commit)
         assert built == [True, False, False, True]
@@ -127,7 +127,7 @@ async def test_only_commits_that_change_the_paths_are_built(tmp_path: Path, monk
         # A pipeline that was triggered by tags knows no commit.
         feed.accepted(c.PushToPipeline(name="web", delivery="", commit=Commit(OLD, tag="v1")))
         commit = git.push("Change", {"b": "3"})
-        await made.check_once(feed.state.pipelines["web"])
+        await made.poll_repository(feed.state.pipelines["web"])
         assert feed.state.pipelines["web"].newest == commit
 
 
@@ -147,23 +147,23 @@ async def test_a_look_that_was_asked_for_finds_files_that_a_force_push_dropped(
         feed.accepted(c.PushToPipeline(name="web", delivery="", commit=Commit(git.push("Add", {"src/y": "1"}))))
         git.rewind()
         forced = git.push("Describe", {"README": "1"})
-        urls = UserUrls([ip_network("127.0.0.0/8")])
+        urls = UserUrlGuard([ip_network("127.0.0.0/8")])
         tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "runs", urls=urls)
         made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
-        look, decided = made.check_once, []
+        look, decided = made.poll_repository, []
 
         async def look_then_trust(pipeline: Pipeline) -> bool:
             decided.append(await look(pipeline))
             monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
             return decided[-1]
 
-        monkeypatch.setattr(made, "check_once", look_then_trust)
+        monkeypatch.setattr(made, "poll_repository", look_then_trust)
         await made.request_poll("web")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(made.run)
             with trio.fail_after(60):
                 while feed.state.pipelines["web"].newest != forced:
-                    await feed.fsm.watch.wait_past(feed.fsm.watch.index)
+                    await feed.fsm.watch.wait_past_index(feed.fsm.watch.index)
             nursery.cancel_scope.cancel()
     assert decided == [False, True]
 
@@ -177,9 +177,9 @@ async def test_a_look_does_not_replace_the_run_of_a_newer_push(tmp_path: Path, m
         return Commit(OLD)
 
     monkeypatch.setattr("runtime.pipelines.checkout.Repository.newest", newest)
-    tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "runs", urls=UserUrls())
+    tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "runs", urls=UserUrlGuard())
     made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
-    assert not await made.check_once(feed.state.pipelines["web-1"])
+    assert not await made.poll_repository(feed.state.pipelines["web-1"])
     assert feed.state.pipelines["web-1"].newest == NEW
 
 
@@ -193,13 +193,13 @@ async def test_a_stack_backs_up_its_webhook_and_says_when_it_cannot(tmp_path: Pa
         first = git.push("First", {"blog/compose.yaml": "1", "common.env": "1"})
         feed.accepted(c.CreatePipeline(Pipeline(name="blog/blog", namespace="blog", spec=spec, hook="h", newest=first)))
         feed.accepted(c.WatchStackFiles("blog/blog", ("common.env",), True))
-        urls = UserUrls([ip_network("127.0.0.0/8")])
+        urls = UserUrlGuard([ip_network("127.0.0.0/8")])
         tools: Any = SimpleNamespace(node_id="n1", folder=tmp_path / "runs", urls=urls)
         made = poller.PipelinePoller(feed.fsm, tools, cast("Any", _Applying(feed)), trio.lowlevel.checkpoint)
 
         async def look() -> Pipeline:
             (pipeline,) = poller.list_pipelines_polled_by(feed.state, "n1")
-            await made.check_once(pipeline)
+            await made.poll_repository(pipeline)
             return feed.state.pipelines["blog/blog"]
 
         git.push("Elsewhere", {"other.env": "2"})

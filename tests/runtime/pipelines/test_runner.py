@@ -13,7 +13,7 @@ from consensus import commands as c
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.outcomes import RunStarted
 from runtime.engine.errors import EngineError
-from runtime.pipelines import workspace
+from runtime.pipelines import workspace_archives
 from runtime.pipelines.runner import PipelineRunner
 from tests.consensus.making import Feed
 
@@ -47,7 +47,7 @@ async def test_what_is_left_on_an_engine_is_deleted_when_it_answers(autojump_clo
     outcome = feed.accepted(c.TriggerPipeline("web"))
     assert isinstance(outcome, RunStarted)
     feed.accepted(c.AssignPipelineRun(run_id=outcome.run_id, node_id="n1"))
-    own, old = (workspace.volume_name("n1", outcome.run_id, attempt) for attempt in (1, 0))
+    own, old = (workspace_archives.volume_name("n1", outcome.run_id, attempt) for attempt in (1, 0))
     engine = _Workspaces(own, old)
 
     async def goes_on(_: str) -> None:

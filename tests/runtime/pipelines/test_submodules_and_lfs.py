@@ -11,7 +11,7 @@ import pytest
 
 from runtime.pipelines import git_urls
 from runtime.pipelines.checkout import CheckoutOptions, ExtraFailed, Repository
-from runtime.user_urls import UserUrls
+from runtime.ssrf_protection import UserUrlGuard
 from tests.support.git_server import GitServer, needs_lfs
 
 
@@ -26,7 +26,7 @@ async def check_out(git: GitServer, parent: Path, login: str = "", *, personal: 
 
     folder = parent / f"checkout-{len(os.listdir(parent))}"
     folder.mkdir()
-    repository = Repository(git.url, login, UserUrls([ip_network("127.0.0.1/32")]), personal=personal)
+    repository = Repository(git.url, login, UserUrlGuard([ip_network("127.0.0.1/32")]), personal=personal)
     await repository.check_out("main", None, folder, ignore, CheckoutOptions(**extras))
     return folder
 
@@ -150,4 +150,4 @@ async def test_contents_in_lfs_are_checked(tmp_path: Path) -> None:
     ],
 )
 def test_relative_submodules_stay_on_their_server(parent: str, url: str, expected: str) -> None:
-    assert git_urls.resolve_submodule(url, parent) == expected
+    assert git_urls.resolve_submodule_url(url, parent) == expected

@@ -9,7 +9,7 @@ import pytest
 
 from runtime.proxy import access_log
 from runtime.proxy.access_log import AccessLog
-from runtime.proxy.handled_request import RequestQuery
+from runtime.proxy.access_log_types import RequestQuery
 
 
 def line(number: int, *, target: str = "default:web:0a", status: int = 200, path: str = "/") -> str:

@@ -19,8 +19,8 @@ from h2.connection import H2Connection
 from h2.events import DataReceived, ResponseReceived, StreamEnded
 
 from consensus.model.http_route import Redirect
-from runtime.proxy.config import CONNECT_TIMEOUT_S, STICKY_COOKIE, Access
-from runtime.proxy.haproxy import find_program
+from runtime.proxy.config import CONNECT_TIMEOUT_S, STICKY_COOKIE, BasicAuthAccess
+from runtime.proxy.haproxy import find_haproxy_binary
 from runtime.proxy.htpasswd import parse_users
 from tests.runtime.proxy.test_config import compiled, target
 from tests.support.addresses import free_addresses
@@ -108,14 +108,14 @@ def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         folder=folder,
         addresses=(own,),
         served={shop.name: "own.pem", targets[-2].name: "own.pem"},
-        access={staff.name: Access(parse_users(_USERS))},
+        access={staff.name: BasicAuthAccess(parse_users(_USERS))},
         trusted_proxies=("127.0.0.9",),
     )
     for name, content in config.files.items():
         (folder / name).write_text(content)
     (folder / "haproxy.cfg").write_text(config.text)
     with (folder / "log").open("wb") as log:
-        process = subprocess.Popen([find_program(), "-db", "-f", folder / "haproxy.cfg"], stdout=log, stderr=log)
+        process = subprocess.Popen([find_haproxy_binary(), "-db", "-f", folder / "haproxy.cfg"], stdout=log, stderr=log)
     try:
         wait_until(lambda: _listens(own), 60, lambda: (folder / "log").read_text())
         yield own

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from runtime.proxy.apache_hashes import render_lua_script
-from runtime.proxy.haproxy import find_program
+from runtime.proxy.haproxy import find_haproxy_binary
 from runtime.proxy.htpasswd import parse_users
 from tests.support.waiting import wait_until
 
@@ -58,7 +58,7 @@ def test_logins_with_hashes_of_apache(tmp_path: Path) -> None:
     (tmp_path / "hashes.lua").write_text(render_lua_script({"shop:web": users, "other": users[:1]}))
     (tmp_path / "haproxy.cfg").write_text(CONFIG.format(folder=tmp_path))
     with subprocess.Popen(
-        [find_program(), "-W", "-S", f"{tmp_path}/master", "-f", tmp_path / "haproxy.cfg"]
+        [find_haproxy_binary(), "-W", "-S", f"{tmp_path}/master", "-f", tmp_path / "haproxy.cfg"]
     ) as haproxy:
         try:
 

@@ -15,9 +15,9 @@ from consensus.commands import (
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.forward_auth import ForwardAuth
 from consensus.model.http_route import HttpRoute
-from consensus.model.network import OverlayMode
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.node import ConditionKind
+from consensus.model.overlay_network import OverlayMode
 from consensus.model.route_login import RouteLogin
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Tenant

@@ -15,13 +15,13 @@ from consensus.model.http_route import HttpRoute, Redirect
 from consensus.model.service import Strategy
 from runtime.network.policy_check import AllowedClients
 from runtime.network.routes import Backend
-from runtime.proxy.config import Access, Config, ListenSettings, NodeEnvironment, compile_config
+from runtime.proxy.config import BasicAuthAccess, Config, ListenSettings, NodeEnvironment, compile_config
 from runtime.proxy.encoding import quote_format_literal, quote_word
-from runtime.proxy.forward_auth import name_verifier_backend
-from runtime.proxy.haproxy import find_program
+from runtime.proxy.forward_auth import make_auth_server_backend_name
+from runtime.proxy.haproxy import find_haproxy_binary
 from runtime.proxy.htpasswd import User, parse_users
-from runtime.proxy.login import NO_LOGINS, Logins
-from runtime.proxy.route_targets import Replica, RouteTarget, differ_in_servers_only, parse_target_app
+from runtime.proxy.login_rules import NO_LOGINS, RouteLoginData
+from runtime.proxy.route_targets import Replica, RouteTarget, differ_in_servers_only, parse_app_from_target_name
 
 _PRINTABLE = st.text(
     st.characters(min_codepoint=32, blacklist_characters="\x7f", blacklist_categories=("Cs",)), min_size=1
@@ -44,15 +44,15 @@ def compiled(
     *targets: RouteTarget,
     folder: Path = Path("/run/proxy"),
     addresses: tuple[str, ...] = ("127.0.0.1",),
-    access: dict[str, Access] | None = None,
+    access: dict[str, BasicAuthAccess] | None = None,
     served: dict[str, str] | None = None,
     trusted_proxies: tuple[str, ...] = (),
     clients: dict[str, AllowedClients] | None = None,
-    logins: Logins = NO_LOGINS,
+    logins: RouteLoginData = NO_LOGINS,
     max_connections: int = 100,
 ) -> Config:
     backends = {each.name: [replica.backend for replica in each.replicas] for each in targets}
-    backends |= {name_verifier_backend(each): each.verifier.backends for each in targets if each.verifier}
+    backends |= {make_auth_server_backend_name(each): each.verifier.backends for each in targets if each.verifier}
     return compile_config(
         targets,
         listening=ListenSettings(
@@ -123,7 +123,7 @@ def test_a_literal_has_no_formats(text: str) -> None:
 def test_users_and_paths_add_no_lines(name: str, path: str) -> None:
     def lines(name: str, path: str) -> list[str]:
         plain = target(basic_auth="users", path=path, strip_path=path != "/")
-        config = compiled(plain, access={plain.name: Access((User(name, _HASH),))})
+        config = compiled(plain, access={plain.name: BasicAuthAccess((User(name, _HASH),))})
         maps = (content for file, content in config.files.items() if not file.endswith((".lua", ".html")))
         assert sum(content.count("\n") for content in maps) == (5 if path == "/" else 10)
         return [words(line.strip())[0] for line in config.text.removesuffix("\n").split("\n")]
@@ -133,7 +133,9 @@ def test_users_and_paths_add_no_lines(name: str, path: str) -> None:
 
 @pytest.mark.haproxy
 def test_haproxy_accepts_all_options(tmp_path: Path) -> None:
-    users = Access(parse_users(f'ann:{_HASH}\nbob:$apr1$x$y\n# a comment\n\nb o\'b "$PATH" #:{_HASH}\r\n'.encode()))
+    users = BasicAuthAccess(
+        parse_users(f'ann:{_HASH}\nbob:$apr1$x$y\n# a comment\n\nb o\'b "$PATH" #:{_HASH}\r\n'.encode())
+    )
     targets = [
         target(
             path="/all", basic_auth="u", allow_from=("10.0.0.0/8",) * 120, max_body="10M", strip_path=True, sticky=True
@@ -147,7 +149,7 @@ def test_haproxy_accepts_all_options(tmp_path: Path) -> None:
         target(domain="b.example.com", strategy=Strategy.RANDOM, ports=()),
         target(domain="c.example.com", basic_auth="missing"),
     ]
-    access = {targets[0].name: users, targets[-1].name: Access(problem="there is no secret 'missing'")}
+    access = {targets[0].name: users, targets[-1].name: BasicAuthAccess(problem="there is no secret 'missing'")}
     clients = {targets[0].name: AllowedClients(frozenset({"10.0.0.0/8"}), frozenset({"10.1.2.3"}))}
     proxies = ("10.0.0.0/8", "fd00::/8")
     config = compiled(
@@ -164,7 +166,7 @@ def test_haproxy_accepts_all_options(tmp_path: Path) -> None:
         (tmp_path / name).write_text("\n".join(listed))
     path = tmp_path / "haproxy.cfg"
     path.write_text(config.text)
-    checked = subprocess.run([find_program(), "-c", "-f", path], capture_output=True, text=True, check=False)
+    checked = subprocess.run([find_haproxy_binary(), "-c", "-f", path], capture_output=True, text=True, check=False)
     assert checked.returncode == 0, checked.stderr
     # An empty list of certificates is the only thing that it mentions.
     assert [
@@ -191,7 +193,7 @@ def test_a_stored_route_with_odd_values_harms_no_other(route: dict, refused: lis
     ]
     for name, content in {**config.files, "haproxy.cfg": config.text}.items():
         (tmp_path / name).write_text(content)
-    command = [find_program(), "-c", "-f", tmp_path / "haproxy.cfg"]
+    command = [find_haproxy_binary(), "-c", "-f", tmp_path / "haproxy.cfg"]
     checked = subprocess.run(command, capture_output=True, text=True, check=False)
     assert checked.returncode == 0, checked.stderr
 
@@ -221,8 +223,8 @@ def test_names_of_targets_name_the_app() -> None:
     shop = RouteTarget(
         app="shop/web", namespace="shop", route=HttpRoute(domain="a.example.com"), strategy="", replicas=()
     )
-    assert parse_target_app(shop.name) == ("shop", "web")
-    assert parse_target_app("no-route") is None
+    assert parse_app_from_target_name(shop.name) == ("shop", "web")
+    assert parse_app_from_target_name("no-route") is None
 
 
 def test_large_weights_fit() -> None:

@@ -13,7 +13,7 @@ from consensus.commands import RemoveTasks
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute
 from runtime.proxy import config, drain, driver, old_workers
-from runtime.proxy.old_workers import find_outdated
+from runtime.proxy.old_workers import find_outdated_targets
 from tests.runtime.proxy.test_config import compiled, target
 from tests.runtime.proxy.test_driver import SHOP, proxies, web
 
@@ -168,9 +168,9 @@ async def test_an_old_worker_takes_no_requests_under_outdated_guards(tmp_path, q
 def test_only_guards_of_its_paths_outdate_a_route(domain, others, is_outdated):
     chat = target(domain=domain, path="/chat")
     before, after = compiled(chat).guards, compiled(chat, *(target("other", **each) for each in others)).guards
-    assert find_outdated(before, after) == ({chat.name} if is_outdated else set())
-    assert chat.name not in find_outdated(after, before)
-    assert find_outdated(before, compiled().guards) == {chat.name}
+    assert find_outdated_targets(before, after) == ({chat.name} if is_outdated else set())
+    assert chat.name not in find_outdated_targets(after, before)
+    assert find_outdated_targets(before, compiled().guards) == {chat.name}
 
 
 @pytest.mark.haproxy
@@ -186,7 +186,10 @@ async def test_a_replica_is_awaited_for_requests_through_any_node_and_worker(tmp
         held = {node_id: await send(net, "/held", node_id=node_id) for node_id in net.addresses}
         await add_app(net, 0)
         await net.cluster.do(RemoveTasks([task]))
-        assert [await each.find_busy([task, "other"]) for each in net.drivers.values()] == [[task], [task]]
+        assert [await each.find_replicas_with_requests([task, "other"]) for each in net.drivers.values()] == [
+            [task],
+            [task],
+        ]
         await held.pop("n1").aclose()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(net.drains["n1"].wait, task)

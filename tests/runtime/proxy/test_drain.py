@@ -9,10 +9,10 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import AddNode, RemoveTasks, ReportTasks, StartNode, TaskReport
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.node import NodeFacts
 from consensus.model.task import Health, TaskState, TaskStatus
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
 from runtime.proxy.drain import RequestDrain
 from tests.runtime.local_cluster import LocalCluster
 from tests.runtime.peer_net import PeerNet
@@ -55,7 +55,7 @@ async def test_the_wait_ends_with_the_requests_or_its_bound(fields, busy_s, away
                     peers.unreachable.add("n2")
                 return task_ids if trio.current_time() - start_s < busy_s else []
 
-            nodes = Nodes(node_id, peers.channel(node_id), lambda: 0)
+            nodes = NodeRpc(node_id, peers.channel(node_id), lambda: 0)
             return RequestDrain(nodes, lambda: cluster.fsm.state, find_busy, lambda _: False)
 
         make_drain("n2", busy_s)
@@ -78,7 +78,7 @@ async def test_a_forgotten_replica_runs_while_its_nodes_proxy_uses_it(
     async def find_busy(task_ids):
         return task_ids if trio.current_time() - start_s < busy_s else []
 
-    nodes = Nodes("n1", PeerNet(nursery).channel("n1"), lambda: 0)
+    nodes = NodeRpc("n1", PeerNet(nursery).channel("n1"), lambda: 0)
     drain = RequestDrain(
         nodes, lambda: cluster.fsm.state, find_busy, lambda _: trio.current_time() - start_s < chosen_s
     )

@@ -19,7 +19,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.commands import AddNode, Batch, CreateDeployment, DeleteApp, ReportTasks, StartNode, TaskReport
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.certificate import Certificate, IssuedCertificate, PemBundle
 from consensus.model.deployment import Change
@@ -31,12 +31,12 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.network.dial import SERVICE, Dialer, MeshServer
 from runtime.node.conditions import NodeConditions
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
 from runtime.proxy import driver
-from runtime.proxy.assembly import assemble
+from runtime.proxy.config_assembly import assemble_config
 from runtime.proxy.drain import RequestDrain
 from runtime.proxy.driver import ProxyDriver
-from runtime.proxy.haproxy import Haproxy, find_program
+from runtime.proxy.haproxy import Haproxy, find_haproxy_binary
 from tests.runtime.local_cluster import LocalCluster
 from tests.runtime.peer_net import PeerNet
 from tests.support.addresses import free_port
@@ -119,9 +119,9 @@ class Proxies:
             caught_up=self.cluster.caught_up,
             gate=lambda stream: self.gate(stream),
         )
-        nodes = Nodes(node_id, self.peers.channel(node_id), lambda: 0)
+        nodes = NodeRpc(node_id, self.peers.channel(node_id), lambda: 0)
         self.drains[node_id] = RequestDrain(
-            nodes, lambda: self.cluster.fsm.state, driver.find_busy, driver.may_route_to
+            nodes, lambda: self.cluster.fsm.state, driver.find_replicas_with_requests, driver.may_route_to
         )
 
         async def run() -> None:
@@ -339,7 +339,7 @@ async def test_a_certificate_is_renewed_under_load(tmp_path: Path) -> None:
 
 async def test_a_new_version_takes_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pytestconfig) -> None:
     monkeypatch.setattr(driver, "WATCH_S", 0.3)
-    program, folder = find_program(), tmp_path / "bin"
+    program, folder = find_haproxy_binary(), tmp_path / "bin"
     if pytestconfig.getoption("--programs-of"):
         pytest.skip("a script starts that HAProxy, and is not its program")
     folder.mkdir()
@@ -404,7 +404,7 @@ async def test_a_taken_port_is_reported_and_opened_later(tmp_path: Path) -> None
             (task,) = await net.deploy(replace(web(), replicas=1))
             await net.running(task, await net.container("a"))
             with trio.fail_after(60):
-                await net.conditions["n1"].until(ConditionKind.DOMAINS_CLOSED)
+                await net.conditions["n1"].wait_until_set(ConditionKind.DOMAINS_CLOSED)
             (condition,) = net.conditions["n1"].all()
             assert (
                 condition.message == f"port {net.ports.http_port} cannot be opened for domains: address already in use"
@@ -436,7 +436,7 @@ async def test_a_route_that_haproxy_refuses_is_left_out_alone_at_a_cold_start(tm
         assert closed is not None
         assert closed.status_code == 503
         with trio.fail_after(60):
-            await net.conditions["n1"].until(ConditionKind.DOMAINS_CLOSED)
+            await net.conditions["n1"].wait_until_set(ConditionKind.DOMAINS_CLOSED)
         (condition,) = net.conditions["n1"].all()
         assert condition.message.startswith(f"{SHOP}: route /admin is left out: haproxy refuses it: ")
         await _issue(net, self_signed(SHOP))
@@ -456,7 +456,7 @@ async def test_open_connections_end_with_a_response_after_a_handover(tmp_path: P
             return bool(answer.headers.get("connection") == "close")
 
         assert not await is_closed()
-        net.drivers["n1"].end_keep_alives()
+        net.drivers["n1"].close_keep_alive_connections()
         await wait_until_async(is_closed, 60, "a response that ends the connection")
 
 
@@ -465,9 +465,9 @@ async def test_replicas_come_and_go_without_a_look_at_other_routes(tmp_path, mon
 
     def note_assembly(node, *arguments, **options):
         assembled.append(node.node_id)
-        return assemble(node, *arguments, **options)
+        return assemble_config(node, *arguments, **options)
 
-    monkeypatch.setattr(driver, "assemble", note_assembly)
+    monkeypatch.setattr(driver, "assemble_config", note_assembly)
     async with proxies(tmp_path) as net:
         first, second = await net.cluster.deploy(web(), "n1")
         ports = {name: await net.container(name) for name in "abc"}

@@ -18,8 +18,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus.model.http_route import Redirect
-from runtime.proxy.config import Access
-from runtime.proxy.haproxy import SHARED_POOLS, find_program
+from runtime.proxy.config import BasicAuthAccess
+from runtime.proxy.haproxy import SHARED_POOLS, find_haproxy_binary
 from runtime.proxy.htpasswd import parse_users
 from tests.runtime.proxy.test_answers import _USERS, HTTP, HTTPS
 from tests.runtime.proxy.test_config import compiled, target
@@ -70,7 +70,7 @@ def proxy(folder, targets, **options):
     lists = {name: "".join(f"{each}\n" for each in listed) for name, listed in config.addresses.items()}
     for name, content in {**config.files, **lists, "haproxy.cfg": config.text}.items():
         (folder / name).write_text(content)
-    with started([find_program(), SHARED_POOLS, "-db", "-f", "haproxy.cfg"], folder, address, HTTP):
+    with started([find_haproxy_binary(), SHARED_POOLS, "-db", "-f", "haproxy.cfg"], folder, address, HTTP):
         yield address
 
 
@@ -109,7 +109,7 @@ def site(tmp_path_factory):
                         {"path": "/v1", "strip_path": True},
                     )
                 ]
-        access = {each.name: Access(parse_users(_USERS)) for each in targets if each.route.basic_auth}
+        access = {each.name: BasicAuthAccess(parse_users(_USERS)) for each in targets if each.route.basic_auth}
         with proxy(folder, targets, access=access, served={each.name: "own.pem" for each in targets}) as address:
             yield address, sorted({each.route.domain.replace("*", "www") for each in targets})
 

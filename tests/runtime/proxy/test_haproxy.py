@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from runtime.proxy import config
-from runtime.proxy.haproxy import Haproxy, ProxyError, find_program
+from runtime.proxy.haproxy import Haproxy, ProxyError, find_haproxy_binary
 from tests.lab.engines import why_no_releases
 from tests.support.addresses import free_port
 from tests.support.debian_programs import link_program
@@ -27,7 +27,7 @@ def program(request, tmp_path, monkeypatch):
             pytest.skip(reason)
         link_program(request.param, "haproxy", tmp_path)
         monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    return find_program()
+    return find_haproxy_binary()
 
 
 @pytest.fixture

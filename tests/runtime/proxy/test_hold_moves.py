@@ -13,10 +13,10 @@ from consensus.model.deployment import Change
 from consensus.model.task import Health, TaskState
 from consensus.model.volume_group import VolumePolicy
 from consensus.queries.volumes.volume_groups import list_placed_group_tasks
-from hivemind.orchestrator.apps import replicas, rolling
+from hivemind.orchestrator.apps import replicas, rolling_replacement
 from hivemind.orchestrator.placing import placement
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from hivemind.orchestrator.volumes.groups import make_plan
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
+from hivemind.orchestrator.volumes.group_planning import plan_volume_groups
 from runtime.proxy.route_targets import TargetTable
 from tests.consensus.making import running
 from tests.hivemind.orchestrator.test_volume_groups import Cluster
@@ -42,9 +42,9 @@ class Site(Cluster):
     def list_steps(self):
         state = self.state
         yield from replicas.plan(state, state.apps)
-        yield from rolling.plan(state, state.apps)
-        yield from placement.plan(state, NodeMetrics())
-        yield from make_plan(state, self.wall_s).commands
+        yield from rolling_replacement.plan(state, state.apps)
+        yield from placement.plan(state, NodeLoadAndCoordinates())
+        yield from plan_volume_groups(state, self.wall_s).commands
         for group in state.volume_groups.values():
             yield from (c.ReportMirror(group.id, group.epoch, m.node_id) for m in group.mirrors if not m.current)
             if group.handover and not group.is_stopping:

@@ -28,7 +28,7 @@ from h2.events import (
 )
 from h2.exceptions import StreamClosedError
 
-from runtime.proxy.haproxy import find_program
+from runtime.proxy.haproxy import find_haproxy_binary
 from runtime.proxy.prober import Prober, ProbeRequest
 from tests.lab.engines import why_no_releases
 from tests.runtime.proxy.test_answers import HOST, HTTP, HTTPS
@@ -103,7 +103,7 @@ def serving_grpc():
 
 @pytest.fixture(scope="module", params=["installed", pytest.param("trixie", marks=pytest.mark.soak), "forky"])
 def address(request, tmp_path_factory):
-    """Where the proxy listens. While it does, `find_program` returns its program."""
+    """Where the proxy listens. While it does, `find_haproxy_binary` returns its program."""
     folder, bundle = tmp_path_factory.mktemp("proxy"), self_signed(HOST)
     if request.param != "installed":
         if reason := why_no_releases():
@@ -122,7 +122,7 @@ def address(request, tmp_path_factory):
 
 
 def has_version(least):
-    return subprocess.run([find_program(), "-cc", f"version_atleast({least})"]).returncode == 0
+    return subprocess.run([find_haproxy_binary(), "-cc", f"version_atleast({least})"]).returncode == 0
 
 
 class Client:
@@ -222,7 +222,7 @@ def test_a_grpc_stream_that_the_server_ends_first_has_its_status(address, port, 
             call = client.begin("POST", f"/grpc/{method}", *GRPC)
             assert client.read_headers(call)["grpc-status"] == status
             client.take_round_trip()
-            assert {event.error_code for event in client.find(call, StreamReset)} <= {0}
+            assert {event.parse_errno for event in client.find(call, StreamReset)} <= {0}
 
 
 @pytest.mark.parametrize("method", ["break", "hang"])

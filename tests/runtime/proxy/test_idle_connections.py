@@ -12,9 +12,9 @@ from tests.runtime.proxy.test_guards import HTTP, proxy
 @pytest.mark.haproxy
 @pytest.mark.parametrize("trusted", [(), ("127.0.0.0/8",)])
 def test_an_idle_connection_stays_open_only_with_trusted_proxies(tmp_path, monkeypatch, trusted):
-    section = config._section
+    section = config._render_section
     short = {"timeout client 60s": "timeout client 1s", "timeout http-keep-alive 60s": "timeout http-keep-alive 1s"}
-    monkeypatch.setattr(config, "_section", lambda name, lines: section(name, [short.get(x, x) for x in lines]))
+    monkeypatch.setattr(config, "_render_section", lambda name, lines: section(name, [short.get(x, x) for x in lines]))
     with (
         proxy(tmp_path, [], trusted_proxies=trusted) as address,
         socket.create_connection((address, HTTP), timeout=30) as connection,

@@ -12,23 +12,26 @@ def server(address: str, weight: int = 1, options: str = "") -> Server:
 
 def test_replicas_leave_and_come_back_at_another_address() -> None:
     live = LiveServers({"t": {"a": server("10.0.0.1:80"), "b": server("10.0.0.2:80")}})
-    assert list(live.changes({"t": {"b": server("10.0.0.2:80", 3)}})) == [
+    assert list(live.make_sync_commands({"t": {"b": server("10.0.0.2:80", 3)}})) == [
         "set server t/b weight 3",
         "set server t/a state maint",
     ]
     assert [command for _, _, command in live.deletions()] == ["del server t/a"]
     moved = {"t": {"a": server("10.0.0.9:81"), "b": server("10.0.0.2:80", 3)}}
     assert not live.needs_reload(moved)
-    assert list(live.changes(moved)) == ["set server t/a addr 10.0.0.9 port 81", "set server t/a state ready"]
-    assert list(live.changes(moved)) == []
+    assert list(live.make_sync_commands(moved)) == [
+        "set server t/a addr 10.0.0.9 port 81",
+        "set server t/a state ready",
+    ]
+    assert list(live.make_sync_commands(moved)) == []
     assert list(live.deletions()) == []
 
 
 def test_new_replicas_are_added_and_deleted_ones_forgotten() -> None:
     live = LiveServers({"t": {}})
     added = server("10.0.0.1:80")
-    assert list(live.changes({"t": {"a": added}, "later": {"x": added}})) == [
-        f"add server t/a {added.arguments}",
+    assert list(live.make_sync_commands({"t": {"a": added}, "later": {"x": added}})) == [
+        f"add server t/a {added.server_line_arguments}",
         "enable server t/a",
     ]
 
@@ -39,12 +42,12 @@ def test_some_changes_need_a_reload() -> None:
     assert live.needs_reload({"t": {"a": server("10.0.0.1:80")}})
     assert live.needs_reload({"t": {"b": server("10.0.0.1:80", options=" proto h2")}})
     # Also of a replica that has left.
-    list(live.changes({"t": {}}))
+    list(live.make_sync_commands({"t": {}}))
     assert live.needs_reload({"t": {"a": server("10.0.0.1:80")}})
 
 
 def test_a_change_that_needs_a_reload_gets_no_command_and_is_not_forgotten() -> None:
     live = LiveServers({"t": {"a": server("10.0.0.1:80")}})
     relayed = {"t": {"a": server("unix@/run/1")}}
-    assert list(live.changes(relayed)) == []
+    assert list(live.make_sync_commands(relayed)) == []
     assert live.needs_reload(relayed)

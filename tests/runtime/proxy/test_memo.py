@@ -14,7 +14,7 @@ from consensus.model.route_login import RouteLogin
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from runtime.proxy import config
-from runtime.proxy.assembly import ProxyNodeFacts, assemble
+from runtime.proxy.config_assembly import ProxyNodeFacts, assemble_config
 from runtime.proxy.memo import Memo
 from tests.consensus.making import CLUSTER
 from tests.runtime.proxy.test_config import _HASH, target
@@ -54,7 +54,7 @@ _SURROUNDINGS = st.fixed_dictionaries(
 
 def make(targets, memo, *, user="ann", tenant=None, chain="old", **domain_settings):
     USERS["users"] = f"{user}:{_HASH}".encode()
-    return assemble(
+    return assemble_config(
         NODE,
         State(
             cluster=CLUSTER, certificates=CERTIFICATES, tenant_by_namespace=Map({"default": tenant} if tenant else {})
@@ -80,8 +80,10 @@ def test_each_configuration_of_a_history_is_as_without_it(targets, history):
 
 
 def test_a_new_route_is_compiled_alone_and_a_removed_one_is_forgotten(monkeypatch):
-    compiled, sections = [], config._sections
-    monkeypatch.setattr(config, "_sections", lambda one, *more: compiled.append(one.app) or sections(one, *more))
+    compiled, sections = [], config._render_target_sections
+    monkeypatch.setattr(
+        config, "_render_target_sections", lambda one, *more: compiled.append(one.app) or sections(one, *more)
+    )
     memo, targets = Memo(), [target(name, domain=f"{name}.test") for name in "abc"]
     for some in (targets[:2], targets, targets[1:], targets):
         make(some, memo)

@@ -19,8 +19,8 @@ import pytest
 from h2.exceptions import ProtocolError
 
 from consensus.model.http_route import NO_TIMEOUT
-from runtime.proxy.config import Access
-from runtime.proxy.haproxy import find_program
+from runtime.proxy.config import BasicAuthAccess
+from runtime.proxy.haproxy import find_haproxy_binary
 from runtime.proxy.htpasswd import parse_users
 from tests.runtime.proxy.test_answers import _USERS, HOST, HTTP, HTTPS
 from tests.runtime.proxy.test_config import target
@@ -102,7 +102,7 @@ def ours(replica, folder):
     targets = [target(timeout=NO_TIMEOUT, **common), target(path="/hasty", timeout="1s", **common), staff]
     targets.append(target(path="/usual", **common))
     targets += [target(path=f"/gzip{path}", compress=True, timeout=limit, **common) for path, limit in TIMEOUTS.items()]
-    served, access = {each.name: "own.pem" for each in targets}, {staff.name: Access(parse_users(_USERS))}
+    served, access = {each.name: "own.pem" for each in targets}, {staff.name: BasicAuthAccess(parse_users(_USERS))}
     with proxy(folder, targets, served=served, access=access, trusted_proxies=(BALANCER,)) as address:
         yield address
 
@@ -214,7 +214,7 @@ def test_a_request_ends_with_its_response_while_the_connection_stays_open(ours, 
     ],
 )
 def test_a_response_that_breaks_off_is_an_error(ours, way, framing, end):
-    if framing == "close" and subprocess.run([find_program(), "-cc", "version_before(3.0)"]).returncode:
+    if framing == "close" and subprocess.run([find_haproxy_binary(), "-cc", "version_before(3.0)"]).returncode:
         pytest.skip("HAProxy 3 ends a response without a length in order, as the manual says")
     with request(ours, way, f"/{'hasty' * (end == 'silence')}?framing={framing}&end={end}") as answer:
         parts = answer.iter_raw()

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from runtime.proxy.ports import check_free, expand_bind_address
+from runtime.proxy.ports import check_port_free, expand_bind_address
 from tests.support.addresses import free_port
 
 
@@ -19,5 +19,5 @@ def test_a_port_must_be_free_at_all_addresses() -> None:
         other.bind((addresses[-1], port))
         other.listen()
         with pytest.raises(OSError, match="in use"):
-            check_free(addresses, port)
-    check_free(addresses, port)
+            check_port_free(addresses, port)
+    check_port_free(addresses, port)

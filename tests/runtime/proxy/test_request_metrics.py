@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from runtime.proxy.haproxy import Processes
-from runtime.proxy.request_metrics import RequestCounts, RequestMetricsCollector, Totals
+from runtime.proxy.haproxy import HaproxyProcesses
+from runtime.proxy.request_metrics import RequestCounts, RequestMetricsCollector, RequestTotals
 
 _HEAD = "# pxname,svname,bin,bout,hrsp_1xx,hrsp_2xx,hrsp_3xx,hrsp_4xx,hrsp_5xx,rtime,\n"
 
@@ -19,8 +19,8 @@ class FakeHaproxy:
         self.counts: dict[int, dict[str, tuple[int, int]]] = {}
         self.wrong: dict[int, str] = {}
 
-    async def processes(self) -> Processes | None:
-        return Processes(1, 0, False, tuple(self.counts)) if self.counts else None
+    async def processes(self) -> HaproxyProcesses | None:
+        return HaproxyProcesses(1, 0, False, tuple(self.counts)) if self.counts else None
 
     async def ask(self, command: str) -> str:
         worker = int(command.split()[0].removeprefix("@!"))
@@ -37,7 +37,7 @@ async def test_requests_count_once_over_reloads() -> None:
     haproxy: Any = FakeHaproxy()
     figures = RequestMetricsCollector(haproxy)
     web, other, blog = "default:web:0a", "default:web:0b:plain", "shop:blog:0c"
-    assert await figures.read() == Totals()
+    assert await figures.read() == RequestTotals()
     haproxy.counts = {7: {web: (10, 0), other: (1, 1), "no-route": (5, 0)}}
     totals = await figures.read()
     assert totals.apps == {

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from consensus.model.http_route import HttpRoute
-from runtime.proxy.config import Access
+from runtime.proxy.config import BasicAuthAccess
 from runtime.proxy.htpasswd import parse_users
 from tests.runtime.proxy.test_answers import _USERS, HTTP
 from tests.runtime.proxy.test_config import compiled, target
@@ -76,7 +76,7 @@ def send(tmp_path_factory):
     with serving(Echo) as port:
         targets = [make_target(name, fields, (port,)) for name, fields in ROUTES.items()]
         assert not [problem for each in targets for problem in each.route.problems()]
-        access = {each.name: Access(parse_users(_USERS)) for each in targets if each.route.basic_auth}
+        access = {each.name: BasicAuthAccess(parse_users(_USERS)) for each in targets if each.route.basic_auth}
         with proxy(tmp_path_factory.mktemp("proxy"), targets, access=access) as address:
             yield send
 

@@ -44,7 +44,7 @@ class Table:
     def update(self) -> bool:
         touched, state = set(self._touched), self._fsm.state
         self._touched.clear()
-        return not self._table.update(state, self._table.find_affected_apps(state, touched)).is_database_empty
+        return not self._table.update(state, self._table.find_affected_apps(state, touched)).is_empty
 
     def ports(self) -> list[list[int]]:
         """Of the replicas of each route."""
@@ -84,7 +84,7 @@ async def test_each_version_gets_requests_at_the_port_of_its_own_route() -> None
     moved = Change(spec=spec(replace(SHOP, port=90), replicas=1, image="other"))
     await cluster.do(CreateDeployment(app="web", change=moved, execute=True))
     state = cluster.fsm.state
-    await cluster.do(CreateTasks("web", [1], state.find_deployment(state.apps["web"]).new_revision))
+    await cluster.do(CreateTasks("web", [1], state.find_active_deployment(state.apps["web"]).new_revision))
     (new,) = set(cluster.fsm.state.tasks) - {old}
     await cluster.do(PlaceTasks([Placement(new, NODE)]))
     await report(cluster, old)

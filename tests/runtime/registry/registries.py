@@ -14,13 +14,13 @@ from msgspec.structs import replace
 from consensus.commands import AddNode, SetNodeStatus, StartNode
 from consensus.model.cluster_image import ClusterImage
 from consensus.model.node import NodeStatus
-from consensus.replica.proposer import LocalProposer
-from runtime.registry.blobs import Blobs
-from runtime.registry.content import Content
+from consensus.replica.proposer import RaftlessTestProposer
+from runtime.registry.blob_store import BlobStore
+from runtime.registry.cluster_store import Content
 from runtime.registry.digests import compute_digest
 from runtime.registry.maintenance import RegistryMaintenance
 from runtime.registry.manifests import OCI_INDEX, OCI_MANIFEST
-from runtime.registry.server import PeerBlobServer
+from runtime.registry.peer_blob_server import PeerBlobServer
 from tests.consensus.making import founded_machine
 from tests.runtime.local_cluster import FACTS
 from tests.runtime.peer_net import PeerNet
@@ -59,15 +59,17 @@ class RegistryNode:
             nodes=cluster.net.channel(name).nodes,
             now_s=cluster.now_s,
         )
-        self.content.blobs = Blobs(folder / name, lambda: self.min_free)  # Whatever the disk of this machine has left.
-        PeerBlobServer(self.content).serve(cluster.net.channel(name).nodes)
+        self.content.blobs = BlobStore(
+            folder / name, lambda: self.min_free
+        )  # Whatever the disk of this machine has left.
+        PeerBlobServer(self.content).register_handlers(cluster.net.channel(name).nodes)
         self.upkeep = RegistryMaintenance(
             name, cluster.fsm, cluster.proposer, self.content, trio.lowlevel.checkpoint, now_s=cluster.now_s
         )
 
     @property
     def blobs(self) -> set[str]:
-        return {digest for digest, _ in self.content.blobs.all()}
+        return {digest for digest, _ in self.content.blobs.list_blobs()}
 
     async def upload(self, data: bytes, media_type: str = "x", *, namespace: str = "shop") -> Part:
         async def pieces() -> AsyncIterator[bytes]:
@@ -96,7 +98,7 @@ class Registries:
     def __init__(self, folder: Path, nursery: trio.Nursery) -> None:
         self.later_s = 0.0
         self.fsm = founded_machine()
-        self.proposer = LocalProposer(self.fsm, now_s=self.now_s)
+        self.proposer = RaftlessTestProposer(self.fsm, now_s=self.now_s)
         self.net = PeerNet(nursery)
         self.nodes = {name: RegistryNode(name, folder, self) for name in NAMES}
 

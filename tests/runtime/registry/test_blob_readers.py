@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.network.bulk import Bytes, SocketWait, Steps
+from runtime.network.bulk_transfer import Bytes, SocketWait, Steps
 from runtime.registry import blob_readers
 from runtime.registry.blob_readers import READ_SERVICE, SIZE_BYTES, BlobUnavailable, RemoteBlob
 from tests.runtime.peer_net import PeerNet
@@ -45,7 +45,7 @@ async def test_another_node_continues(net: PeerNet) -> None:
 
     async with _blob(net, "gone", "breaks", "whole") as blob:
         assert await blob.begin(7) == len(DATA)
-        await blob.pour(take)
+        await blob.drain_into(take)
     assert received == DATA[7:]
     async with _blob(net, "breaks", "whole") as blob:
         await blob.begin(0)
@@ -78,7 +78,7 @@ async def test_another_node_continues_after_one_that_freezes(net: PeerNet, monke
     with trio.fail_after(60):
         async with RemoteBlob("sha256:1", ["frozen", "whole"], _Peers(net)) as blob:
             await blob.begin(0)
-            await blob.pour(take)
+            await blob.drain_into(take)
         async with RemoteBlob("sha256:1", ["frozen", "whole"], _Peers(net)) as blob:
             await blob.begin(0)
             assert b"".join([piece async for piece in blob]) == received == DATA
@@ -97,7 +97,7 @@ async def test_a_client_that_takes_nothing_ends_the_transfer(net: PeerNet) -> No
         async with _blob(net, "whole", "whole") as blob:
             await blob.begin(0)
             with pytest.raises(trio.TooSlowError):
-                await blob.pour(take)
+                await blob.drain_into(take)
     assert len(taken) == 1
 
 
@@ -108,7 +108,7 @@ async def test_without_another_node_it_breaks_off(net: PeerNet) -> None:
     async with _blob(net, "breaks") as blob:
         await blob.begin(0)
         with pytest.raises(BlobUnavailable):
-            await blob.pour(take)
+            await blob.drain_into(take)
 
 
 async def test_a_receiver_that_fails_gets_nothing_twice(net: PeerNet) -> None:
@@ -122,5 +122,5 @@ async def test_a_receiver_that_fails_gets_nothing_twice(net: PeerNet) -> None:
     async with _blob(net, "whole", "whole") as blob:
         await blob.begin(0)
         with pytest.raises(OSError, match="the disk is full"):
-            await blob.pour(take)
+            await blob.drain_into(take)
     assert len(taken) == 1

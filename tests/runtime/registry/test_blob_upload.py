@@ -12,8 +12,8 @@ import pytest
 import trio
 
 from runtime.registry import blob_upload
-from runtime.registry.blob_upload import CHUNK_BYTES, WRITE_SERVICE, IncomingBlob, receive_copy
-from runtime.registry.blobs import Blobs
+from runtime.registry.blob_store import BlobStore
+from runtime.registry.blob_upload import CHUNK_BYTES, WRITE_SERVICE, IncomingBlob, receive_forwarded_blob
 from runtime.registry.digests import WrongDigest, compute_digest
 from tests.runtime.peer_net import PeerNet
 from tests.runtime.registry.frozen import frozen_stream
@@ -24,12 +24,12 @@ DATA = os.urandom(3 * CHUNK_BYTES + 100)
 
 class Nodes:
     def __init__(self, folder: Path, nursery: trio.Nursery) -> None:
-        self.here, self.there = (Blobs(folder / name, lambda: 0.0) for name in ("here", "there"))
+        self.here, self.there = (BlobStore(folder / name, lambda: 0.0) for name in ("here", "there"))
         self.net = PeerNet(nursery)
         self.net.channel("there").serve_stream(WRITE_SERVICE, self._write)
 
     async def _write(self, peer: str, body: Any, stream: Any) -> None:
-        await receive_copy(self.there, stream)
+        await receive_forwarded_blob(self.there, stream)
 
     async def _is_quiet(self) -> bool:
         return self.net.streams_open == 0
@@ -102,7 +102,7 @@ async def test_an_upload_goes_on_without_a_second_node_that_freezes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(blob_upload, "PEER_IDLE_S", 0.01)
-    blobs = Blobs(tmp_path, lambda: 0.0)
+    blobs = BlobStore(tmp_path, lambda: 0.0)
     blob = IncomingBlob(blobs.begin(), frozen_stream)
     with trio.fail_after(60):
         await blob.write(_pieces(DATA))

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from runtime.engine.docker_api.raw_body import ChunkError
+from runtime.engine.docker_api.chunked_body import ChunkError
 from runtime.registry.chunked_body import ChunkedBuffer
 
 PIECE, READ = 64, 1100
@@ -21,15 +21,15 @@ def decode(wire: bytes, reads: list[int]) -> tuple[list[bytes], bytes]:
     """The pieces of the body, and what follows it, if the reads return these lengths in turn."""
     buffer, pieces, position, turn = ChunkedBuffer(PIECE, READ), list[bytes](), 0, 0
     while not buffer.ended:
-        room = buffer.room
+        room = buffer.free_space
         data = wire[position : position + min(len(room), reads[turn % len(reads)])]
         assert data, "the end of the body was not noticed"
         room[: len(data)] = data
         buffer.add(len(data))
         position, turn = position + len(data), turn + 1
-        while piece := buffer.take():
+        while piece := buffer.take_decoded_block():
             pieces.append(bytes(piece))
-    return pieces, buffer.rest + wire[position:]
+    return pieces, buffer.trailing_bytes + wire[position:]
 
 
 @pytest.mark.slow
@@ -58,6 +58,6 @@ def test_memory_is_used_only_as_far_as_data_arrives() -> None:
     before = process.memory_info().rss
     buffers = [ChunkedBuffer(1 << 20, 1 << 20) for _ in range(100)]
     for buffer in buffers:
-        buffer.room[:3] = b"5\r\n"
+        buffer.free_space[:3] = b"5\r\n"
         buffer.add(3)
     assert process.memory_info().rss - before < 20 << 20

@@ -12,10 +12,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from runtime.registry.blobs import Blobs
-from runtime.registry.content import Content
+from runtime.registry.blob_store import BlobStore
+from runtime.registry.cluster_store import Content
 from runtime.registry.digests import compute_digest
-from runtime.registry.distribution import UPLOAD_IDLE_S, Distribution
+from runtime.registry.distribution import UPLOAD_IDLE_S, DistributionApi
 from runtime.registry.maintenance import RegistryMaintenance
 from runtime.registry.messages import RegistryCaller, RegistryRequest, RegistryResponse
 from tests.consensus.making import founded_machine
@@ -32,21 +32,23 @@ def content(tmp_path: Path) -> Content:
     content = Content(
         folder=tmp_path, fsm=founded_machine(), proposer=unused, nodes=PeerNet(unused).channel("n1").nodes
     )
-    content.blobs = Blobs(tmp_path, lambda: 0.0)  # Whatever the disk of this machine has left.
+    content.blobs = BlobStore(tmp_path, lambda: 0.0)  # Whatever the disk of this machine has left.
     return content
 
 
 @pytest.fixture
-def distribution(content: Content) -> Distribution:
-    return Distribution(content)
+def distribution(content: Content) -> DistributionApi:
+    return DistributionApi(content)
 
 
-async def _ask(distribution: Distribution, method: str, path: str, body: bytes = b"", **query: str) -> RegistryResponse:
+async def _ask(
+    distribution: DistributionApi, method: str, path: str, body: bytes = b"", **query: str
+) -> RegistryResponse:
     async def pieces() -> AsyncIterator[bytes]:
         yield body
 
     request = RegistryRequest(method=method, path=path, query=query, headers={}, body=pieces())
-    return await distribution.answer(request, CALLER)
+    return await distribution.handle_request(request, CALLER)
 
 
 def _code(answer: RegistryResponse) -> str:
@@ -59,7 +61,7 @@ def clock() -> MockClock:
     return MockClock(rate=1.0)
 
 
-async def test_idle_uploads_end_by_themselves(distribution: Distribution, clock: MockClock, tmp_path: Path) -> None:
+async def test_idle_uploads_end_by_themselves(distribution: DistributionApi, clock: MockClock, tmp_path: Path) -> None:
     """One that was used lately stays, however long ago it began."""
     idle, used = [(await _ask(distribution, "POST", UPLOADS)).headers["Location"] for _ in range(2)]
 
@@ -77,16 +79,18 @@ async def test_idle_uploads_end_by_themselves(distribution: Distribution, clock:
 
 
 async def test_the_first_blobs_of_a_slow_push_wait_for_its_manifest(
-    content: Content, distribution: Distribution
+    content: Content, distribution: DistributionApi
 ) -> None:
     assert (await _ask(distribution, "POST", UPLOADS, b"first", digest=compute_digest(b"first"))).status == 201
     unused: Any = None
     later_s = time.time() + 20 * 3600
-    await RegistryMaintenance("n1", founded_machine(), unused, content, unused, now_s=lambda: later_s).collect()
+    await RegistryMaintenance(
+        "n1", founded_machine(), unused, content, unused, now_s=lambda: later_s
+    ).remove_unneeded_blobs()
     assert content.blobs.size(compute_digest(b"first")) == 5
 
 
-async def test_a_registry_without_referrers_is_no_missing_repository(distribution: Distribution) -> None:
+async def test_a_registry_without_referrers_is_no_missing_repository(distribution: DistributionApi) -> None:
     """Clients such as oras then look for a tag that lists them, but give up at NAME_UNKNOWN.
 
     Source: OCI distribution specification 1.1, "Unavailable Referrers API".
@@ -95,7 +99,7 @@ async def test_a_registry_without_referrers_is_no_missing_repository(distributio
     assert (answer.status, _code(answer)) == (404, "UNSUPPORTED")
 
 
-async def test_a_blob_that_is_no_manifest_is_no_image(distribution: Distribution) -> None:
+async def test_a_blob_that_is_no_manifest_is_no_image(distribution: DistributionApi) -> None:
     """Users take the id of an image, which is the digest of its configuration, for the image's digest."""
     config = json.dumps({"architecture": "amd64"}).encode()
     assert (await _ask(distribution, "POST", UPLOADS, config, digest=compute_digest(config))).status == 201

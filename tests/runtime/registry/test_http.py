@@ -15,12 +15,12 @@ import pytest
 import trio
 import trio.testing
 
-from runtime.registry.blob_readers import BlobUnavailable, LocalFile
+from runtime.registry.blob_readers import BlobUnavailable, LocalFileChunks
+from runtime.registry.blob_store import BlobStore
 from runtime.registry.blob_upload import IncomingBlob
-from runtime.registry.blobs import Blobs
-from runtime.registry.content import Content
+from runtime.registry.cluster_store import Content
 from runtime.registry.digests import compute_digest
-from runtime.registry.distribution import Distribution
+from runtime.registry.distribution import DistributionApi
 from runtime.registry.http import serve_connection
 from runtime.registry.listener import RegistryListener
 from runtime.registry.messages import RegistryRequest, RegistryResponse, error_response
@@ -82,7 +82,7 @@ async def test_files_are_sent_from_their_position_on(nursery: trio.Nursery, tmp_
     @asynccontextmanager
     async def body(first: int) -> AsyncIterator[AsyncIterator[bytes]]:
         with (tmp_path / "blob").open("rb") as file:
-            yield LocalFile(file, first)
+            yield LocalFileChunks(file, first)
 
     nursery.start_soon(trio.serve_listeners, partial(serve_connection, handler=answer), listeners)
     host, port = listeners[0].socket.getsockname()
@@ -95,7 +95,7 @@ async def test_files_are_sent_from_their_position_on(nursery: trio.Nursery, tmp_
 
 @pytest.mark.slow
 async def test_large_uploads_arrive_whole_or_are_refused(nursery: trio.Nursery, tmp_path: Path) -> None:
-    data, blobs, broken = os.urandom(3_500_000), Blobs(tmp_path, lambda: 0.0), trio.Event()
+    data, blobs, broken = os.urandom(3_500_000), BlobStore(tmp_path, lambda: 0.0), trio.Event()
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
 
     async def answer(request: RegistryRequest) -> RegistryResponse:
@@ -137,7 +137,7 @@ async def test_only_logins_of_users_are_passed_on(nursery: trio.Nursery, tmp_pat
         folder=tmp_path, fsm=founded_machine(), proposer=unused, nodes=PeerNet(unused).channel("n1").nodes
     )
     address, asked = free_addresses(1, (PORT,))[0], list[str]()
-    door = RegistryListener(Distribution(content), bind=address, port=PORT)
+    door = RegistryListener(DistributionApi(content), bind=address, port=PORT)
     await nursery.start(door.run)
 
     async def answer_user(request: RegistryRequest, address: str) -> RegistryResponse:

@@ -11,9 +11,9 @@ import trio
 from consensus.commands import RemoveNode
 from consensus.model.node import NodeStatus
 from hivemind.node.host.data_dir import forget_cluster
-from runtime.registry.blobs import GRACE_PERIOD_S
+from runtime.registry.blob_store import GRACE_PERIOD_S
 from runtime.registry.digests import compute_digest
-from runtime.registry.garbage_collection import LOST_NODE_GRACE_S
+from runtime.registry.maintenance_plan import LOST_NODE_GRACE_S
 from tests.runtime.registry.registries import Registries
 
 IMAGES = ("a", "b", "c", "d")
@@ -59,7 +59,7 @@ async def test_a_lost_blob_concerns_only_its_image(cluster: Registries) -> None:
 
 async def test_a_node_with_an_empty_disk_stops_counting_as_a_holder(cluster: Registries) -> None:
     blobs = cluster.nodes["n1"].content.blobs
-    blobs.remove([digest for digest, _ in blobs.all()])
+    blobs.remove([digest for digest, _ in blobs.list_blobs()])
     await cluster.nodes["n1"].upkeep.check_once()
     assert _holders(cluster) == dict.fromkeys(IMAGES, "")
 
@@ -70,7 +70,7 @@ async def test_a_node_that_leaves_hands_over_what_it_has(cluster: Registries) ->
     await cluster.join("n2")
     await cluster.join("n3")
     cluster.nodes["n2"].min_free = 1.0
-    await cluster.nodes["n1"].upkeep.hand_over()
+    await cluster.nodes["n1"].upkeep.hand_over_images()
     assert _holders(cluster, IMAGES[1:]) == dict.fromkeys(IMAGES[1:], "n3")
 
 
@@ -83,7 +83,7 @@ async def test_a_node_waits_until_another_one_has_room(cluster: Registries, monk
         cluster.nodes["n2"].min_free = 0.0
 
     monkeypatch.setattr(trio, "sleep", make_room)
-    await cluster.nodes["n1"].upkeep.hand_over()
+    await cluster.nodes["n1"].upkeep.hand_over_images()
     assert _holders(cluster) == dict.fromkeys(IMAGES, "n2")
 
 
@@ -91,7 +91,7 @@ async def test_a_node_waits_for_one_that_restarts(cluster: Registries, monkeypat
     await cluster.join("n2")
     await cluster.set_status("n2", NodeStatus.RESTARTING)
     monkeypatch.setattr(trio, "sleep", lambda pause_s: cluster.set_status("n2", NodeStatus.READY))
-    await cluster.nodes["n1"].upkeep.hand_over()
+    await cluster.nodes["n1"].upkeep.hand_over_images()
     assert _holders(cluster) == dict.fromkeys(IMAGES, "n2")
 
 
@@ -103,7 +103,7 @@ async def test_a_node_that_left_keeps_the_images_that_no_other_has(
     monkeypatch.setattr("runtime.registry.maintenance.HAND_OVER_TIMEOUT_S", 0.0)
     await cluster.join("n2")
     cluster.nodes["n2"].min_free = 0.0 if has_room else 1.0
-    await cluster.nodes["n1"].upkeep.hand_over()
+    await cluster.nodes["n1"].upkeep.hand_over_images()
     assert _holders(cluster) == dict.fromkeys(IMAGES, "n2" if has_room else "n1")
     await cluster.proposer.propose(RemoveNode("n1"))
     data_dir = tmp_path / "data"
@@ -118,9 +118,9 @@ async def test_a_full_disk_keeps_only_what_was_just_uploaded(
 ) -> None:
     monkeypatch.setattr("runtime.registry.maintenance.GRACE_PERIOD_S", 1e9)
     node = cluster.nodes["n1"]
-    await node.upkeep.collect()
+    await node.upkeep.remove_unneeded_blobs()
     assert compute_digest(b"unused") in node.blobs
     node.min_free = 1.0
-    await node.upkeep.collect()
+    await node.upkeep.remove_unneeded_blobs()
     assert compute_digest(b"unused") not in node.blobs
     assert compute_digest(b"a") in node.blobs

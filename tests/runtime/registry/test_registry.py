@@ -13,12 +13,12 @@ from consensus.replica.state_machine import StateMachine
 from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import EngineError, ImagePullFailed
-from runtime.registry.blobs import GRACE_PERIOD_S
-from runtime.registry.distribution import Distribution
-from runtime.registry.garbage_collection import LOST_NODE_GRACE_S, REPLACED_RETENTION_S
+from runtime.registry.blob_store import GRACE_PERIOD_S
+from runtime.registry.distribution import DistributionApi
 from runtime.registry.listener import RegistryListener
-from runtime.registry.paths import to_engine_name
-from runtime.registry.source import ClusterImageSource
+from runtime.registry.maintenance_plan import LOST_NODE_GRACE_S, REPLACED_RETENTION_S
+from runtime.registry.pull_source import ClusterImageSource
+from runtime.registry.repository_paths import to_engine_name
 from tests.runtime.registry.registries import Registries, RegistryNode
 from tests.support.addresses import free_addresses
 from tests.support.images import busybox_config, busybox_layer, image_archive
@@ -31,7 +31,7 @@ class Outside:
     """What the engine of a node sees of its registry."""
 
     def __init__(self, registry: RegistryNode, address: str, fsm: StateMachine) -> None:
-        self.door = RegistryListener(Distribution(registry.content), bind=address, port=PORT)
+        self.door = RegistryListener(DistributionApi(registry.content), bind=address, port=PORT)
         self.source = ClusterImageSource(lambda: fsm.state, self.door, obstacle="")
 
 
@@ -98,6 +98,6 @@ async def test_images_outlive_nodes_and_go_when_unused(docker_host: str, tmp_pat
         await cluster.check_once()
         row = cluster.image("web:1")
         assert [version.digest for version in row.versions] == [second]
-        await cluster.nodes["n3"].upkeep.collect()
+        await cluster.nodes["n3"].upkeep.remove_unneeded_blobs()
         assert cluster.nodes["n3"].blobs == set(row.versions[0].blobs)
         nursery.cancel_scope.cancel()

@@ -25,15 +25,15 @@ from runtime.engine.docker.engine import DockerEngine
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import ImageNotFound
 from runtime.engine.registry_login import RegistryLogin
-from runtime.scanning import node as scanning
-from runtime.scanning.cache import JAVA, VULNERABILITIES, open_cache
-from runtime.scanning.database import OFF, JavaDatabase, VulnerabilityDatabase
+from runtime.scanning import node_scanner as scanning
 from runtime.scanning.messages import ImageNotScanned, ScannerMissing, ScanReport, ScanRequest
-from runtime.scanning.node import NodeScans
-from runtime.scanning.packages import PackageLists
+from runtime.scanning.node_scanner import NodeImageScanner
+from runtime.scanning.package_list_cache import PackageListCache
 from runtime.scanning.running_images import RunningImageScanner
 from runtime.scanning.trivy import MEMORY_LIMIT_KB, Trivy
-from runtime.tasks.image_pulls import ImagePulls, ImageRequest, PullSource
+from runtime.scanning.trivy_cache_dir import JAVA, VULNERABILITIES, create_temp_cache_dir
+from runtime.scanning.trivy_databases import OFF, JavaDatabase, VulnerabilityDatabase
+from runtime.tasks.image_pulls import ImagePuller, ImageRequest, PullSource
 from tests.runtime.local_cluster import NODE, LocalCluster
 from tests.support import java_images
 from tests.support.debian_images import ADVISORIES, FIXED, VULNERABLE, debian_archive
@@ -56,13 +56,13 @@ class Bench:
         self.engine = DockerEngine(Docker(docker_host))
         self.trivy = Trivy(os.environ[VARIABLE], folder)
         self.database = VulnerabilityDatabase(self.trivy, OFF, now_s=lambda: NOW_S)
-        self.scans = NodeScans(
+        self.scans = NodeImageScanner(
             self.engine,
-            ImagePulls(self.engine, parallel_pulls=1),
+            ImagePuller(self.engine, parallel_pulls=1),
             self.trivy,
             self.database,
             JavaDatabase(self.trivy, OFF, now_s=lambda: NOW_S),
-            PackageLists(folder / "packages"),
+            PackageListCache(folder / "packages"),
             self.cluster,
             node_id=NODE,
             now_s=lambda: NOW_S,
@@ -175,16 +175,16 @@ async def test_a_copied_java_database_on_another_disk_during_an_upgrade(spring: 
     assert SPRING4SHELL in [one.id for one in report.vulnerabilities]
     assert report.warnings[0].startswith("4 Java archives")
     assert spring.cluster.fsm.state.image_scans[report.scan.key].unidentified is None
-    async with open_cache(spring.trivy.folder, with_java=True) as left_by_a_crash:
-        await Trivy(None, spring.trivy.folder / "other").clean()
+    async with create_temp_cache_dir(spring.trivy.folder, with_java=True) as left_by_a_crash:
+        await Trivy(None, spring.trivy.folder / "other").remove_leftover_files()
         assert left_by_a_crash.exists()
-        await spring.trivy.clean()
+        await spring.trivy.remove_leftover_files()
         assert not left_by_a_crash.exists()
 
 
 async def test_the_reason_of_a_failure_has_no_debug_log(data_dir: Path) -> None:
     trivy = Trivy(os.environ[VARIABLE], data_dir / "trivy")
-    async with trivy.work_directory() as place:
+    async with trivy.open_work_directory() as place:
         with pytest.raises(ImageNotScanned, match=r"^Trivy failed: unable to initialize .* open none\.tar") as failed:
             await trivy.list_packages(place, "none.tar", with_java=False, timeout_s=600)
     assert "DEBUG" not in str(failed.value)
@@ -198,12 +198,12 @@ async def test_no_run_has_trivys_own_limit_of_five_minutes(data_dir: Path) -> No
         program.write_text('#!/bin/sh\necho "$@" >&2; exit 1\n')
         program.chmod(0o755)
         trivy = Trivy(str(program), data_dir / "trivy")
-        async with trivy.work_directory() as place:
+        async with trivy.open_work_directory() as place:
             for run in (
                 lambda: trivy.list_packages(place, "image.tar", with_java=False, timeout_s=900),
-                lambda: trivy.match(place, b"", timeout_s=900),
-                lambda: trivy.download(place, VULNERABILITIES, None, timeout_s=900),
-                lambda: trivy.download(place, JAVA, None, timeout_s=900),
+                lambda: trivy.find_vulnerabilities(place, b"", timeout_s=900),
+                lambda: trivy.download_database(place, VULNERABILITIES, None, timeout_s=900),
+                lambda: trivy.download_database(place, JAVA, None, timeout_s=900),
             ):
                 with pytest.raises(ImageNotScanned, match=r" --timeout 960s$"):
                     await run()
@@ -215,11 +215,11 @@ async def test_running_images_are_scanned_again_after_an_update_of_the_database(
     bench.write_database()
     await bench.scan(FIXED)
     await bench.cluster.do(DeployApp(AppSpec(name="web", image=FIXED)))
-    await running.check_once()
+    await running.scan_due_images()
     (scan,) = fsm.state.image_scans.values()
     assert scan.later == []
     bench.write_database(NOW_S + 60, CVE_2026_0861=Advisory("critical", fixed="2.36-9+deb12u14"))
-    await running.check_once()
+    await running.scan_due_images()
     (scan,) = fsm.state.image_scans.values()
     assert scan.later == ["CVE-2026-0861"]
 
@@ -261,7 +261,7 @@ async def test_the_copy_that_the_cluster_holds_is_scanned(bench: Bench) -> None:
             return None if name is None else PullSource(name, LOGIN)
 
     bench.write_database()
-    bench.scans._pulls = ImagePulls(bench.engine, source=Held(), parallel_pulls=1)
+    bench.scans._pulls = ImagePuller(bench.engine, source=Held(), parallel_pulls=1)
     request = ScanRequest(image="web:1", namespace="shop")
     assert (await bench.scans.offer(request)).image_id
     assert not (await bench.scans.offer(replace(request, namespace="default"))).image_id

@@ -7,37 +7,37 @@ import math
 import pytest
 import trio
 
-from runtime.supervision.problems import PERSISTENT_AFTER_S, Problems
+from runtime.supervision.problems import PERSISTENT_AFTER_S, ProblemTracker
 
 
 @pytest.mark.parametrize("again_s", [1.0, 60.0, 3600.0])
 async def test_a_problem_lasts_only_if_it_recurs_and_ends_when_it_does_not(autojump_clock, again_s):
-    problems, began_s = Problems(), trio.current_time()
+    problems, began_s = ProblemTracker(), trio.current_time()
     while trio.current_time() < began_s + PERSISTENT_AFTER_S:
-        problems.note("export_failed", "logs", "refused", again_s)
+        problems.record_failed_attempt("export_failed", "logs", "refused", again_s)
         await trio.sleep(again_s)
-        assert not problems.list_lasting()
-    problems.note("export_failed", "logs", "timed out", again_s)
-    assert problems.list_lasting() == {"export_failed": ["logs: timed out"]}
+        assert not problems.list_persistent()
+    problems.record_failed_attempt("export_failed", "logs", "timed out", again_s)
+    assert problems.list_persistent() == {"export_failed": ["logs: timed out"]}
     await trio.sleep(2 * again_s + PERSISTENT_AFTER_S)
-    problems.note("export_failed", "logs", "refused", again_s)
-    assert not problems.list_lasting()
+    problems.record_failed_attempt("export_failed", "logs", "refused", again_s)
+    assert not problems.list_persistent()
 
 
 async def test_failures_between_successes_do_not_last(autojump_clock):
-    problems = Problems()
+    problems = ProblemTracker()
     for _ in range(100):
-        problems.note("export_failed", "logs", "refused", 10.0)
-        assert not problems.list_lasting()
+        problems.record_failed_attempt("export_failed", "logs", "refused", 10.0)
+        assert not problems.list_persistent()
         await trio.sleep(10)
-        problems.end("export_failed", "logs")
+        problems.clear_problem("export_failed", "logs")
 
 
 async def test_a_problem_without_retries_stays_until_its_end(autojump_clock):
-    problems = Problems()
-    problems.note("certificate_unavailable", "", "no key", math.inf)
-    assert not problems.list_lasting()
+    problems = ProblemTracker()
+    problems.record_failed_attempt("certificate_unavailable", "", "no key", math.inf)
+    assert not problems.list_persistent()
     await trio.sleep(1000 * PERSISTENT_AFTER_S)
-    assert problems.list_lasting() == {"certificate_unavailable": ["no key"]}
-    problems.end("certificate_unavailable", "")
-    assert not problems.list_lasting()
+    assert problems.list_persistent() == {"certificate_unavailable": ["no key"]}
+    problems.clear_problem("certificate_unavailable", "")
+    assert not problems.list_persistent()

@@ -10,13 +10,13 @@ from hypothesis import strategies as st
 from structlog.testing import capture_logs
 
 from runtime.supervision.error_boundary import (
-    UnitErrorBoundary,
+    PersistentErrorBoundary,
     catch_and_report,
-    collect,
+    collect_skipping_failures,
     describe_error_location,
     leave_out_failing,
 )
-from runtime.supervision.failures import QUIET_S, Failures
+from runtime.supervision.failures import QUIET_S, FailureTracker
 from runtime.supervision.restarts import LAST_PAUSE_S, run_with_restarts
 from runtime.supervision.supervisor import Component, Supervisor
 from tests.support.contained import record_failures
@@ -37,7 +37,7 @@ def test_a_unit_that_fails_halfway_contributes_nothing():
         yield 1 // int(name)
 
     with record_failures() as errors:
-        assert collect("app", ["1", "0"], make) == ["1", 1]
+        assert collect_skipping_failures("app", ["1", "0"], make) == ["1", 1]
     assert list(errors) == ["app 0"]
 
 
@@ -62,14 +62,14 @@ def test_no_name_is_blamed_for_an_error_that_occurs_without_names():
 
 def test_the_description_of_an_error_has_its_place_but_not_its_text():
     with record_failures() as errors:
-        collect("app", ["hunter2"], lambda name: [int(name)])
+        collect_skipping_failures("app", ["hunter2"], lambda name: [int(name)])
     assert describe_error_location(ExceptionGroup("", [errors["app hunter2"]])).startswith(
         "ValueError in error_boundary.py:"
     )
 
 
 async def test_a_part_that_keeps_failing_stays_shown_and_pauses_longer(nursery, autojump_clock):
-    failures, starts = Failures(), []
+    failures, starts = FailureTracker(), []
 
     async def run():
         starts.append(trio.current_time())
@@ -108,14 +108,14 @@ async def test_a_part_that_fails_before_its_start_does_not_hold_up_the_next(nurs
         order.append("last")
         await trio.lowlevel.checkpoint()
 
-    await Supervisor(nursery, Failures()).start(
+    await Supervisor(nursery, FailureTracker()).start(
         [Component("slow", slow), Component("broken", broken), Component("last", last)]
     )
     assert order == ["slow", "last"]
 
 
 async def test_an_error_of_work_on_changes_is_shown_until_the_work_succeeds(nursery, autojump_clock):
-    failures, units, mended = Failures(), UnitErrorBoundary("service"), trio.Event()
+    failures, units, mended = FailureTracker(), PersistentErrorBoundary("service"), trio.Event()
 
     def update(divisor):
         with units.guard("web"):

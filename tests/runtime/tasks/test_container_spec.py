@@ -8,7 +8,7 @@ import pytest
 
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.container_settings import LogRotation, Ulimit
-from consensus.model.container_values import Device
+from consensus.model.container_value_parsers import Device
 from consensus.model.side_container import SideContainer
 from consensus.model.task import Task
 from runtime.engine.base import ContainerSpec

@@ -6,19 +6,19 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.restart import RestartPolicy
+from consensus.model.restart_policy import RestartPolicy
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.tasks.container_exit import INTERRUPTED
-from runtime.tasks.effects import Create, EnsureImage, Inspect, ReportStatus, Start
-from runtime.tasks.inputs import (
+from runtime.tasks.lifecycle_effects import CreateContainer, EnsureImage, InspectContainer, ReportStatus, StartContainer
+from runtime.tasks.lifecycle_inputs import (
     AllowedActions,
     ContainerEvent,
     ContainerListed,
     EngineReachable,
     EngineUnreachable,
-    Failed,
+    OperationFailed,
+    OperationSucceeded,
     ProcessExited,
-    Succeeded,
     TaskAssigned,
     TimerFired,
 )
@@ -41,10 +41,10 @@ def test_a_container_stopped_with_its_engine_continues_its_run(spec: AppSpec, ex
         INTERRUPTED,
     )
     bench.give(ContainerListed(died(exit_code, interrupted=True)))
-    bench.none(Start, Inspect)
+    bench.none(StartContainer, InspectContainer)
     bench.give(EngineReachable())
-    start = bench.only(Start)
-    bench.give(Succeeded(start.number, container=container(started_at_s=300.0)))
+    start = bench.only(StartContainer)
+    bench.give(OperationSucceeded(start.number, container=container(started_at_s=300.0)))
     assert (bench.status.restart_count, bench.status.health) == (0, Health.NONE)
     assert (bench.status.started_at_s, bench.status.message) == (300.0, "")
 
@@ -53,9 +53,9 @@ def test_a_new_daemon_starts_containers_stopped_with_the_machine() -> None:
     status = TaskStatus(state=TaskState.RUNNING, health=Health.HEALTHY, engine_id="c1", started_at_s=100.0)
     bench = Bench(ON_FAILURE, status)
     bench.give(TaskAssigned(bench.task, ON_FAILURE), ContainerListed(STOPPED))
-    bench.none(Start)
+    bench.none(StartContainer)
     bench.give(AllowedActions(start=True, remove=True))
-    bench.give(Succeeded(bench.only(Start).number, container=container(started_at_s=300.0)))
+    bench.give(OperationSucceeded(bench.only(StartContainer).number, container=container(started_at_s=300.0)))
     assert (bench.status.restart_count, bench.status.health) == (0, Health.NONE)
 
 
@@ -65,18 +65,18 @@ def test_a_jobs_attempt_fails_if_its_engine_stops() -> None:
     bench.running()
     bench.give(ContainerListed(STOPPED))
     assert (bench.status.state, bench.status.final, bench.status.message) == (TaskState.FAILED, True, INTERRUPTED)
-    bench.none(Start)
+    bench.none(StartContainer)
 
 
 def test_a_reported_exit_stays_one_after_an_engine_restart() -> None:
     bench = Bench(ON_FAILURE)
     bench.running()
     bench.give(ContainerEvent("c1", "die"))
-    bench.give(Succeeded(bench.only(Inspect).number, container=died(0)))
+    bench.give(OperationSucceeded(bench.only(InspectContainer).number, container=died(0)))
     assert (bench.status.state, bench.status.final) == (TaskState.COMPLETED, True)
     bench.give(EngineUnreachable("refused"), ContainerListed(STOPPED), EngineReachable())
     assert bench.status.final
-    bench.none(Start)
+    bench.none(StartContainer)
 
 
 def test_an_engine_that_does_not_answer_uses_up_no_restart() -> None:
@@ -85,16 +85,16 @@ def test_an_engine_that_does_not_answer_uses_up_no_restart() -> None:
     bench = Bench(ON_FAILURE)
     bench.running()
     bench.give(ContainerEvent("c1", "die"))
-    bench.give(Succeeded(bench.only(Inspect).number, container=died(1)))
+    bench.give(OperationSucceeded(bench.only(InspectContainer).number, container=died(1)))
     for _ in range(20):
         bench.now_s += 100
         bench.give(TimerFired())
-        bench.give(Failed(bench.only(Start).number, "refused", not_now=True))
+        bench.give(OperationFailed(bench.only(StartContainer).number, "refused", not_now=True))
     assert (bench.status.restart_count, bench.status.final) == (1, False)
     # If the container did start, however briefly, that is a run.
     bench.now_s += 100
     bench.give(TimerFired())
-    bench.give(Succeeded(bench.only(Start).number, container=replace(died(1), started_at_s=200.0)))
+    bench.give(OperationSucceeded(bench.only(StartContainer).number, container=replace(died(1), started_at_s=200.0)))
     assert (bench.status.state, bench.status.restart_count) == (TaskState.FAILED, 1)
 
 
@@ -102,7 +102,7 @@ def test_operations_wait_for_the_engine_and_then_start_at_once() -> None:
     bench = Bench()
     bench.give(AllowedActions(start=True, remove=True), EngineUnreachable("refused"), ContainerListed(None))
     bench.desire()
-    bench.none(EnsureImage, Create)
+    bench.none(EnsureImage, CreateContainer)
     assert bench.status.state is TaskState.ASSIGNED
     bench.give(EngineUnreachable("refused"))
     assert bench.status.message == "the container engine does not respond: refused"

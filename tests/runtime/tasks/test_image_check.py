@@ -13,11 +13,11 @@ from consensus.model.task import Health, Task
 from runtime import labels
 from runtime.engine.base import ImageHealthCheck, ImageRef
 from runtime.engine.docker.engine import DockerEngine
-from runtime.engine.docker.image_values import parse_image_ref
+from runtime.engine.docker.image_conversion import parse_image_ref
 from runtime.engine.docker_api import Docker
-from runtime.health.plan import CommandTarget
+from runtime.health.probe_plan import CommandTarget
 from runtime.tasks.container_spec import ReplicaSettings, container_spec
-from runtime.tasks.effects import StartProbes
+from runtime.tasks.lifecycle_effects import StartProbes
 from tests.runtime.tasks.test_transitions import Bench, container
 from tests.support.engine_api import EngineApi
 from tests.support.images import busybox_archive

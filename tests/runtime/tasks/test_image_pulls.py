@@ -8,7 +8,7 @@ import trio.testing
 
 from runtime.engine.errors import ImagePullFailed, RegistryRefused
 from runtime.engine.registry_login import RegistryLogin
-from runtime.tasks.image_pulls import REFUSAL_BACKOFF_S, ImagePulls, ImageRequest, PullSource
+from runtime.tasks.image_pulls import REFUSAL_BACKOFF_S, ImagePuller, ImageRequest, PullSource
 from tests.runtime.fake_engine import FakeEngine
 
 
@@ -24,7 +24,7 @@ async def test_a_refused_login_is_tried_again_after_a_while_or_when_it_has_chang
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     engine, logins = FakeEngine(), Logins()
-    pulls = ImagePulls(engine, logins, parallel_pulls=1)
+    pulls = ImagePuller(engine, logins, parallel_pulls=1)
     engine.pull_error = RegistryRefused("unauthorized")
 
     async def asked(*, by_user: bool = False) -> int:
@@ -45,7 +45,7 @@ async def test_a_refused_login_is_tried_again_after_a_while_or_when_it_has_chang
 async def test_tags_of_one_digest_are_one_pull(autojump_clock: trio.testing.MockClock) -> None:
     engine = FakeEngine()
     engine.pull_s = 1.0
-    pulls = ImagePulls(engine, parallel_pulls=3)
+    pulls = ImagePuller(engine, parallel_pulls=3)
     digest = f"sha256:{'1' * 64}"
     async with trio.open_nursery() as nursery:
         for image in (f"web:1@{digest}", f"docker.io/library/web:2@{digest}", f"web@{digest}", "web:1"):
@@ -68,7 +68,7 @@ class Source:
 
 async def test_images_of_the_cluster_have_another_name_on_the_engine() -> None:
     engine = FakeEngine()
-    pulls = ImagePulls(engine, source=Source(), parallel_pulls=1)
+    pulls = ImagePuller(engine, source=Source(), parallel_pulls=1)
     found = await pulls.ensure(ImageRequest("web:1", "shop"), lambda _: None)
     assert found.image_id == "sha256:127.0.0.1:4484/shop/web:1"
     assert (pulls.resolved("web:1", "shop"), pulls.resolved("web:1", "default")) == (found, None)

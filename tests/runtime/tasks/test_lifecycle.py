@@ -9,13 +9,20 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.findings import FindingKind, Findings, TaskFinding
+from consensus.model.container_findings import FindingKind, Findings, TaskFinding
 from consensus.model.health_check import HealthCheck, HttpProbe, LifecycleAction
-from consensus.model.restart import RestartPolicy
+from consensus.model.restart_policy import RestartPolicy
 from consensus.model.task import DesiredState, Health, TaskState, TaskStatus
-from runtime.health.plan import CommandTarget, HttpTarget, ResolvedAction
-from runtime.tasks.effects import ReportStatus, RetryAt, Start, StartProbes, Stop
-from runtime.tasks.inputs import AllowedActions, ContainerListed, HealthProbed, Succeeded, TaskAssigned, TimerFired
+from runtime.health.probe_plan import CommandTarget, HttpTarget, ResolvedLifecycleAction
+from runtime.tasks.lifecycle_effects import ReportStatus, RetryAt, StartContainer, StartProbes, StopContainer
+from runtime.tasks.lifecycle_inputs import (
+    AllowedActions,
+    ContainerListed,
+    HealthProbed,
+    OperationSucceeded,
+    TaskAssigned,
+    TimerFired,
+)
 from tests.runtime.tasks.test_transitions import TASK, Bench, container, died
 
 CHECK = HealthCheck(command=["true"])
@@ -32,8 +39,8 @@ def _bench(**fields: Any) -> Bench:
 
 def _stopped(bench: Bench, started_at_s: float = 200.0) -> None:
     """The outstanding stop succeeds, and the container's exit is inspected."""
-    bench.give(Succeeded(bench.only(Stop).number))
-    bench.give(Succeeded(bench.lifecycle.operations, died(143)))
+    bench.give(OperationSucceeded(bench.only(StopContainer).number))
+    bench.give(OperationSucceeded(bench.lifecycle.operations, died(143)))
 
 
 def test_an_unready_replica_gets_no_requests_and_keeps_running() -> None:
@@ -42,7 +49,7 @@ def test_an_unready_replica_gets_no_requests_and_keeps_running() -> None:
     bench.give(HealthProbed(0, Health.HEALTHY))
     assert bench.status.serves
     bench.give(HealthProbed(0, Health.UNREADY, "readiness_check: exit code 1", findings=pending("readiness_check")))
-    bench.none(Stop)
+    bench.none(StopContainer)
     assert not bench.status.serves
     assert bench.only(ReportStatus).status.message == "readiness_check: exit code 1"
     task = replace(TASK, status=bench.status)
@@ -66,7 +73,7 @@ def test_an_unready_replica_of_an_earlier_daemon_is_not_restarted() -> None:
     probes = bench.only(StartProbes)
     assert (probes.health, probes.message) == (Health.UNREADY, message)
     assert bench.only(ReportStatus).status == bench.status
-    bench.none(Stop)
+    bench.none(StopContainer)
 
 
 def test_a_failed_post_start_stops_and_restarts_the_container() -> None:
@@ -77,7 +84,7 @@ def test_a_failed_post_start_stops_and_restarts_the_container() -> None:
     _stopped(bench)
     assert (bench.status.state, bench.status.message) == (TaskState.FAILED, "post_start: exit code 3: no table")
     bench.later()
-    bench.give(Succeeded(bench.only(Start).number, container(started_at_s=200.0)))
+    bench.give(OperationSucceeded(bench.only(StartContainer).number, container(started_at_s=200.0)))
     assert (bench.status.restart_count, bench.status.message) == (1, "post_start is running")
     bench.give(HealthProbed(1, Health.HEALTHY))
     assert (bench.status.serves, bench.status.message) == (True, "")
@@ -92,7 +99,7 @@ def test_a_failed_post_start_stops_also_a_container_that_is_not_restarted() -> N
     bench = _bench(startup_check=CHECK, restart=RestartPolicy(policy="no"))
     bench.running()
     bench.give(HealthProbed(0, Health.UNHEALTHY, "startup_check: exit code 3", findings=pending("startup_check")))
-    bench.none(Stop)
+    bench.none(StopContainer)
 
 
 def test_a_failed_post_start_ends_the_attempt_of_a_job() -> None:
@@ -104,7 +111,7 @@ def test_a_failed_post_start_ends_the_attempt_of_a_job() -> None:
     assert (bench.status.state, bench.status.message) == (TaskState.FAILED, "post_start: exit code 3")
     bench.now_s += 100
     bench.give(TimerFired())
-    bench.none(Start)
+    bench.none(StartContainer)
 
 
 def test_pre_stop_runs_after_the_drain() -> None:
@@ -112,10 +119,10 @@ def test_pre_stop_runs_after_the_drain() -> None:
     bench.running()
     bench.task = replace(bench.task, desired_state=DesiredState.REMOVED)
     bench.desire()
-    bench.none(Stop)
+    bench.none(StopContainer)
     bench.later()
-    action = ResolvedAction(CommandTarget("c1", ("bye", "now")), 20.0)
-    assert bench.only(Stop) == Stop(bench.lifecycle.operations, "c1", 20.0, action)
+    action = ResolvedLifecycleAction(CommandTarget("c1", ("bye", "now")), 20.0)
+    assert bench.only(StopContainer) == StopContainer(bench.lifecycle.operations, "c1", 20.0, action)
 
 
 def test_pre_stop_runs_before_a_restart_when_the_replica_has_left_its_endpoints() -> None:
@@ -124,11 +131,11 @@ def test_pre_stop_runs_before_a_restart_when_the_replica_has_left_its_endpoints(
     bench.running()
     bench.give(HealthProbed(0, Health.HEALTHY))
     bench.give(HealthProbed(0, Health.UNHEALTHY, "exit code 1"))
-    bench.none(Stop)
+    bench.none(StopContainer)
     assert not bench.only(ReportStatus).status.serves
     assert bench.only(RetryAt).at_s == bench.now_s + 5
     bench.later()
-    stop = bench.only(Stop)
+    stop = bench.only(StopContainer)
     assert stop.pre_stop is not None
     assert isinstance(stop.pre_stop.target, HttpTarget)
     assert (stop.pre_stop.target.path, stop.pre_stop.target.port, stop.pre_stop.timeout_s) == ("/quit", 80, 3.0)

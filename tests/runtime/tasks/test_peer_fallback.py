@@ -3,14 +3,14 @@
 import pytest
 import trio
 
-from consensus.model.image import tag_for_digest
+from consensus.model.image import make_local_tag_for_digest
 from runtime.engine import errors
 from runtime.engine.base import ImageRef
 from runtime.engine.registry_login import RegistryLogin
-from runtime.tasks.image_pulls import ImagePulls, ImageRequest, PullSource
+from runtime.tasks.image_pulls import ImagePuller, ImageRequest, PullSource
 
 IMAGE = f"ghcr.io/web:1@sha256:{'1' * 64}"
-FETCHED = tag_for_digest(IMAGE)
+FETCHED = make_local_tag_for_digest(IMAGE)
 FAILURES = [
     errors.ImageNotFound("manifest unknown"),
     errors.ImagePullFailed("toomanyrequests"),
@@ -27,7 +27,7 @@ class Node:
     def __init__(self, failure, source=None):
         self.failure, self.images, self.peer_has_it = failure, set(), True
         self.pulled, self.fetched, self.is_private = 0, 0, None
-        self.pulls = ImagePulls(self, self, self, source, parallel_pulls=1)
+        self.pulls = ImagePuller(self, self, self, source, parallel_pulls=1)
         self.pulls.fetch = self.fetch
 
     async def ensure_image(self, image, *, policy, **_):
@@ -48,7 +48,7 @@ class Node:
     def must_ask(self, image, namespace, name):
         return False
 
-    async def ensure_free_space(self):
+    async def free_space_after_failed_pull(self):
         return False
 
     async def fetch(self, image, namespace, name):

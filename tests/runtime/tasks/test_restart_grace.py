@@ -12,10 +12,10 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from runtime import labels
 from runtime.engine.base import ImageHealthCheck
 from runtime.health.aggregation import make_check_verdict
-from runtime.health.plan import ProbeRules
+from runtime.health.probe_plan import ProbeRules
 from runtime.health.tracker import HealthTracker
-from runtime.tasks.effects import Stop
-from runtime.tasks.inputs import AllowedActions, ContainerListed, HealthProbed, TaskAssigned, TimerFired
+from runtime.tasks.lifecycle_effects import StopContainer
+from runtime.tasks.lifecycle_inputs import AllowedActions, ContainerListed, HealthProbed, TaskAssigned, TimerFired
 from runtime.tasks.restart_grace import GRACE_S
 from tests.runtime.tasks.test_task_health import _dies, _runs_again
 from tests.runtime.tasks.test_transitions import CHECK, CHECKED, SPEC, TASK, Bench, container
@@ -60,21 +60,21 @@ def test_only_docker_style_checks_wait(kind, has_data, has_passed):
     bench.give(*[PASSES] * has_passed, fail())
     assert bench.status.health is Health.UNHEALTHY
     if kind in DOCKER_STYLE and (has_data or not has_passed):
-        bench.none(Stop)
+        bench.none(StopContainer)
         assert ("start_period" in bench.status.message) is not has_passed
         bench.later()
         assert bench.now_s == began_s + GRACE_S
     else:
         assert bench.status.message == "exit code 1"
-    bench.only(Stop)
+    bench.only(StopContainer)
 
 
 def test_only_an_explicit_startup_check_limits_the_start():
     explicit, copied = start(replace(SPEC, startup_check=CHECK)), start(DOCKER_STYLE["awaited compose sidecar"])
     explicit.give(fail("startup_check"))
-    explicit.only(Stop)
+    explicit.only(StopContainer)
     copied.give(fail("startup_check"))
-    copied.none(Stop)
+    copied.none(StopContainer)
 
 
 def test_a_pass_resets_the_grace_period():
@@ -93,13 +93,13 @@ def test_a_restarted_daemon_neither_skips_the_grace_period_nor_waits_forever():
     bench.give(
         TaskAssigned(bench.task, COMPOSE), ContainerListed(before.lifecycle.container), AllowedActions(True, True)
     )
-    bench.none(Stop)
+    bench.none(StopContainer)
     assert bench.status == before.status
     bench.later()
-    bench.only(Stop)
+    bench.only(StopContainer)
     rules = ProbeRules(interval_s=1.0, timeout_s=1.0, unhealthy_threshold=1, awaits_first_pass=True)
     tracker = HealthTracker(rules, started_at_s=0.0, health=Health.UNHEALTHY)
-    assert tracker.record(passed=False, now_s=GRACE_S) is Health.UNHEALTHY
+    assert tracker.record_probe_result(passed=False, now_s=GRACE_S) is Health.UNHEALTHY
 
 
 @pytest.mark.parametrize("exit_code", [0, 1])

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 from trio.testing import MockClock
 
 from consensus.commands import ReportTasks
-from consensus.log.features import LEVEL, compute_required_level
+from consensus.log.feature_levels import LEVEL, compute_required_feature_level
 from consensus.model.app_spec import AppSpec
 from consensus.model.task import TaskState, TaskStatus
-from consensus.model.wait import AwaitsWriter, format_wait_reason
+from consensus.model.task_wait_reasons import AwaitsWriter, format_wait_reason
 from runtime.tasks.status_reporter import MAX_BATCH, StatusReporter
 from tests.runtime.local_cluster import NODE, LocalCluster
 
@@ -102,7 +102,7 @@ async def test_many_reports_are_split_into_several_entries(autojump_clock: MockC
             reporter.put(task, RUNNING)
         await trio.sleep(1)
         assert [len(reports) for reports in reported(cluster)] == [MAX_BATCH, 1]
-        assert reporter.waiting == 0
+        assert reporter.unreported_count == 0
 
 
 async def test_refused_reports_are_sent_again(autojump_clock: MockClock) -> None:
@@ -110,11 +110,11 @@ async def test_refused_reports_are_sent_again(autojump_clock: MockClock) -> None
         cluster.unavailable = True
         reporter.put(task, RUNNING)
         await trio.sleep(5)
-        assert (reported(cluster), reporter.waiting) == ([], 1)
+        assert (reported(cluster), reporter.unreported_count) == ([], 1)
         cluster.unavailable = False
         await trio.sleep(3)
         assert reported(cluster) == [{task: TaskState.RUNNING}]
-        assert reporter.waiting == 0
+        assert reporter.unreported_count == 0
 
 
 @pytest.mark.parametrize("level", [2, LEVEL])
@@ -125,9 +125,9 @@ async def test_the_awaited_task_is_reported_as_data_when_all_nodes_know_the_fiel
     async with reporting(1, level) as (cluster, reporter, (task,)):
         reporter.put(task, replace(STARTING, message=format_wait_reason(wait)), wait)
         await trio.sleep(10)
-        assert reporter.waiting == 0
+        assert reporter.unreported_count == 0
         (command,) = cluster.proposed
-        assert compute_required_level(command) <= level
+        assert compute_required_feature_level(command) <= level
         stored = cluster.fsm.state.tasks[task]
         assert (stored.waits_for, stored.status.message) == (wait if level == LEVEL else None, format_wait_reason(wait))
 

@@ -7,17 +7,24 @@ from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.health_check import HealthCheck
-from consensus.model.restart import RestartPolicy
+from consensus.model.restart_policy import RestartPolicy
 from consensus.model.service import ServiceCheck
 from consensus.model.task import Health, TaskState, TaskStatus
-from runtime.tasks.effects import RecordFailure, RetryAt, Start, StartProbes, Stop, StopServiceProbes
-from runtime.tasks.inputs import (
+from runtime.tasks.lifecycle_effects import (
+    RecordHealthFailure,
+    RetryAt,
+    StartContainer,
+    StartProbes,
+    StopContainer,
+    StopServiceProbes,
+)
+from runtime.tasks.lifecycle_inputs import (
     AllowedActions,
     ContainerEvent,
     ContainerListed,
-    Failed,
     HealthProbed,
-    Succeeded,
+    OperationFailed,
+    OperationSucceeded,
     TaskAssigned,
     TimerFired,
 )
@@ -34,12 +41,12 @@ def _dies(bench: Bench, exit_code: int, ran_s: float = 1.0) -> None:
     """The running container exits, and the machine inspects it."""
     bench.give(ContainerEvent("c1", "die"))
     number = bench.lifecycle.operations
-    bench.give(Succeeded(number, died(exit_code, ran_s=ran_s)))
+    bench.give(OperationSucceeded(number, died(exit_code, ran_s=ran_s)))
 
 
 def _runs_again(bench: Bench, started_at_s: float) -> None:
     bench.later()
-    bench.give(Succeeded(bench.only(Start).number, container(started_at_s=started_at_s)))
+    bench.give(OperationSucceeded(bench.only(StartContainer).number, container(started_at_s=started_at_s)))
     assert bench.status.state is TaskState.RUNNING
 
 
@@ -64,7 +71,7 @@ def test_the_policy_decides_about_restarts(policy: str, exit_code: int, final: b
         bench.none(RetryAt)
         bench.now_s += 1000.0
         bench.give(TimerFired())
-        bench.none(Start)
+        bench.none(StartContainer)
     else:
         _runs_again(bench, 200.0)
 
@@ -73,7 +80,7 @@ def test_a_final_end_stays_final_over_a_restart_of_the_daemon() -> None:
     status = TaskStatus(state=TaskState.COMPLETED, engine_id="c1", exit_code=0, final=True)
     bench = Bench(AppSpec(name="web", image="i", restart=RestartPolicy(policy="on-failure")), status)
     bench.give(AllowedActions(True, True), TaskAssigned(bench.task, bench.spec), ContainerListed(died(0)))
-    bench.none(Start)
+    bench.none(StartContainer)
     assert bench.status == status
 
 
@@ -126,9 +133,9 @@ def test_only_restarts_within_the_window_count() -> None:
 def test_a_failed_pull_is_retried_under_every_policy() -> None:
     bench = _bench(RestartPolicy(policy="no"))
     bench.give(AllowedActions(True, True), TaskAssigned(bench.task, bench.spec), ContainerListed(None))
-    bench.give(Failed(bench.lifecycle.operations, "no such image"))
+    bench.give(OperationFailed(bench.lifecycle.operations, "no such image"))
     assert not bench.status.final
-    assert bench.only(RecordFailure).message == "no such image"
+    assert bench.only(RecordHealthFailure).message == "no such image"
     bench.only(RetryAt)
 
 
@@ -138,11 +145,11 @@ def test_an_unhealthy_container_is_stopped_with_grace_and_started_again() -> Non
     bench.give(HealthProbed(0, Health.HEALTHY))
     bench.give(HealthProbed(0, Health.DEGRADED, "exit code 1"))
     assert (bench.status.health, bench.status.message) == (Health.DEGRADED, "exit code 1")
-    bench.none(Stop)
+    bench.none(StopContainer)
     bench.give(HealthProbed(0, Health.UNHEALTHY, "exit code 1"))
-    assert bench.only(Stop).grace_s == 10.0
-    bench.give(Succeeded(bench.only(Stop).number))
-    bench.give(Succeeded(bench.lifecycle.operations, died(143)))
+    assert bench.only(StopContainer).grace_s == 10.0
+    bench.give(OperationSucceeded(bench.only(StopContainer).number))
+    bench.give(OperationSucceeded(bench.lifecycle.operations, died(143)))
     assert bench.status.state is TaskState.FAILED
     assert bench.status.health is Health.FAILED
     assert bench.status.message == "unhealthy: exit code 1"
@@ -155,7 +162,7 @@ def test_an_unhealthy_container_without_restarts_keeps_running() -> None:
     bench = _bench(RestartPolicy(policy="no"), HealthCheck(command="true"))
     bench.running()
     bench.give(HealthProbed(0, Health.UNHEALTHY, "exit code 1"))
-    bench.none(Stop)
+    bench.none(StopContainer)
     assert bench.status.health is Health.UNHEALTHY
 
 
@@ -163,17 +170,17 @@ def test_a_container_unhealthy_before_a_daemon_restart_is_restarted_when_permitt
     status = TaskStatus(state=TaskState.RUNNING, health=Health.UNHEALTHY, engine_id="c1", started_at_s=100.0)
     bench = Bench(WITH_LIVENESS, status)
     bench.give(TaskAssigned(bench.task, WITH_LIVENESS), ContainerListed(container()))
-    bench.none(Stop)
+    bench.none(StopContainer)
     bench.give(AllowedActions(True, True))
-    bench.only(Stop)
+    bench.only(StopContainer)
 
 
 def test_a_failed_service_check_removes_the_endpoint_but_stops_nothing() -> None:
     bench = Bench()
     bench.give(AllowedActions(True, True), TaskAssigned(TASK, bench.spec, {"": SERVICE_CHECK}), ContainerListed(None))
-    bench.give(Succeeded(bench.lifecycle.operations, image_id="i"))
-    bench.give(Succeeded(bench.lifecycle.operations, container("created", started_at_s=None)))
-    bench.give(Succeeded(bench.lifecycle.operations, container()))
+    bench.give(OperationSucceeded(bench.lifecycle.operations, image_id="i"))
+    bench.give(OperationSucceeded(bench.lifecycle.operations, container("created", started_at_s=None)))
+    bench.give(OperationSucceeded(bench.lifecycle.operations, container()))
     assert not bench.status.serves
     assert [effect.service for effect in bench.effects if isinstance(effect, StartProbes)] == [None, ""]
     bench.give(HealthProbed(0, Health.HEALTHY, service=""))
@@ -181,7 +188,7 @@ def test_a_failed_service_check_removes_the_endpoint_but_stops_nothing() -> None
     bench.give(HealthProbed(0, Health.UNHEALTHY, "port 80: refused", service=""))
     assert not bench.status.serves
     assert bench.status.message == "port 80: refused"
-    bench.none(Stop)
+    bench.none(StopContainer)
     bench.give(HealthProbed(0, Health.HEALTHY, service=""))
     assert (bench.status.serves, bench.status.message) == (True, "")
 

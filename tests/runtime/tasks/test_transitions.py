@@ -13,41 +13,41 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.health_check import HealthCheck, LifecycleAction
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from runtime.engine.base import ContainerState
-from runtime.health.plan import Checks, make_probe_plan
-from runtime.tasks.effects import (
-    Cancel,
-    Create,
+from runtime.health.probe_plan import ContainerChecks, make_probe_plan
+from runtime.tasks.lifecycle import TaskLifecycle
+from runtime.tasks.lifecycle_effects import (
+    CancelOperation,
+    CreateContainer,
     Effect,
     EnsureImage,
     Forget,
-    Inspect,
+    InspectContainer,
     Operation,
     Remove,
     ReportRemoved,
     ReportStatus,
     RetryAt,
-    Start,
+    StartContainer,
     StartProbes,
-    Stop,
+    StopContainer,
     StopProbes,
 )
-from runtime.tasks.inputs import (
+from runtime.tasks.lifecycle_inputs import (
     AllowedActions,
-    Cancelled,
     ContainerEvent,
     ContainerListed,
-    Failed,
     HealthProbed,
     Input,
-    LoginsChanged,
+    OperationCancelled,
+    OperationFailed,
     OperationProgressed,
-    Succeeded,
+    OperationSucceeded,
+    RegistryCredentialsChanged,
     TaskAssigned,
+    TaskUnassigned,
     TimerFired,
-    Unassigned,
 )
-from runtime.tasks.lifecycle import TaskLifecycle
-from runtime.tasks.pauses import RETRY_LAST_S
+from runtime.tasks.task_delays import RETRY_LAST_S
 
 SPEC = AppSpec(name="web", image="busybox:local", stop_grace_period="3s")
 CHECK = HealthCheck(command="true")
@@ -121,9 +121,11 @@ class Bench:
     def running(self, seen: ContainerState | None = None) -> None:
         """From nothing to a running container."""
         self.give(AllowedActions(True, True), TaskAssigned(self.task, self.spec), ContainerListed(None))
-        self.give(Succeeded(self.only(EnsureImage).number, image_id="sha256:1"))
-        self.give(Succeeded(self.only(Create).number, container("created", started_at_s=None, address=None)))
-        self.give(Succeeded(self.only(Start).number, seen or container()))
+        self.give(OperationSucceeded(self.only(EnsureImage).number, image_id="sha256:1"))
+        self.give(
+            OperationSucceeded(self.only(CreateContainer).number, container("created", started_at_s=None, address=None))
+        )
+        self.give(OperationSucceeded(self.only(StartContainer).number, seen or container()))
 
     def later(self) -> list[Effect]:
         self.now_s = self.only(RetryAt).at_s
@@ -174,7 +176,7 @@ def test_a_running_container_is_adopted_as_the_same_run() -> None:
     )
     bench = Bench(WITH_LIVENESS, status)
     bench.give(TaskAssigned(bench.task, WITH_LIVENESS), ContainerListed(container()))
-    checks = Checks(health=make_probe_plan(CHECK, container(), None))
+    checks = ContainerChecks(health=make_probe_plan(CHECK, container(), None))
     assert bench.effects == [StartProbes(4, checks, Health.UNHEALTHY)]
     assert bench.status == status
 
@@ -203,9 +205,9 @@ def test_an_exit_while_the_daemon_was_down_is_reported_and_restarted_when_permit
     bench.give(TaskAssigned(bench.task, SPEC), ContainerListed(died(137)))
     assert (bench.status.state, bench.status.exit_code) == (TaskState.FAILED, 137)
     bench.later()
-    bench.none(Start, ReportStatus)
+    bench.none(StartContainer, ReportStatus)
     bench.give(AllowedActions(True, False))
-    assert bench.only(Start).engine_id == "c1"
+    assert bench.only(StartContainer).engine_id == "c1"
     assert bench.status.restart_count == 1
 
 
@@ -214,15 +216,15 @@ def test_an_exit_is_reported_and_the_same_container_restarted(exit_code: int, st
     bench = Bench()
     bench.running()
     bench.give(ContainerEvent("c1", "die"))
-    bench.give(Succeeded(bench.only(Inspect).number, died(exit_code)))
+    bench.give(OperationSucceeded(bench.only(InspectContainer).number, died(exit_code)))
     assert bench.status.state is state
     assert bench.status.message == f"exited with code {exit_code}"
     assert bench.status.health is (Health.FAILED if exit_code else Health.UNKNOWN)
     bench.only(StopProbes)
     assert bench.only(RetryAt).at_s == pytest.approx(bench.now_s + 0.1)
     bench.later()
-    assert bench.only(Start).engine_id == "c1"
-    bench.give(Succeeded(bench.only(Start).number, container(started_at_s=200.0)))
+    assert bench.only(StartContainer).engine_id == "c1"
+    bench.give(OperationSucceeded(bench.only(StartContainer).number, container(started_at_s=200.0)))
     assert (bench.status.state, bench.status.restart_count) == (TaskState.RUNNING, 1)
     assert (bench.status.message, bench.status.exit_code) == ("", None)
 
@@ -230,19 +232,19 @@ def test_an_exit_is_reported_and_the_same_container_restarted(exit_code: int, st
 def test_an_exit_before_the_first_inspection_counts_as_a_run() -> None:
     bench = Bench()
     bench.give(AllowedActions(True, True), TaskAssigned(TASK, SPEC), ContainerListed(None))
-    bench.give(Succeeded(bench.only(EnsureImage).number, image_id="i"))
-    bench.give(Succeeded(bench.only(Create).number, container("created")))
-    bench.give(Succeeded(bench.only(Start).number, died(7)))
+    bench.give(OperationSucceeded(bench.only(EnsureImage).number, image_id="i"))
+    bench.give(OperationSucceeded(bench.only(CreateContainer).number, container("created")))
+    bench.give(OperationSucceeded(bench.only(StartContainer).number, died(7)))
     assert (bench.status.state, bench.status.exit_code) == (TaskState.FAILED, 7)
     assert bench.status.started_at_s == died(7).started_at_s
 
 
 def _crash(bench: Bench, ran_s: float = 0.01) -> float:
     bench.give(ContainerEvent("c1", "die"))
-    bench.give(Succeeded(bench.only(Inspect).number, died(ran_s=ran_s)))
+    bench.give(OperationSucceeded(bench.only(InspectContainer).number, died(ran_s=ran_s)))
     pause_s = bench.only(RetryAt).at_s - bench.now_s
     bench.later()
-    bench.give(Succeeded(bench.only(Start).number, container(started_at_s=bench.now_s)))
+    bench.give(OperationSucceeded(bench.only(StartContainer).number, container(started_at_s=bench.now_s)))
     return pause_s
 
 
@@ -263,33 +265,33 @@ def test_a_failed_pull_is_reported_once_with_the_engines_message_and_retried() -
     assert bench.status.message == "pulling 10 of 20 MiB"
     for attempt in range(3):
         number = bench.lifecycle.operations
-        bench.give(Failed(number, "cannot pull busybox:local: no such host"))
+        bench.give(OperationFailed(number, "cannot pull busybox:local: no such host"))
         assert bench.status.state is TaskState.FAILED
         assert bench.status.message == "cannot pull busybox:local: no such host"
         assert len([e for e in bench.effects if isinstance(e, ReportStatus)]) == (1 if attempt == 0 else 0)
         bench.later()
         bench.only(EnsureImage)
     assert bench.status.restart_count == 0
-    bench.give(Succeeded(bench.lifecycle.operations, image_id="i"))
+    bench.give(OperationSucceeded(bench.lifecycle.operations, image_id="i"))
     assert (bench.status.state, bench.status.restart_count) == (TaskState.STARTING, 1)
-    bench.only(Create)
+    bench.only(CreateContainer)
 
 
 def test_an_engine_that_does_not_answer_changes_the_message_not_the_state() -> None:
     bench = Bench()
     bench.give(AllowedActions(True, True), TaskAssigned(TASK, SPEC), ContainerListed(None))
-    bench.give(Failed(bench.lifecycle.operations, "no answer", not_now=True))
+    bench.give(OperationFailed(bench.lifecycle.operations, "no answer", not_now=True))
     assert (bench.status.state, bench.status.message) == (TaskState.PREPARING, "no answer")
     bench.later()
     bench.only(EnsureImage)
     bench = Bench()
     bench.running()
     bench.give(ContainerEvent("c1", "die"))
-    bench.give(Failed(bench.only(Inspect).number, "no answer", not_now=True))
-    bench.none(Inspect)
+    bench.give(OperationFailed(bench.only(InspectContainer).number, "no answer", not_now=True))
+    bench.none(InspectContainer)
     assert bench.status.state is TaskState.RUNNING
     bench.later()
-    bench.give(Succeeded(bench.only(Inspect).number, container()))
+    bench.give(OperationSucceeded(bench.only(InspectContainer).number, container()))
     assert (bench.status.message, bench.status.restart_count) == ("", 0)
 
 
@@ -298,10 +300,10 @@ def test_a_failed_start_is_a_failed_run() -> None:
     bench.give(
         AllowedActions(True, True), TaskAssigned(TASK, SPEC), ContainerListed(container("created", started_at_s=None))
     )
-    bench.give(Failed(bench.only(Start).number, "exec: nosuch: not found"))
+    bench.give(OperationFailed(bench.only(StartContainer).number, "exec: nosuch: not found"))
     assert (bench.status.state, bench.status.message) == (TaskState.FAILED, "exec: nosuch: not found")
     bench.later()
-    bench.only(Start)
+    bench.only(StartContainer)
     assert bench.status.restart_count == 1
 
 
@@ -311,7 +313,7 @@ def test_a_container_removed_from_outside_is_created_again() -> None:
     bench.give(ContainerEvent("c1", "destroy"))
     assert bench.status.state is TaskState.FAILED
     bench.later()
-    bench.only(Create)
+    bench.only(CreateContainer)
 
 
 def test_a_retired_task_is_stopped_removed_and_reported() -> None:
@@ -319,17 +321,17 @@ def test_a_retired_task_is_stopped_removed_and_reported() -> None:
     bench.running()
     bench.task = replace(bench.task, desired_state=DesiredState.REMOVED)
     bench.desire()
-    assert bench.only(Stop) == Stop(bench.lifecycle.operations, "c1", 3.0)
+    assert bench.only(StopContainer) == StopContainer(bench.lifecycle.operations, "c1", 3.0)
     assert bench.status.state is TaskState.STOPPING
     bench.give(ContainerEvent("c1", "die"))
     assert bench.effects == []
-    bench.give(Succeeded(bench.lifecycle.operations))
+    bench.give(OperationSucceeded(bench.lifecycle.operations))
     assert bench.status.state is TaskState.STOPPED
-    bench.give(Succeeded(bench.only(Remove).number))
+    bench.give(OperationSucceeded(bench.only(Remove).number))
     assert bench.effects == [ReportRemoved()]
     bench.desire()
     assert bench.effects == []
-    bench.give(Unassigned())
+    bench.give(TaskUnassigned())
     assert bench.effects == [Forget()]
 
 
@@ -338,18 +340,18 @@ def test_a_serving_task_with_ports_drains_before_it_is_stopped(is_forgotten: boo
     bench = Bench(AppSpec(name="web", image="busybox:local", drain_timeout="5s"))
     bench.running()
     if is_forgotten:
-        bench.give(Unassigned())
+        bench.give(TaskUnassigned())
     else:
         bench.task = replace(bench.task, desired_state=DesiredState.REMOVED)
         bench.desire()
-    bench.none(Stop)
+    bench.none(StopContainer)
     assert bench.only(RetryAt).at_s == bench.now_s + 5
     bench.now_s += 4.9
     bench.give(TimerFired())
-    bench.none(Stop)
+    bench.none(StopContainer)
     bench.now_s += 0.2
     bench.give(TimerFired())
-    bench.only(Stop)
+    bench.only(StopContainer)
 
 
 def test_a_draining_task_that_ends_is_removed_at_once() -> None:
@@ -364,7 +366,7 @@ def test_a_draining_task_that_ends_is_removed_at_once() -> None:
 def test_a_task_that_must_not_run_twice_does_not_start_without_a_leader() -> None:
     bench = Bench(AppSpec(name="db", image="busybox:local", keep_lost=True))
     bench.give(AllowedActions(start=True, remove=False), TaskAssigned(bench.task, bench.spec), ContainerListed(None))
-    bench.none(EnsureImage, Create)
+    bench.none(EnsureImage, CreateContainer)
     bench.give(AllowedActions(start=True, remove=True))
     bench.only(EnsureImage)
 
@@ -387,8 +389,8 @@ def test_removal_does_not_wait_for_the_pause_before_a_restart() -> None:
     bench = Bench()
     bench.running()
     bench.give(ContainerEvent("c1", "die"))
-    bench.give(Succeeded(bench.only(Inspect).number, died()))
-    bench.give(Unassigned())
+    bench.give(OperationSucceeded(bench.only(InspectContainer).number, died()))
+    bench.give(TaskUnassigned())
     bench.only(Remove)
 
 
@@ -400,12 +402,12 @@ def test_a_failed_pull_is_repeated_at_once_when_a_login_has_changed() -> None:
     pull = bench.only(EnsureImage)
     assert (pull.pull_policy, pull.namespace) == ("always", "shop")
     for _ in range(3):
-        bench.give(Failed(bench.lifecycle.operations, "unauthorized"))
+        bench.give(OperationFailed(bench.lifecycle.operations, "unauthorized"))
         bench.none(EnsureImage)
-        bench.give(LoginsChanged())
+        bench.give(RegistryCredentialsChanged())
         bench.only(EnsureImage)
         assert bench.status.message == "unauthorized"
-    bench.give(LoginsChanged())
+    bench.give(RegistryCredentialsChanged())
     bench.none(EnsureImage)
 
 
@@ -414,8 +416,8 @@ def test_a_pull_is_given_up_when_the_task_is_no_longer_wanted() -> None:
     bench.give(AllowedActions(True, True), TaskAssigned(TASK, SPEC), ContainerListed(None))
     number = bench.only(EnsureImage).number
     bench.give(TaskAssigned(replace(TASK, desired_state=DesiredState.REMOVED), SPEC))
-    assert bench.effects == [Cancel(number)]
-    bench.give(Cancelled(number))
+    assert bench.effects == [CancelOperation(number)]
+    bench.give(OperationCancelled(number))
     assert bench.effects == [ReportRemoved()]
 
 
@@ -424,7 +426,7 @@ def test_unknown_containers_are_removed_only_when_permitted() -> None:
     bench.give(ContainerListed(container()), AllowedActions(True, False))
     assert bench.effects == []
     bench.give(AllowedActions(True, True))
-    assert bench.only(Stop).grace_s is None
+    assert bench.only(StopContainer).grace_s is None
 
 
 def test_results_of_an_earlier_runs_probes_are_ignored() -> None:
@@ -479,7 +481,7 @@ _INPUTS = st.one_of(
     st.sampled_from(
         [
             *(TaskAssigned(task, spec) for task in (TASK, _RETIRED) for spec in (SPEC, ACTIVE)),
-            Unassigned(),
+            TaskUnassigned(),
             TimerFired(),
         ]
     ),
@@ -508,7 +510,7 @@ def test_invariants_hold_for_random_inputs(items: list[Any], task: Task) -> None
 
     def give(item: Input) -> None:
         nonlocal outstanding, last
-        if isinstance(item, Succeeded | Failed | Cancelled):
+        if isinstance(item, OperationSucceeded | OperationFailed | OperationCancelled):
             outstanding = None
         for effect in lifecycle.handle(item, now_s):
             if isinstance(effect, Operation):
@@ -522,11 +524,11 @@ def test_invariants_hold_for_random_inputs(items: list[Any], task: Task) -> None
         assert outstanding is not None
         number = outstanding.number
         if isinstance(outstanding, EnsureImage):
-            give(Succeeded(number, image_id="i"))
-        elif isinstance(outstanding, Stop | Remove):
-            give(Succeeded(number))
+            give(OperationSucceeded(number, image_id="i"))
+        elif isinstance(outstanding, StopContainer | Remove):
+            give(OperationSucceeded(number))
         else:
-            give(Succeeded(number, seen or container()))
+            give(OperationSucceeded(number, seen or container()))
 
     for item in items:
         now_s += 1.0
@@ -536,19 +538,19 @@ def test_invariants_hold_for_random_inputs(items: list[Any], task: Task) -> None
                     answer(seen)
             case ("fail", down, gone):
                 if outstanding is not None:
-                    give(Failed(outstanding.number, "no", not_now=down, container_gone=gone))
+                    give(OperationFailed(outstanding.number, "no", not_now=down, container_gone=gone))
             case TaskAssigned(given_task, spec):
                 give(TaskAssigned(replace(given_task, status=task.status if last is None else last), spec))
             case _:
                 give(item)
     give(AllowedActions(True, True))
-    give(Unassigned())
+    give(TaskUnassigned())
     if outstanding is None:
         give(ContainerListed(lifecycle.container))
     for _ in range(10):
         now_s += 100.0
         if isinstance(outstanding, EnsureImage):
-            give(Cancelled(outstanding.number))
+            give(OperationCancelled(outstanding.number))
         elif outstanding is not None:
             answer(container())
         give(TimerFired())
@@ -572,29 +574,29 @@ class TestAttempts:
             bench = self.bench()
             bench.running()
             bench.give(ContainerEvent("c1", "die"))
-            bench.give(Succeeded(bench.only(Inspect).number, died(exit_code)))
+            bench.give(OperationSucceeded(bench.only(InspectContainer).number, died(exit_code)))
             assert bench.only(ReportStatus).status.state is state
             assert bench.only(ReportStatus).status.exit_code == exit_code
             bench.now_s += 100
             bench.give(TimerFired(), ContainerListed(died(exit_code)))
-            bench.none(Start, Create, Remove)
+            bench.none(StartContainer, CreateContainer, Remove)
 
     def test_an_attempt_that_ran_is_not_started_again_by_a_new_daemon(self) -> None:
         for reported in (TaskState.ASSIGNED, TaskState.PREPARING, TaskState.STARTING, TaskState.RUNNING):
             bench = self.bench()
             bench.task = replace(bench.task, status=TaskStatus(state=reported))
             bench.give(AllowedActions(True, True), TaskAssigned(bench.task, SPEC), ContainerListed(died(0)))
-            bench.none(Start, Create)
+            bench.none(StartContainer, CreateContainer)
             assert bench.lifecycle.status.state is TaskState.COMPLETED, reported
 
     def test_a_failed_pull_ends_the_attempt(self) -> None:
         bench = self.bench()
         bench.give(AllowedActions(True, True), TaskAssigned(bench.task, SPEC), ContainerListed(None))
-        bench.give(Failed(bench.only(EnsureImage).number, "no such image"))
+        bench.give(OperationFailed(bench.only(EnsureImage).number, "no such image"))
         assert bench.lifecycle.status.state is TaskState.FAILED
         bench.now_s += 100
         bench.give(TimerFired())
-        bench.none(EnsureImage, Create)
+        bench.none(EnsureImage, CreateContainer)
 
     def test_an_attempt_waits_for_a_leader(self) -> None:
         bench = self.bench()
@@ -608,10 +610,10 @@ class TestAttempts:
         bench.running()
         bench.task = replace(bench.task, desired_state=DesiredState.STOPPED)
         bench.desire()
-        bench.give(Succeeded(bench.only(Stop).number))
+        bench.give(OperationSucceeded(bench.only(StopContainer).number))
         assert bench.lifecycle.status.state is TaskState.STOPPED
         bench.none(Remove, ReportRemoved)
         bench.task = replace(bench.task, desired_state=DesiredState.REMOVED)
         bench.desire()
-        bench.give(Succeeded(bench.only(Remove).number))
+        bench.give(OperationSucceeded(bench.only(Remove).number))
         bench.only(ReportRemoved)

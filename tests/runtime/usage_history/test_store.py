@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from runtime.usage_history import store as stores
 from runtime.usage_history.series import NONE, Sample
-from runtime.usage_history.store import KEPT_SLOTS, SLOT_S, Owner, RequestSamples, UsageStore
+from runtime.usage_history.store import KEPT_SLOTS, SLOT_S, ContainerOwner, RequestSamples, UsageStore
 from runtime.usage_history.usage import UsageQuery
 
-WEB, DB = Owner("web", "default"), Owner("shop/db", "shop")
+WEB, DB = ContainerOwner("web", "default"), ContainerOwner("shop/db", "shop")
 NODE = (1.0, 100.0, 0.0, 0.0, NONE)
 
 
@@ -30,9 +30,9 @@ def query(first: int, last: int, slots: int = 1, **more: str) -> UsageQuery:
 def test_only_the_last_containers_of_deleted_apps_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stores, "MAX_DELETED_CONTAINERS", 2)
     store = UsageStore("node")
-    store.add(0, NODE, {"web.1": (WEB, sample(1.0))})
+    store.add_slot_samples(0, NODE, {"web.1": (WEB, sample(1.0))})
     for slot in range(1, 6):
-        store.add(slot, NODE, {f"gone.{slot}": (Owner(f"gone-{slot}", "default"), sample(1.0))})
+        store.add_slot_samples(slot, NODE, {f"gone.{slot}": (ContainerOwner(f"gone-{slot}", "default"), sample(1.0))})
         store.drop_deleted_app_history(lambda owner: owner == WEB)
     assert [series.name for series in store.read(query(0, 5))] == ["gone.4", "gone.5", "web.1"]
 
@@ -42,7 +42,7 @@ def test_an_app_has_the_sum_of_its_containers_while_they_ran() -> None:
     store = UsageStore("n1")
     for slot in range(100, 104):
         old = {"web.1.aa": (WEB, sample(1.0))} if slot < 102 else {"web.1.bb": (WEB, sample(2.0))}
-        store.add(slot, NODE, {**old, "web.2.cc": (WEB, sample(0.5)), "db.1.dd": (DB, sample(4.0))})
+        store.add_slot_samples(slot, NODE, {**old, "web.2.cc": (WEB, sample(0.5)), "db.1.dd": (DB, sample(4.0))})
     asked = query(100, 107, 4)
     rows = {row.name: row.usage.cpu for row in store.read(asked)}
     assert rows == {"db.1.dd": [4.0, None], "web.1.aa": [0.5, None], "web.1.bb": [1.0, None], "web.2.cc": [0.5, None]}
@@ -57,15 +57,15 @@ def test_an_app_has_the_sum_of_its_containers_while_they_ran() -> None:
 
 def test_containers_outside_the_interval_are_left_out() -> None:
     store = UsageStore("n1")
-    store.add(100, NODE, {"web.1.aa": (WEB, sample(1.0))})
-    store.add(101, NODE, {"web.1.bb": (WEB, sample(1.0))})
+    store.add_slot_samples(100, NODE, {"web.1.aa": (WEB, sample(1.0))})
+    store.add_slot_samples(101, NODE, {"web.1.bb": (WEB, sample(1.0))})
     assert [row.name for row in store.read(query(101, 101))] == ["web.1.bb"]
 
 
 def test_a_clock_that_is_set_back_or_far_ahead_does_no_harm() -> None:
     store = UsageStore("n1")
     for slot in (100, 99, 100, 100 + 10 * KEPT_SLOTS):
-        store.add(slot, NODE, {"web.1.aa": (WEB, sample(slot))})
+        store.add_slot_samples(slot, NODE, {"web.1.aa": (WEB, sample(slot))})
     assert store.node.end - store.node.start == 1
     assert [row.usage.cpu for row in store.read(query(slot, slot))] == [[float(slot)]]
 
@@ -73,7 +73,7 @@ def test_a_clock_that_is_set_back_or_far_ahead_does_no_harm() -> None:
 def test_samples_of_a_clock_that_was_far_ahead_do_not_block_later_ones() -> None:
     store = UsageStore("n1")
     for slot in (100 + 10 * KEPT_SLOTS, 100):
-        store.add(slot, NODE, {"web.1.aa": (WEB, sample(slot))})
+        store.add_slot_samples(slot, NODE, {"web.1.aa": (WEB, sample(slot))})
     assert [row.usage.cpu for row in store.read(query(100, 100))] == [[100.0]]
 
 
@@ -81,7 +81,7 @@ def test_many_containers_shorten_the_history(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr(stores, "MAX_SAMPLES", 1000)
     store = UsageStore("n1")
     for slot in range(200):
-        store.add(slot, NODE, {f"web.{number}": (WEB, sample(1.0)) for number in range(10)})
+        store.add_slot_samples(slot, NODE, {f"web.{number}": (WEB, sample(1.0)) for number in range(10)})
     (row,) = store.read(replace(query(0, 199), by="app"))
     known = sum(value is not None for value in row.usage.cpu)
     assert 50 < known <= 100
@@ -95,9 +95,9 @@ def test_means_are_those_of_a_plain_computation(steps: list[tuple[int, float]], 
     for gap, cpu in steps:
         slot += gap
         samples[slot] = cpu
-        store.add(slot, NODE, {"web.1.aa": (WEB, sample(cpu))})
+        store.add_slot_samples(slot, NODE, {"web.1.aa": (WEB, sample(cpu))})
     restored = UsageStore("n1")
-    restored.restore(store.encoded())
+    restored.restore(store.serialize())
     for each in (store, restored):
         (row,) = each.read(query(1000, slot, slots))
         for number, value in enumerate(row.usage.cpu):
@@ -115,9 +115,9 @@ def test_requests_belong_to_nodes_apps_and_containers() -> None:
         {"web.1.aa": (WEB, (3.0, 0.0, 0.5)), "db.1.bb": (DB, (2.0, 0.0, 0.5))},
     )
     for slot in range(100, 102):
-        store.add(slot, NODE, {"web.1.aa": (WEB, sample(1.0))}, requests)
+        store.add_slot_samples(slot, NODE, {"web.1.aa": (WEB, sample(1.0))}, requests)
     restored = UsageStore("n1")
-    restored.restore(store.encoded())
+    restored.restore(store.serialize())
     for each in (store, restored):
         apps = {row.name: row.usage for row in each.read(replace(query(100, 102), by="app"))}
         assert apps["web"].requests == [4.0, 4.0, None]
@@ -135,7 +135,7 @@ def test_requests_to_many_replicas_shorten_only_their_own_history(monkeypatch: p
     store = UsageStore("n1")
     for slot in range(200):
         led = {f"web.{number}": (WEB, (1.0, 0.0, 0.1)) for number in range(10)}
-        store.add(slot, NODE, {"web.0": (WEB, sample(1.0))}, RequestSamples({WEB: (10.0, 0.0, 1.0)}, led))
+        store.add_slot_samples(slot, NODE, {"web.0": (WEB, sample(1.0))}, RequestSamples({WEB: (10.0, 0.0, 1.0)}, led))
     row = next(row for row in store.read(query(0, 199)) if row.name == "web.0")
     assert None not in row.usage.cpu
     assert 50 < sum(value is not None for value in row.usage.requests) <= 100

@@ -10,25 +10,25 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from api.formats.compose.loader.loading import VolumeFolder
+from api.formats.compose.loader.loading import FolderBackedVolume
 from consensus import commands as c
 from consensus.log.errors import Unavailable
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume_group import StoragePoolReport
 from consensus.outcomes import Refusal
-from consensus.queries.backups.undo import find_undo_copy
+from consensus.queries.backups.undo_copies import find_undo_copy
 from consensus.replica import snapshot
+from consensus.replica.backup_restore import convert_backup_snapshot
 from consensus.replica.proposer import CommittedCommand
-from consensus.replica.restoring import restore_image
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
-from hivemind.deploying.folder_archives import index_folder
+from hivemind.deploying.folder_upload import index_folder
 from runtime import labels
 from runtime.engine.process.engine import ProcessEngine
-from runtime.volumes.cleaner import VolumeCleaner
+from runtime.volumes.copy_reconciler import VolumeCopyReconciler
 from runtime.volumes.data import VolumeData
 from runtime.volumes.mounting.provider import VolumeProvider
 from runtime.volumes.pool.pool import StoragePool
@@ -87,7 +87,7 @@ class World:
         """As `hivemind admin restore`."""
         cluster = replace(CLUSTER, id=cluster_id, epoch=cluster_id)
         self.feed = Feed(StateMachine(), session=cluster_id)
-        image = restore_image(snapshot.decode(backup), cluster, admin=None, time_s=1.0)
+        image = convert_backup_snapshot(snapshot.decode(backup), cluster, admin=None, time_s=1.0)
         self.feed.fsm.restore(b"".join(snapshot.encode(image)))
 
     def place(self, volume: str, node_id: str, **more: object) -> None:
@@ -145,12 +145,12 @@ class Host:
             mounts=lambda task_id: (),
             pool=pool,
         )
-        self.cleaner = VolumeCleaner(self.engine, self.provider, world)
+        self.cleaner = VolumeCopyReconciler(self.engine, self.provider, world)
         self.data = VolumeData(self.engine, self.provider, self.cleaner)
 
     async def mount(self, volume: str) -> Path:
         """The directory that a container would get. Raises as the start of a container does."""
-        with self.provider.uses.starting([volume]):
+        with self.provider.uses.guard_container_start([volume]):
             return Path((await self.provider.ensure_engine_volume(volume)).path)
 
     async def write(self, volume: str, row: str) -> None:
@@ -168,7 +168,7 @@ class Host:
         """Look until nothing changes, as the agent does."""
         for _ in range(5):
             index = self.world.feed.fsm.index
-            await self.cleaner.clean()
+            await self.cleaner.reconcile_copies()
             if self.world.feed.fsm.index == index:
                 return
         raise AssertionError(f"{self.node_id} does not stop reporting")
@@ -192,7 +192,7 @@ class Host:
 
     async def sync(self, volume: str, folder: Path, **orders: object) -> SyncReport:
         """Copy the edits of a client's folder."""
-        index = replace(index_folder(VolumeFolder(folder)), **orders)
+        index = replace(index_folder(FolderBackedVolume(folder)), **orders)
         files = {
             each.content: (folder / path).read_bytes() for path, each in index.entries.items() if each.kind == "file"
         }
@@ -221,7 +221,7 @@ class Host:
     async def make_legacy(self, volume: str, row: str) -> None:
         """Create a volume as the released versions do."""
         cluster_id = self.provider.cluster_id
-        own = {**labels.own_labels(cluster_id, self.node_id), labels.VOLUME: volume}
+        own = {**labels.make_node_ownership_labels(cluster_id, self.node_id), labels.VOLUME: volume}
         name = f"hivemind-{cluster_id}-{self.node_id}-{volume}"
         await trio.Path((await self.engine.create_volume(name, labels=own)).path, row).write_text(row)
 

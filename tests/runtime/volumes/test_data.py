@@ -21,7 +21,7 @@ from consensus.model.volume import Volume
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from runtime.peers.errors import PeerError
-from runtime.peers.nodes import Nodes
+from runtime.peers.rpc import NodeRpc
 from runtime.volumes import data as data_module
 from runtime.volumes.archives.archive import ArchiveError
 from runtime.volumes.backups.volume_backups import VolumeBackups
@@ -32,8 +32,8 @@ from runtime.volumes.gateway import (
     RESTORE_STORED,
     USAGE,
     CopyRequest,
-    FetchRequest,
-    RestoreStoredRequest,
+    FetchVolumeRequest,
+    RestoreStoredBackupRequest,
     VolumeGateway,
 )
 from runtime.volumes.results import (
@@ -209,7 +209,7 @@ async def test_a_copy_and_a_move(nodes: tuple[Node, Node]) -> None:
     held = await filled(one)
     assert arrived_file(one, await two.nodes.call("n1", COPY, CopyRequest("v", "w"))) == held
     for caller in (one.nodes, two.nodes):
-        assert arrived_file(two, await caller.call("n2", FETCH, FetchRequest("v", "n1"))) == held
+        assert arrived_file(two, await caller.call("n2", FETCH, FetchVolumeRequest("v", "n1"))) == held
 
 
 async def test_no_container_starts_on_the_old_node_during_a_move(
@@ -221,14 +221,14 @@ async def test_no_container_starts_on_the_old_node_during_a_move(
     restore = two.data.restore
 
     async def checked(name: str, pieces: AsyncIterator[bytes], base: bytes | None) -> Any:
-        with pytest.raises(VolumeBusy), one.provider.uses.starting(["v"]):
+        with pytest.raises(VolumeBusy), one.provider.uses.guard_container_start(["v"]):
             pass
         return await restore(name, pieces, base)
 
     monkeypatch.setattr(two.data, "restore", checked)
-    assert arrived_file(two, await one.nodes.call("n2", FETCH, FetchRequest("v", "n1"))) == held
+    assert arrived_file(two, await one.nodes.call("n2", FETCH, FetchVolumeRequest("v", "n1"))) == held
     await at_rest(one)
-    with one.provider.uses.starting(["v"]):
+    with one.provider.uses.guard_container_start(["v"]):
         pass
 
 
@@ -246,15 +246,17 @@ async def test_a_stored_backup_is_listed_and_restored_by_the_node_that_sees_it(
     (folder / name).write_bytes(b"".join(await backed_up(one.gateway, "n1")))
     (await one.directory("v") / "file").write_text("spoilt")
     assert [stored.name for stored in await caller.call("n1", LIST_STORED_BACKUPS, "nightly")] == [name]
-    done = await caller.call("n1", RESTORE_STORED, RestoreStoredRequest("nightly", name, "v"))
+    done = await caller.call("n1", RESTORE_STORED, RestoreStoredBackupRequest("nightly", name, "v"))
     assert done.files == 1
     one.host.bind("v", done)
     assert (await one.directory("v") / "file").read_bytes() == held
     with pytest.raises(BackupMissing):
-        await caller.call("n1", RESTORE_STORED, RestoreStoredRequest("nightly", name.replace("1.tar", "2.tar"), "v"))
+        await caller.call(
+            "n1", RESTORE_STORED, RestoreStoredBackupRequest("nightly", name.replace("1.tar", "2.tar"), "v")
+        )
     (folder / name).write_bytes(b"no archive")
     with pytest.raises(ArchiveRefused):
-        await caller.call("n1", RESTORE_STORED, RestoreStoredRequest("nightly", name, "v"))
+        await caller.call("n1", RESTORE_STORED, RestoreStoredBackupRequest("nightly", name, "v"))
     assert (await one.directory("v") / "file").read_bytes() == held
 
 
@@ -267,10 +269,10 @@ async def test_a_copy_on_another_node_may_take_a_day(autojump_clock: Any) -> Non
             raise PeerError("timeout")
 
     peers: Any = SlowPeers()
-    nodes = Nodes("n1", peers, int)
+    nodes = NodeRpc("n1", peers, int)
     assert (await nodes.call("n2", COPY, CopyRequest("v", "w"))).files == 1
-    assert (await nodes.call("n2", FETCH, FetchRequest("v", "n1"))).files == 1
-    assert (await nodes.call("n2", RESTORE_STORED, RestoreStoredRequest("nightly", "b", "v"))).files == 1
+    assert (await nodes.call("n2", FETCH, FetchVolumeRequest("v", "n1"))).files == 1
+    assert (await nodes.call("n2", RESTORE_STORED, RestoreStoredBackupRequest("nightly", "b", "v"))).files == 1
 
 
 @pytest.mark.parametrize("is_foreign", [False, pytest.param(True, marks=pytest.mark.needs("root"))])
@@ -297,7 +299,7 @@ async def test_the_remains_of_a_killed_daemon_are_removed(nodes: tuple[Node, Nod
     left = (await one.directory("v")).parent / ".hivemind-new-dead"
     left.mkdir()
     (left / "half").touch()
-    await one.cleaner.clean()
+    await one.cleaner.reconcile_copies()
     assert not left.exists()
 
 
@@ -317,10 +319,10 @@ async def test_several_backups_at_a_time_and_a_deleted_volume(nodes: tuple[Node,
         assert await backed_up(one.gateway, "n1")
         await one.nodes.call("n1", COPY, CopyRequest("v", "w"))
         one.world.feed.accepted(DeleteVolume("v"))
-        await one.cleaner.clean()
+        await one.cleaner.reconcile_copies()
         assert len(one.host.copies()) == 2, "it stays until the end of the backup"
         archive = [first, *[piece async for piece in slow]]
-    await one.cleaner.clean()
+    await one.cleaner.reconcile_copies()
     assert len(one.host.copies()) == 1
     with pytest.raises(VolumeNotHere):
         await one.nodes.call("n1", USAGE, "v")
@@ -366,7 +368,7 @@ class TestQuota:
 
 @pytest.mark.parametrize("user", ["container", "reader"])
 async def test_nothing_sees_the_mixture_of_an_interrupted_restore(nodes: tuple[Node, Node], user: str) -> None:
-    """The volume has a quota, so the killed daemon was copying over it. See test_directories.py."""
+    """The volume has a quota, so the killed daemon was copying over it. See test_directory_replacement.py."""
     one, _ = nodes
     directory = await one.directory("v")
     (directory / "half").write_text("of the new contents")
@@ -381,7 +383,7 @@ async def test_a_move_takes_the_record_of_the_last_sync_along(nodes: tuple[Node,
     await one.directory("v")
     write(local, {"index": "first"})
     await one.host.sync("v", local)
-    done = await one.nodes.call("n2", FETCH, FetchRequest("v", "n1"))
+    done = await one.nodes.call("n2", FETCH, FetchVolumeRequest("v", "n1"))
     one.world.feed.accepted(BindVolume("v", "n1", "n2", done.engine_name, moved=True))
     write(local, {"index": "second"})
     assert (await two.host.sync("v", local)).copied == ["index"]

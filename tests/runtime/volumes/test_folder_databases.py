@@ -19,7 +19,7 @@ from runtime.volumes.pool import btrfs
 from runtime.volumes.results import VolumeBusy, VolumeStorageFull
 from runtime.volumes.sync import folder_guard, folder_sync, folder_undo
 from runtime.volumes.sync.folder_plan import ROOT
-from runtime.volumes.sync.sync_base import write_base
+from runtime.volumes.sync.last_sync_record import write_sync_record
 from tests.runtime.volumes.hosts import World
 from tests.runtime.volumes.sync.test_folder_sync import Pair, read, write
 
@@ -257,7 +257,7 @@ def test_no_file_of_a_written_store_is_added_replaced_or_deleted(tmp_path, layou
         write(pair.local, {config: "two"})
         before[config] = "two"
     else:
-        write_base(pair.volume, None)
+        write_sync_record(pair.volume, None)
     for edit in ({added: "\0local"}, {names[0]: seed + "local"}, {names[-1]: None}):
         write(pair.local, edit)
         report = pair.sync(overwrite=["", "var"])
@@ -313,7 +313,7 @@ def test_added_files_of_a_replaced_database_get_its_owner(tmp_path):
 
 
 async def test_a_container_that_opens_an_idle_database_during_the_sync_keeps_it(host, tmp_path, monkeypatch):
-    local, volume, keep = tmp_path / "local", await host.mount("v"), folder_undo.write_partial_copy
+    local, volume, keep = tmp_path / "local", await host.mount("v"), folder_undo.write_undo_copy
     write(local, {"app.db": "\0seed"})
     await host.sync("v", local)
 
@@ -321,7 +321,7 @@ async def test_a_container_that_opens_an_idle_database_during_the_sync_keeps_it(
         keep(*arguments)
         write(volume, {"app.db-wal": "\0orders"})
 
-    monkeypatch.setattr(folder_undo, "write_partial_copy", open_first)
+    monkeypatch.setattr(folder_undo, "write_undo_copy", open_first)
     write(local, {"app.db": "\0mine"})
     with pytest.raises(VolumeBusy, match="has just opened the database"):
         await host.sync("v", local)
@@ -334,7 +334,7 @@ async def test_a_database_is_replaced_only_after_its_writers_have_stopped(host, 
     write(volume, {"app.db": "\0orders"})
     write(local, {"app.db": "\0mine"})
     (task_id,) = world.state.tasks
-    own = {} if writer == "foreign" else {**labels.own_labels("c1", "a"), labels.TASK: task_id}
+    own = {} if writer == "foreign" else {**labels.make_node_ownership_labels("c1", "a"), labels.TASK: task_id}
     writes = frozenset({(await host.provider.ensure_engine_volume("v")).name})
     running = [
         ContainerState(
@@ -357,7 +357,9 @@ async def test_a_database_is_replaced_only_after_its_writers_have_stopped(host, 
         await host.undo_sync("v")
         assert read(volume) == {"app.db": "\0orders", "app.db-wal": "\0the last order"}
     else:
-        monkeypatch.setattr(folder_guard.FolderGuard, "_compute_stop_s", lambda *_: -folder_guard.STOP_MARGIN_S)
+        monkeypatch.setattr(
+            folder_guard.VolumeSyncGuard, "_compute_stop_timeout_s", lambda *_: -folder_guard.STOP_MARGIN_S
+        )
         with pytest.raises(VolumeBusy, match="do not stop" if writer == "hangs" else "does not manage"):
             await host.sync("v", local, overwrite=["app.db"])
         assert read(await host.mount("v")) == {"app.db": "\0orders"}
@@ -366,7 +368,7 @@ async def test_a_database_is_replaced_only_after_its_writers_have_stopped(host, 
 @pytest.mark.parametrize("is_crash", [False, True])
 @pytest.mark.parametrize("successes", range(3))
 async def test_a_replacement_that_fails_midway_is_rolled_back(host, tmp_path, monkeypatch, successes, is_crash):
-    local, volume, create = tmp_path / "local", await host.mount("v"), folder_sync._create
+    local, volume, create = tmp_path / "local", await host.mount("v"), folder_sync._create_entry
     write(local, {"CURRENT": "seed", "MANIFEST-1": "seed"})
     await host.sync("v", local)
     write(volume, {"CURRENT": "orders", "3.log": "orders"})
@@ -379,9 +381,9 @@ async def test_a_replacement_that_fails_midway_is_rolled_back(host, tmp_path, mo
         create(*arguments)
 
     with monkeypatch.context() as patch:
-        patch.setattr(folder_sync, "_create", fill_disk)
+        patch.setattr(folder_sync, "_create_entry", fill_disk)
         if is_crash:
-            patch.setattr(folder_undo, "_roll_back", lambda directory: None)
+            patch.setattr(folder_undo, "_roll_back_from_journal", lambda directory: None)
         with pytest.raises(VolumeStorageFull):
             await host.sync("v", local, overwrite=[ROOT])
     assert (read(volume) != before) is is_crash

@@ -7,8 +7,8 @@ from contextlib import suppress
 
 import pytest
 
-from runtime.volumes.kept.changes import list_changes
-from runtime.volumes.kept.merging import add_missing, list_digests
+from runtime.volumes.kept.missing_file_merge import add_missing, fingerprint_paths
+from runtime.volumes.kept.unreplicated_changes import list_changes
 
 
 def write(root, *paths, text="old"):
@@ -70,5 +70,5 @@ def test_a_merge_keeps_modes_and_follows_no_link(tmp_path):
     assert not list(outside.iterdir())
     assert (live / "new/script").stat().st_mode & 0o777 == 0o750
     paths = [b"folder/a", b"file", b"new/script", b"link"]
-    pairs = zip(list_digests(source, paths), list_digests(live, paths), strict=True)
+    pairs = zip(fingerprint_paths(source, paths), fingerprint_paths(live, paths), strict=True)
     assert [one == other for one, other in pairs] == [False, False, True, True]

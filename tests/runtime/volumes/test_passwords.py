@@ -39,7 +39,7 @@ async def create_with(keys: MemberKeys, volume: Volume = FILMS) -> Any:
     provider = VolumeProvider(
         engine, cluster_id="c", node_id="n", state=lambda: state, proposer=engine, mounts=list, unseal=keys.unseal
     )
-    return await provider._create("films", "films")
+    return await provider._create_engine_volume("films", "films")
 
 
 async def test_the_engine_gets_the_password() -> None:

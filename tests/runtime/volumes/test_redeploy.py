@@ -7,11 +7,11 @@ import pytest
 import trio
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.mounts import VolumeMount
 from runtime import labels
 from runtime.engine.base import ContainerSpec
-from runtime.volumes.mounting.mounts import to_engine_mount
+from runtime.volumes.mounting.engine_mounts import to_engine_mount
 from tests.runtime.volumes.hosts import World
 
 STEPS = ("provide", "create", "check", "start")
@@ -52,17 +52,17 @@ async def test_the_new_volume_has_its_labels_whenever_the_removal_ends(tmp_path,
     monkeypatch.setattr(host.engine, "remove_volume", remove_late)
     mount = VolumeMount("v", "/data")
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(host.cleaner.clean)
+        nursery.start_soon(host.cleaner.reconcile_copies)
         await waits.wait()
         world.place("v", "n1")
         # The steps of `Operations`.
         await reach("provide")
-        names = await host.provider.provide([mount])
+        names = await host.provider.provide_for_container([mount])
         await reach("create")
         mounts = (to_engine_mount(mount, host.provider.find("v"), names["v"]),)
         engine_id = await host.engine.create(ContainerSpec(name="app", image="i", command=("true",), mounts=mounts))
         await reach("check")
-        await host.provider.check(engine_id, [mount])
+        await host.provider.verify_mounts_before_start(engine_id, [mount])
         await reach("start")
         await host.engine.start(engine_id)
     await host.engine.remove(engine_id, force=True)

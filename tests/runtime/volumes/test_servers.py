@@ -16,9 +16,9 @@ from types import SimpleNamespace
 import httpx2
 import pytest
 
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from runtime.engine.errors import EngineError, InvalidSpec
-from runtime.user_urls import UserUrls
+from runtime.ssrf_protection import UserUrlGuard
 from runtime.volumes.backups import s3_store
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.mounting.provider import VolumeProvider
@@ -80,7 +80,7 @@ class Cluster:
             proposer=self.world.proposer,
             mounts=list,
             unseal=bytes,
-            urls=UserUrls(map(ip_network, allowed), lambda port, ipv6: True),
+            urls=UserUrlGuard(map(ip_network, allowed), lambda port, ipv6: True),
         )
         return await provider.ensure_engine_volume("shop/films")
 
@@ -92,7 +92,7 @@ class Cluster:
         assert status < 300, answer
 
     async def list_backups(self, *allowed):
-        urls = UserUrls(map(ip_network, allowed))
+        urls = UserUrlGuard(map(ip_network, allowed))
         backups = VolumeBackups(None, state=lambda: self.world.fsm.state, unseal=bytes, urls=urls)
         return await backups.stored("shop/nightly")
 
@@ -230,7 +230,7 @@ async def test_schedules_of_earlier_versions_keep_working(dns, stores):
 
 async def test_a_store_that_runs_in_the_cluster_is_reached_at_its_published_port(cluster, dns):
     dns["s3.test"] = [NODE]
-    urls, state = UserUrls(leads_to_apps=lambda port, ipv6: port == 9000), cluster.world.fsm.state
+    urls, state = UserUrlGuard(leads_to_apps=lambda port, ipv6: port == 9000), cluster.world.fsm.state
     assert list(map(str, await urls.addresses("s3.test", 9000, cluster=state))) == [NODE]
     with pytest.raises(httpx2.ConnectError):
         await urls.addresses("s3.test", 4483, cluster=state)

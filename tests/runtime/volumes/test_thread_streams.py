@@ -8,7 +8,7 @@ from unittest import mock
 import pytest
 import trio
 
-from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
+from runtime.volumes.thread_streams import BlockingChunkReader, iterate_in_thread
 
 PIECE_BYTES = 32 << 10
 
@@ -30,7 +30,7 @@ async def test_an_empty_piece_is_not_the_end() -> None:
 
 async def test_a_gathering_reader_takes_little_at_first_and_then_a_bounded_amount_per_call() -> None:
     pieces = Pieces(320)
-    reader, read, ahead = ThreadReader(pieces, gathers=True), 0, []
+    reader, read, ahead = BlockingChunkReader(pieces, gathers=True), 0, []
 
     def read_all() -> None:
         nonlocal read
@@ -48,7 +48,7 @@ async def test_a_gathering_reader_takes_little_at_first_and_then_a_bounded_amoun
 
 @pytest.mark.parametrize("gathers", [False, True])
 async def test_an_error_follows_the_data_before_it(gathers: bool) -> None:
-    reader, sizes = ThreadReader(Pieces(7, ConnectionResetError), gathers=gathers), list[int]()
+    reader, sizes = BlockingChunkReader(Pieces(7, ConnectionResetError), gathers=gathers), list[int]()
     with pytest.raises(ConnectionResetError):
         await trio.to_thread.run_sync(sizes.extend, map(len, iter(reader.read, b"")))
     assert sum(sizes) == 7 * PIECE_BYTES

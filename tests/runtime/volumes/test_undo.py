@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from consensus import commands as c
-from consensus.model.copy_record import DumpLoad
 from consensus.model.node import ConditionKind, NodeCondition
 from consensus.model.volume import Volume
-from consensus.queries.backups.undo import MAX_UNDO_COPIES, find_undo_copy
-from hivemind.orchestrator.stacks import undo_copies as expiry
+from consensus.model.volume_copies import DumpLoad
+from consensus.queries.backups.undo_copies import MAX_UNDO_COPIES, find_undo_copy
+from hivemind.orchestrator.stacks import undo_copy_expiry as expiry
 from runtime.volumes.copying import undo_copies
 from tests.runtime.volumes.hosts import World, pieces_of
 from tests.runtime.volumes.sync.test_folder_sync import read, write
@@ -41,7 +41,7 @@ def undo(host):
 def list_ending(host, after_s=0.0):
     state = host.world.state
     now_s = max(copy.kept_at_s for copy in state.kept_copies.values()) + after_s
-    return [command.copy_id for command in expiry.plan(state, now_s)[0]]
+    return [command.copy_id for command in expiry.plan_expiry(state, now_s)[0]]
 
 
 async def test_a_restore_is_undone_and_so_is_the_undo(host):

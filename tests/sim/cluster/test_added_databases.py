@@ -71,7 +71,7 @@ def cluster(tmp_path_factory, git):
     simulated = SimulatedCluster(data_dir=tmp_path_factory.mktemp("c"), nodes=1, programs=programs, options=OPTIONS)
     with pytest.MonkeyPatch.context() as patch, simulated as made:
         # The simulated engine runs the program that has the image's name.
-        patch.setattr("consensus.model.engine_support._needs_image", lambda _: False)
+        patch.setattr("consensus.model.process_engine_support._runs_program_from_image", lambda _: False)
         with made.client(1) as admin:
             user = {"username": "olga", "password": PASSWORD, "role": "viewer"}
             admin.post("/api/users", json=user).raise_for_status()

@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from consensus.model.image import ImageFound
-from runtime.adoption.node import NodeAdoptions
+from runtime.adoption.adoption_runner import AdoptionRunner
 from runtime.engine.base import ContainerSpec, ImageRef, Mount
 from runtime.engine.errors import ImageNotFound
 from tests.support.simulated.cluster import SimulatedCluster
@@ -70,7 +70,7 @@ def hold_copying(monkeypatch):
     async def wait(*_):
         await trio.sleep_forever()
 
-    monkeypatch.setattr(NodeAdoptions, "_copy_while_running", wait)
+    monkeypatch.setattr(AdoptionRunner, "_copy_while_running", wait)
 
 
 def test_all_kinds_of_mounts_arrive_and_the_project_stays_untouched(project, tmp_path):

@@ -12,7 +12,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from runtime.adoption import node as adoptions
+from runtime.adoption import adoption_runner as adoptions
 from runtime.node import disks
 from runtime.volumes.copying.tree_copy import TreeCopy
 from tests.support.simulated.cluster import SimulatedCluster
@@ -199,7 +199,7 @@ def test_a_cancellation_at_any_step(one, tmp_path):
 
 @pytest.mark.parametrize("failing_pass", [1, 2])
 def test_a_disk_that_fills_up_leaves_the_project_serving_and_is_freed(one, tmp_path, monkeypatch, failing_pass):
-    site, passes, update = Site(one, tmp_path), itertools.count(1), TreeCopy.update
+    site, passes, update = Site(one, tmp_path), itertools.count(1), TreeCopy.run_copy_pass
 
     def fill(tree):
         is_exact = update(tree)
@@ -207,7 +207,7 @@ def test_a_disk_that_fills_up_leaves_the_project_serving_and_is_freed(one, tmp_p
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         return is_exact
 
-    monkeypatch.setattr(TreeCopy, "update", fill)
+    monkeypatch.setattr(TreeCopy, "run_copy_pass", fill)
     volumes, stops = set(site.node.engine.volumes), site.node.engine.count("stop")
     site.submit()
     assert "No space left on device" in site.check_outcome()["message"]
@@ -222,14 +222,14 @@ def test_a_disk_that_fills_up_leaves_the_project_serving_and_is_freed(one, tmp_p
 
 
 def test_data_that_does_not_fit_is_not_copied(one, tmp_path, monkeypatch):
-    site, measure = Site(one, tmp_path), disks.measure
+    site, measure = Site(one, tmp_path), disks.measure_disk
     (site.locate_old("db", "/data") / "large").write_bytes(b"x" * (2 << 20))
 
     def measure_small(path):
         return replace(measure(path), total=20 << 20, free=2 << 20) if "volumes" in path.parts else measure(path)
 
-    monkeypatch.setattr(disks, "measure", measure_small)
-    monkeypatch.setattr(TreeCopy, "update", lambda tree: pytest.fail("it copies"))
+    monkeypatch.setattr(disks, "measure_disk", measure_small)
+    monkeypatch.setattr(TreeCopy, "run_copy_pass", lambda tree: pytest.fail("it copies"))
     site.submit()
     assert "would be full: it has 2 of 20 MiB free, and the copies need 2.0" in site.check_outcome()["message"]
     site.remove()

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from hivemind.cli.commands.backups.backup import backup
 from hivemind.recovery import state_backups
-from runtime.volumes.archives import sealing
+from runtime.volumes.archives import encryption
 from tests.sim.cluster.test_backup_policy import Owner
 from tests.support.faulty_s3 import serve_faulty_s3
 from tests.support.waiting import wait_until
@@ -21,7 +21,7 @@ KEEP_ONE = ("--keep-last", 1, "--keep-hours", 0, "--keep-daily", 0, "--keep-week
 
 @pytest.fixture(autouse=True)
 def cheap_passphrases(monkeypatch):
-    monkeypatch.setattr(sealing, "MEMORY_BYTES", 8192)
+    monkeypatch.setattr(encryption, "MEMORY_BYTES", 8192)
 
 
 def run_offline(*words, fails=False):

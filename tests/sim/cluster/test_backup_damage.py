@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from runtime.backups.repository.repository import Repository
-from runtime.backups.repository.restic.blobs import Blobs
+from runtime.backups.repository.restic.blobs import BlobStore
 from runtime.volumes.backups.retries import StoreUnavailable
 from tests.sim.cluster import test_clones
 from tests.sim.cluster.test_append_only_backups import run_offline
@@ -114,8 +114,8 @@ def test_a_backup_after_a_failed_test_stays_within_the_download_budget(shop, mon
     shop.run("backup", "set", "--verify-budget", budget)
     damage_object(pack := list_packs(shop)[0], "unreadable")
     assert f"{pack.name} is unreadable" in shop.run("backup", "verify", fails=True)
-    verify, verified = Blobs.verify_pack, []
-    monkeypatch.setattr(Blobs, "verify_pack", lambda blobs, each: verified.append(each) or verify(blobs, each))
+    verify, verified = BlobStore.verify_pack, []
+    monkeypatch.setattr(BlobStore, "verify_pack", lambda blobs, each: verified.append(each) or verify(blobs, each))
     shop.run("backup", "run")
     assert bool(verified) == (budget > 50_000)
     shop.run("backup", "verify")

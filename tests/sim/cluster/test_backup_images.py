@@ -9,12 +9,12 @@ from unittest.mock import AsyncMock
 import pytest
 import yaml
 
-from consensus.model.image import ImageFound, digest_in, tag_for_digest
+from consensus.model.image import ImageFound, get_digest_from_reference, make_local_tag_for_digest
 from hivemind.node.components import images as image_parts
 from runtime.engine.base import HOLDER_IMAGE, ImageRef
 from runtime.engine.errors import EngineBusy, ImageNotFound
 from runtime.engine.registry_client import RegistryClient, RegistryError
-from runtime.registry.blobs import compute_digest
+from runtime.registry.blob_store import compute_digest
 from tests.sim.cluster.test_backup_policy import Owner
 from tests.support.images import image_archive, image_config
 from tests.support.simulated.engine import SimulatedEngine
@@ -43,7 +43,7 @@ class Site(Owner):
         return f"{tag}@{self.tags[tag]}"
 
     async def look_up(self, image, **_):
-        if (digest := digest_in(image) or self.tags.get(image)) not in self.layers:
+        if (digest := get_digest_from_reference(image) or self.tags.get(image)) not in self.layers:
             raise ImageNotFound("manifest unknown")
         return ImageFound(digest, ["amd64"])
 
@@ -103,7 +103,7 @@ def test_a_stored_image_returns_only_for_the_stack_and_the_tenant_that_had_it(si
     site.remove("shop")
     site.run("tenant", "remove-namespace", "other", "shop")
     assert "warning" not in site.run("backup", "restore", "shop", "--yes")
-    assert site.present == {tag_for_digest(web): "private"}
+    assert site.present == {make_local_tag_for_digest(web): "private"}
 
 
 def test_a_missing_image_is_named_and_fails_no_backup_and_a_new_one_is_stored_soon(site):

@@ -11,7 +11,7 @@ import trio
 import yaml
 
 from consensus.queries.backups.stack_backups import FIRST_DELAY_S
-from hivemind.backups.consistency import StackCapture
+from hivemind.backups.consistent_capture import StackCapture
 from tests.support.leaders import leader, wait_all_voting
 from tests.support.waiting import wait_until
 
@@ -147,7 +147,7 @@ def test_a_backup_is_repeated_after_its_leader_and_never_lacks_a_node(simulate, 
     owner.deploy("shop", uploads=owner.at, rows=other)
     owner.init()
     with monkeypatch.context() as patch:
-        patch.setattr(StackCapture, "finish", staticmethod(trio.sleep_forever))
+        patch.setattr(StackCapture, "finish_and_list_entries", staticmethod(trio.sleep_forever))
         owner.run("backup", "run", "--detach")
         wait_until(lambda: owner.get_status("shop")["status"] == "running", 30, "the backup")
         first.kill9()

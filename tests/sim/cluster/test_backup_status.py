@@ -10,8 +10,8 @@ from contextlib import contextmanager
 import pytest
 import trio
 
-from hivemind.backups import checker, driver
-from hivemind.backups.checker import POLL_S
+from hivemind.backups import backup_scheduler, repository_checker
+from hivemind.backups.repository_checker import POLL_S
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.retries import StoreUnavailable
 from tests.sim.cluster.test_backup_policy import SQLITE, Owner
@@ -97,7 +97,7 @@ def test_each_lost_object_is_named_everywhere_until_it_returns(shop):
 
 @pytest.mark.parametrize("is_upgraded", [True, pytest.param(False, marks=pytest.mark.soak)])
 def test_the_status_shows_backups_that_have_left_the_repository(shop, monkeypatch, is_upgraded):
-    for module in () if is_upgraded else (checker, driver):
+    for module in () if is_upgraded else (repository_checker, backup_scheduler):
         monkeypatch.setattr(module, "RECORDED_CHECKS", 1000)
     point, _ = shop.back_up("a")
     for pattern in ("hivemind-repository.json", "clusters", "*/*/points/shop.*", "*/*/restic/shop/data", "*/*/data"):

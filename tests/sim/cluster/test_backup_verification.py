@@ -8,9 +8,9 @@ import time
 import pytest
 from msgspec.structs import replace
 
-from consensus.apply import clone
+from consensus.apply import stack_clone
 from consensus.replica import snapshot
-from consensus.replica.restoring import restore_image
+from consensus.replica.backup_restore import convert_backup_snapshot
 from consensus.store.tables import TABLES
 from hivemind.recovery import missing_resources
 from runtime.backups.repository.restic import packs
@@ -75,26 +75,26 @@ def test_scheduled_tests_stay_within_the_budget_and_reach_all_data(shop, monkeyp
 @pytest.mark.usefixtures("overlay")
 def test_a_restored_cluster_has_nothing_of_a_test_whenever_its_state_was_saved(shop, monkeypatch):
     shop.back_up()
-    states, track = [], clone.track
+    states, track = [], stack_clone.delete_emptied_clones
 
     def record(draft):
         track(draft)
         states.append(draft.state)
 
     with monkeypatch.context() as patch:
-        patch.setattr(clone, "track", record)
+        patch.setattr(stack_clone, "delete_emptied_clones", record)
         shop.run("backup", "verify")
         shop.wait_for_cleanup()
     assert any("verify-" in task.app for state in states for task in state.tasks.values())
 
     image = snapshot.decode(b"".join(shop.cluster.loop.call(shop.replicas[-1].image)()))
     for state in states:
-        new = restore_image(replace(image, state=state), CLUSTER, admin=None, time_s=time.time()).state
+        new = convert_backup_snapshot(replace(image, state=state), CLUSTER, admin=None, time_s=time.time()).state
         assert [(table, key) for table in TABLES for key in getattr(new, table) if "verify-" in str(key)] == []
         assert (set(new.apps), set(new.volumes)) == ({"shop/db", "shop/web"}, {"shop/rows"})
         assert not new.stack_backups["shop"].tests.namespace
         for lost in (
-            missing_resources.list_lost_with_nodes(state, ()),
+            missing_resources.list_resources_lost_with_nodes(state, ()),
             missing_resources.list_undecryptable_values(state, ()),
         ):
             assert "verify-" not in str(list(lost))

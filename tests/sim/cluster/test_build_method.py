@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import pytest
 import trio
 
-from consensus.log import features
+from consensus.log import feature_levels
 from hivemind.deploying import builds
 from tests.sim.cluster.test_stack_settings import BOX, PASSWORD, serve
 from tests.support.simulated.cluster import SimulatedCluster
@@ -48,8 +48,8 @@ def start(folder):
     repository = MemoryRepository()
     with pytest.MonkeyPatch.context() as patch:
         simulate_runs(patch, repository, build)
-        patch.setattr(builds, "find_outdated", lambda *_, **__: ())
-        patch.setattr("consensus.model.engine_support._needs_image", lambda _: False)
+        patch.setattr(builds, "find_outdated_builds", lambda *_, **__: ())
+        patch.setattr("consensus.model.process_engine_support._runs_program_from_image", lambda _: False)
         with SimulatedCluster(data_dir=folder, nodes=1, seed=1, programs={"serve": serve}, options=OPTIONS) as cluster:
             yield cluster, repository
 
@@ -83,7 +83,7 @@ class Stack:
 @pytest.fixture
 def stack(request, tmp_path, monkeypatch):
     """Its parameter is the cluster's feature level."""
-    monkeypatch.setattr(features, "LEVEL", getattr(request, "param", features.LEVEL))
+    monkeypatch.setattr(feature_levels, "LEVEL", getattr(request, "param", feature_levels.LEVEL))
     with start(tmp_path / "cluster") as site:
         yield Stack(*site)
 
@@ -149,7 +149,7 @@ def test_other_files_repair_a_first_deploy_that_has_never_worked(stack, old, new
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("stack", [features.IGNORED_FILES - 1], indirect=True)
+@pytest.mark.parametrize("stack", [feature_levels.IGNORED_FILES - 1], indirect=True)
 @pytest.mark.parametrize("old", METHODS)
 def test_the_method_of_an_earlier_version_is_imported(stack, old):
     others = [each for each in METHODS if each != old]

@@ -7,15 +7,15 @@ import yaml
 from msgspec.structs import replace
 
 from consensus.store.state import State
-from hivemind.backups.verify_driver import RestoreTestDriver
-from hivemind.backups.verify_run import RestoreTestRun
-from runtime.node.resource_sample import NodeVitals
+from hivemind.backups.restore_test_driver import RestoreTestDriver
+from hivemind.backups.restore_test_run import RestoreTestRun
+from runtime.node.resource_sample import NodeResourceSample
 from tests.sim.cluster.test_backup_policy import Owner
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 SERVICE = {"image": "busybox:local", "pull_policy": "never", "command": ["sleep", "99999"]}
-ROOMY = NodeVitals(memory_available_bytes=8 << 30, disk_total_bytes=100 << 30, disk_available_bytes=90 << 30)
+ROOMY = NodeResourceSample(memory_available_bytes=8 << 30, disk_total_bytes=100 << 30, disk_available_bytes=90 << 30)
 
 
 class Shop(Owner):

@@ -10,7 +10,7 @@ from typing import Any
 import httpx2
 import pytest
 
-from runtime.user_urls import UserUrls
+from runtime.ssrf_protection import UserUrlGuard
 from tests.hivemind.cloud.addresses.accounts import ADDRESS, SECOND, STRANGER, DigitalOceanAccount
 from tests.hivemind.cloud.servers import URL
 from tests.support.leaders import followers, leader, wait_all_voting
@@ -24,7 +24,7 @@ def test_an_address_survives_its_leading_holder_a_drain_and_a_leave(
 ) -> None:
     account = DigitalOceanAccount()
     monkeypatch.setattr(
-        UserUrls, "client", lambda *_, **__: httpx2.AsyncClient(transport=httpx2.MockTransport(account))
+        UserUrlGuard, "client", lambda *_, **__: httpx2.AsyncClient(transport=httpx2.MockTransport(account))
     )
     cluster = simulate(nodes=3)
     wait_all_voting(cluster)

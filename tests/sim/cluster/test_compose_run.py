@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.sim.cluster.test_repeated_deploys import AFTER_MIGRATION, PROGRAMS, STORY, Stack, service
 from tests.sim.cluster.test_scheduled_services import describe
 from tests.support.simulated.cluster import SimulatedCluster
@@ -126,6 +126,6 @@ def test_a_node_without_the_route_runs_the_deployed_service_with_a_warning(stack
     write_release(stack, "1")
     stack.deploy()
     write_release(stack, "2")
-    monkeypatch.setattr("hivemind.deploying.one_off.path_part", lambda name: f"{name}/unknown")
+    monkeypatch.setattr("hivemind.deploying.one_off_container.path_part", lambda name: f"{name}/unknown")
     done = run(stack, "web", "show")
     assert (done.stdout, "too old to run the files" in done.stderr) == ("1 settings-1 token-1\n", True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from hivemind.alerting.senders import NotificationSender
-from hivemind.node.monitors import crashes
+from hivemind.node.monitors import crash_loop
 from tests.support.waiting import wait_until
 
 
@@ -30,7 +30,7 @@ def test_a_crash_loop_is_reported_and_silences_the_heartbeat(simulate, monkeypat
         cluster.wait_ready([1])
 
     monkeypatch.setattr(NotificationSender, "send", send)
-    monkeypatch.setattr(crashes, "STABLE_S", 40.0)
+    monkeypatch.setattr(crash_loop, "STABLE_S", 40.0)
     cluster = simulate(nodes=1)
     node = cluster.node(1)
     node.counts_crashes = True

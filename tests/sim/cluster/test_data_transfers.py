@@ -11,7 +11,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from api.deploy_engine import layer_data
+from api.deploy_engine import writable_layer_data
 from runtime.engine.errors import EngineError
 from runtime.volumes.layers import container_copy
 from tests.support.simulated.engine import SimulatedEngine
@@ -34,7 +34,7 @@ class Shop:
         patch.setattr(SimulatedEngine, "info", report_docker)
         patch.setattr(SimulatedEngine, "read_files", lambda *arguments: self._read_files(*arguments))
         patch.setattr(SimulatedEngine, "list_changes", lambda *arguments: self._list_changes(*arguments))
-        patch.setattr(container_copy, "fill_volume", self._fill_volume)
+        patch.setattr(container_copy, "unpack_archive_into_volume", self._fill_volume)
         self.cluster = simulate(nodes=nodes, programs={"app": self._serve}, options=("--runtime", "docker"))
         web = {"image": "app:local", "pull_policy": "never", "command": ["app"], **service}
         project = {"name": "shop", "services": {"web": web}, "volumes": {"other": {}}}
@@ -260,7 +260,7 @@ def test_only_a_deploy_that_replaces_the_container_warns(start, monkeypatch):
         body = {"services": {"web": {"patch": patch}}, "dry_run": True}
         return str(shop.ask("PATCH", "/stacks/shop/settings", body)["warnings"])
 
-    monkeypatch.setattr(layer_data, "_is_generated", lambda source: True)
+    monkeypatch.setattr(writable_layer_data, "_is_dockerfile_stack", lambda source: True)
     monkeypatch.setattr(SimulatedEngine, "list_changes", list_changes)
     assert "the database /app/notes.sqlite3 outside a volume" in preview(env={"A": "1"})
     assert "outside a volume" not in preview(routes=[{"domain": "shop.test", "port": 3000}])

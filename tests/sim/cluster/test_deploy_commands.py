@@ -7,7 +7,7 @@ import json
 import pytest
 
 from hivemind.deploying import watch
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.sim.cluster import test_whole_deploys
 from tests.sim.cluster.test_repeated_deploys import AFTER_MIGRATION, STORY, service
 from tests.sim.cluster.test_whole_deploys import deploy, list_changes, server
@@ -30,7 +30,7 @@ def test_ctrl_c_stops_watching_and_the_named_command_resumes(stack, monkeypatch)
 
     deploy(stack, {"web": server("web")})
     with monkeypatch.context() as patch:
-        patch.setattr(watch, "_poll", interrupt)
+        patch.setattr(watch, "_long_poll_deploy", interrupt)
         text = deploy(stack, {"front": SLOW}, code=ExitCode.INTERRUPTED)
     resume, cancel = text.split("`")[-4::2]
     assert cancel == f"hivemind stack cancel {stack.name} --deploy 2"
@@ -79,7 +79,7 @@ def test_an_unchanged_migration_that_fails_late_fails_the_deploy(stack):
 
 
 def test_the_watch_outlasts_an_outage_that_a_single_request_does_not(stack, monkeypatch):
-    poll, node = watch._poll, stack.cluster.node(1)
+    poll, node = watch._long_poll_deploy, stack.cluster.node(1)
     monkeypatch.setattr("hivemind.client._async.retries.OUTAGE_S", 3.0)
     outage = []
 
@@ -91,7 +91,7 @@ def test_the_watch_outlasts_an_outage_that_a_single_request_does_not(stack, monk
             node.start_in_loop()
         return await poll(*arguments)
 
-    monkeypatch.setattr(watch, "_poll", poll_through_outage)
+    monkeypatch.setattr(watch, "_long_poll_deploy", poll_through_outage)
     assert "waiting: " in deploy(stack, {"web": server("web")})
 
 

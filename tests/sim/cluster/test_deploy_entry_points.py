@@ -16,7 +16,7 @@ import trio
 from api.app import Api
 from api.formats.compose.loader.loading import load
 from hivemind.deploying import watch
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.support.leaders import catch_up, leader, wait_all_voting
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.pipelines import OPTIONS, serve_runs
@@ -182,7 +182,7 @@ class Fault:
 
     def __init__(self, shop, monkeypatch, strike):
         self.shop, self.has_begun, self.ended, self._drops_response = shop, False, trio.Event(), False
-        handle, send_all, poll = Api.handle_request, trio.SocketStream.send_all, watch._poll
+        handle, send_all, poll = Api.handle_request, trio.SocketStream.send_all, watch._long_poll_deploy
 
         async def handle_with_fault(api, request):
             reply = await handle(api, request)
@@ -207,7 +207,7 @@ class Fault:
 
         monkeypatch.setattr(Api, "handle_request", handle_with_fault)
         monkeypatch.setattr(trio.SocketStream, "send_all", send_or_drop)
-        monkeypatch.setattr(watch, "_poll", poll_until_killed)
+        monkeypatch.setattr(watch, "_long_poll_deploy", poll_until_killed)
 
     async def _run(self, strike):
         await trio.sleep(1)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.log import features
+from consensus.log import feature_levels
 from tests.sim.cluster.test_repeated_deploys import PROGRAMS, Stack
 from tests.sim.cluster.test_whole_deploys import deploy, list_changes, serve, server
 
 
 @pytest.mark.slow
 def test_a_deploy_is_finished_or_rolled_back_by_its_client(simulate, tmp_path, monkeypatch):
-    monkeypatch.setattr(features, "LEVEL", features.STACK_DEPLOYS - 1)
+    monkeypatch.setattr(feature_levels, "LEVEL", feature_levels.STACK_DEPLOYS - 1)
     stack = Stack(simulate(nodes=1, programs={**PROGRAMS, "serve": serve}), tmp_path, "shop")
     deploy(stack, old := {"api": server("api1"), "web": server("web", port=28301)})
     assert stack.get("/stacks/shop")["last_deploy"] is None

@@ -14,9 +14,9 @@ import yaml
 from msgspec.structs import replace
 
 from hivemind.alerting.senders import NotificationSender
-from hivemind.node.components.wiring import Components
+from hivemind.node.components.wiring import NodeComponents
 from hivemind.recovery import state_backups
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from runtime.backups.clusters import incarnations
 from tests.sim.cluster.test_append_only_backups import run_offline
 from tests.support.simulated.cluster import SimulatedCluster, current_node
@@ -206,7 +206,7 @@ def test_production_stays_current_after_a_recovery_drill(site):
 def outbound(monkeypatch):
     """By name, the nodes that have started each part for clouds, git tracking, image updates and exports."""
     names = ("node-pools", "cloud-machines", "cloud-addresses", "pipelines", "pipeline-polling", "image-updates")
-    nodes, list_parts = {name: set() for name in (*names, "log-export", "trace-export")}, Components.list_components
+    nodes, list_parts = {name: set() for name in (*names, "log-export", "trace-export")}, NodeComponents.list_components
 
     async def run(part):
         nodes[part.name].add(current_node.get().number)
@@ -215,7 +215,7 @@ def outbound(monkeypatch):
     def list_watched(parts):
         return [replace(each, run=partial(run, each)) if each.name in nodes else each for each in list_parts(parts)]
 
-    monkeypatch.setattr(Components, "list_components", list_watched)
+    monkeypatch.setattr(NodeComponents, "list_components", list_watched)
     return nodes
 
 

@@ -8,10 +8,10 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from consensus.apply.manual_changes import unpin_versions
+from consensus.apply.manual_changes import unpin_secret_and_config_versions
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
-from consensus.model.spec_merge import list_differences
+from consensus.model.spec_merge import list_differing_paths
 from consensus.model.spec_patch import IDENTITY_FIELDS, get_value_at_path, parse_patch
 from tests.sim.cluster.test_added_databases import cluster as cluster
 from tests.sim.cluster.test_added_databases import git as git
@@ -85,7 +85,7 @@ def test_every_field_survives_a_deploy_and_a_restore_and_is_unset(shop):
             return msgspec.convert(request("GET", "/jobs/job")["spec"], JobSpec)
         spec = request("GET", f"/apps/{name}/history")["revisions"][0]["spec"]
         replicas = request("GET", f"/apps/{name}")["replicas"]
-        return unpin_versions(msgspec.convert(spec | {"replicas": replicas}, AppSpec))
+        return unpin_secret_and_config_versions(msgspec.convert(spec | {"replicas": replicas}, AppSpec))
 
     def change(services):
         # As with files, an existing app cannot change its mode.
@@ -133,6 +133,6 @@ def test_every_field_survives_a_deploy_and_a_restore_and_is_unset(shop):
 
     change({name: {"unset": list(patch)} for name, patch in PATCHES.items()})
     for name in PATCHES.keys() - {"global"}:
-        assert list(list_differences(original[name], read(name))) == []
+        assert list(list_differing_paths(original[name], read(name))) == []
     deploy("1")
     assert {name: read(name) for name in PATCHES} == original

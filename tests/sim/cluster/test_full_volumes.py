@@ -8,7 +8,7 @@ import httpx2
 import pytest
 
 from runtime.node import disks
-from runtime.node.disks import Disk
+from runtime.node.disks import DiskSpace
 from tests.sim.cluster.test_advice import DB, MOUNT, list_alerts, list_commands, run
 from tests.support.apps import deploy
 from tests.support.leaders import followers, leader, wait_all_voting
@@ -22,11 +22,11 @@ MIB = 1 << 20
 @pytest.fixture
 def free(monkeypatch):
     """`free["mib"]` is what is left of 100 MiB in each volume named `data`."""
-    left, measure = {"mib": 50}, disks.measure
+    left, measure = {"mib": 50}, disks.measure_disk
     monkeypatch.setattr(
         disks,
-        "measure",
-        lambda path: Disk(100 * MIB, left["mib"] * MIB) if "-data-IN-shop-" in str(path) else measure(path),
+        "measure_disk",
+        lambda path: DiskSpace(100 * MIB, left["mib"] * MIB) if "-data-IN-shop-" in str(path) else measure(path),
     )
     return left
 

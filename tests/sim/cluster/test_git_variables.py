@@ -89,7 +89,7 @@ class GitShop(Shop):
 @contextmanager
 def hold_run(shop, **more):
     """Push, and run the block when the run has read the files and the variables, as during its builds."""
-    has_read, may_submit, authorise = threading.Event(), threading.Event(), stacks.authorise_source
+    has_read, may_submit, authorise = threading.Event(), threading.Event(), stacks.authorise_source_files
 
     async def hold(*arguments):
         has_read.set()
@@ -98,7 +98,7 @@ def hold_run(shop, **more):
         await authorise(*arguments)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(stacks, "authorise_source", hold)
+        patch.setattr(stacks, "authorise_source_files", hold)
         shop.trigger(**more)
         wait_until(has_read.is_set, 3000, "the run's request", poll_s=5)
         try:

@@ -12,7 +12,7 @@ import trio
 from consensus import apply
 from consensus.commands import MarkUnreachable, RaiseAlert
 from consensus.raft import RaftConfig
-from runtime.backups.capture.session import Session
+from runtime.backups.capture.session import CaptureSession
 from tests.sim.cluster.test_backup_policy import Owner
 from tests.sim.cluster.test_partial_faults import read_alerts, write
 from tests.support.leaders import followers, leader, status, wait_all_voting
@@ -56,7 +56,7 @@ def test_resets_cause_no_election_but_a_killed_leader_is_replaced_before_the_tim
 
 @pytest.mark.parametrize("fault", ["reset", pytest.param("broken link", marks=pytest.mark.soak)])
 def test_a_backup_at_a_follower_continues(simulate, tmp_path, monkeypatch, fault):
-    finish, uploads = Session.finish, []
+    finish, uploads = CaptureSession.finish, []
 
     async def finish_slowly(*arguments):
         uploads.append(fault)
@@ -67,7 +67,7 @@ def test_a_backup_at_a_follower_continues(simulate, tmp_path, monkeypatch, fault
         await trio.sleep(10 if fault == "reset" else 40)
         return await finish(*arguments)
 
-    monkeypatch.setattr(Session, "finish", finish_slowly)
+    monkeypatch.setattr(CaptureSession, "finish", finish_slowly)
     cluster = simulate(seed=1)
     wait_all_voting(cluster)
     owner, first, (home, other) = Owner(cluster, tmp_path), leader(cluster), followers(cluster)

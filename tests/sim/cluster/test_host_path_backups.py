@@ -12,9 +12,9 @@ import trio
 import yaml
 
 from hivemind.recovery import state_backups
-from runtime.backups.host_paths.exchange import WorkDirectory
-from runtime.backups.host_paths.restores import PathRestorer
-from runtime.backups.restore.fetch import Fetcher
+from runtime.backups.host_paths.content_swap import WorkDirectory
+from runtime.backups.host_paths.restores import HostPathRestorer
+from runtime.backups.restore.volume_fetch import VolumeFetcher
 from tests.sim.cluster.test_backup_policy import Owner
 from tests.sim.cluster.test_disaster_recovery import Site
 from tests.support.leaders import wait_all_voting
@@ -178,7 +178,7 @@ def test_a_rollback_with_data_from_a_backup_keeps_excluded_files_and_host_paths(
 
 @pytest.mark.soak
 @pytest.mark.parametrize(
-    ("owner", "step"), [(PathRestorer, "fetch"), (Fetcher, "keep_excluded"), (PathRestorer, "apply")]
+    ("owner", "step"), [(HostPathRestorer, "fetch"), (VolumeFetcher, "keep_excluded"), (HostPathRestorer, "apply")]
 )
 def test_a_restore_outlasts_a_restart_before_each_report(simulate, tmp_path, monkeypatch, owner, step):
     shop = Media(cluster := simulate(nodes=1), tmp_path)

@@ -12,11 +12,11 @@ import trio
 from msgspec.structs import replace
 
 from consensus.log.errors import Unavailable
-from hivemind.cluster import known_peers, seed_search
-from hivemind.cluster.duplicates import DuplicateGuard
+from hivemind.cluster import known_peers, moved_member_search
+from hivemind.cluster.duplicate_identity import DuplicateIdentityGuard
 from hivemind.cluster.view import ClusterView
-from hivemind.lifecycle import clones
-from hivemind.node import sole_member
+from hivemind.lifecycle import cloned_machine_check
+from hivemind.node import sole_node_cert_renewal
 from hivemind.peer.ca import ClusterCA, make_csr
 from hivemind.peer.identity import Identity
 from hivemind.peer.messages import Claim, Refused
@@ -106,8 +106,8 @@ def test_a_clone_of_the_only_node_stays_out(simulate: Simulate, case: str) -> No
 
 def expire(node: SimulatedNode) -> None:
     identity, row = Identity.load(node.data_dir), offline.replay(node.data_dir / "raft").state.cluster
-    ca = ClusterCA.unseal(row.ca_certificate_pem.decode(), row.ca_key_sealed, *identity.member_keys)
-    pem = ca.sign(make_csr(identity.key_pem, node.name), node.name, now_s=time.time() - 10, lifetime_s=1)
+    ca = ClusterCA.load_with_encrypted_key(row.ca_certificate_pem.decode(), row.ca_key_sealed, *identity.member_keys)
+    pem = ca.sign_node_csr(make_csr(identity.key_pem, node.name), node.name, now_s=time.time() - 10, lifetime_s=1)
     replace(identity, certificate_pem=pem).save(node.data_dir)
 
 
@@ -116,7 +116,7 @@ def test_an_old_snapshot_is_recognised_by_its_key(simulate: Simulate) -> None:
     clone = make_clone(cluster, cluster.node(2))
     expire(clone)
     assert_refused(clone)
-    assert (clone.data_dir / clones.FILE).exists()
+    assert (clone.data_dir / cloned_machine_check.FILE).exists()
 
 
 def test_of_two_running_daemons_the_replaced_one_ends_after_a_partition(simulate: Simulate) -> None:
@@ -170,7 +170,7 @@ def test_nodes_with_new_addresses_rejoin_as_the_same_voters(
 def assert_no_clone_found(cluster: SimulatedCluster) -> None:
     wait_all_voting(cluster, 120)
     time.sleep(5)
-    assert all(node.is_running() and not (node.data_dir / clones.FILE).exists() for node in cluster.nodes)
+    assert all(node.is_running() and not (node.data_dir / cloned_machine_check.FILE).exists() for node in cluster.nodes)
     assert not any(each.startswith("node-cloned") for each in read(cluster, "alerts", "message"))
 
 
@@ -178,16 +178,16 @@ def test_a_restart_is_no_clone_for_a_member_that_gets_the_old_hello_late(
     simulate: Simulate, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Node 1 checks the hello of a killed daemon only when its successor responds at the same address."""
-    check, restarted, verdicts = DuplicateGuard.check, trio.Event(), []
+    check, restarted, verdicts = DuplicateIdentityGuard.check_handshake, trio.Event(), []
     is_delayed = False
 
-    async def check_late(guard: DuplicateGuard, node_id: str, claim: Claim, source: str) -> Refused | None:
+    async def check_late(guard: DuplicateIdentityGuard, node_id: str, claim: Claim, source: str) -> Refused | None:
         if is_delayed and current_node.get().number == 1:
             await restarted.wait()
         verdicts.append(verdict := await check(guard, node_id, claim, source))
         return verdict
 
-    monkeypatch.setattr(DuplicateGuard, "check", check_late)
+    monkeypatch.setattr(DuplicateIdentityGuard, "check_handshake", check_late)
     cluster = start(simulate)
     for is_delayed in (True, False):  # noqa: B007 (`check_late` reads it)
         cluster.node(3).kill9()
@@ -242,7 +242,7 @@ def test_a_clone_waits_while_no_member_can_confirm_its_state(simulate: Simulate)
         raise Unavailable("no leader")
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(ClusterView, "_confirm_index", fail)
+        patch.setattr(ClusterView, "_fetch_confirmed_index", fail)
         clone.start()
         time.sleep(10)
         assert clone.is_running()
@@ -258,7 +258,7 @@ def test_the_search_for_a_missing_member_ignores_a_namesake_in_another_cluster(s
     seed.kill9()
     cluster.move(namesake, seed.address)
     namesake.start()
-    time.sleep(2 * seed_search.MAX_PAUSE_S)
+    time.sleep(2 * moved_member_search.MAX_PAUSE_S)
     assert "member_found" not in cluster.node(2).log.read_text()
     assert namesake.sigterm() == 0
     seed.start()
@@ -270,5 +270,5 @@ def test_a_member_that_has_lost_its_peer_list_does_not_renew_its_own_certificate
     node.kill9()
     expire(node)
     (node.data_dir / known_peers.FILE).unlink()
-    sole_member.renew_if_expired(node.data_dir, time.time())
+    sole_node_cert_renewal.renew_certificate_if_expired(node.data_dir, time.time())
     assert Identity.load(node.data_dir).expired(time.time())

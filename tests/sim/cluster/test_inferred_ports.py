@@ -30,7 +30,7 @@ class Shop:
             return replace(await ensure_image(*arguments, **options), ports=(8000,), command=("app",))
 
         patch.setattr(engine, "ensure_image", add_expose)
-        patch.setattr(sockets, "list_reachable", self._list_reachable)
+        patch.setattr(sockets, "list_reachable_sockets", self._list_reachable)
 
     def _list_reachable(self, container):
         port = container.port_map.get(self.port, self.port)
@@ -139,6 +139,6 @@ def test_a_postgres_is_not_ready_while_it_rejects_connections(shop, monkeypatch)
         await trio.lowlevel.checkpoint()
         return bool(rejections) and rejections.pop()
 
-    monkeypatch.setattr(postgres_ping, "is_rejecting", is_rejecting)
+    monkeypatch.setattr(postgres_ping, "is_rejecting_connections", is_rejecting)
     shop.deploy(1, db={"START": 1, "expose": [5432]})
     assert not rejections

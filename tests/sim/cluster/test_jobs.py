@@ -10,7 +10,7 @@ import httpx2
 import pytest
 import trio
 
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.support.cli import command_line
 from tests.support.leaders import catch_up, followers, leader, wait_all_voting
 from tests.support.simulated.cluster import SimulatedCluster

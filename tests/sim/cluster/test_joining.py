@@ -15,9 +15,9 @@ import pytest
 from click.testing import CliRunner
 
 from hivemind.cli.main import cli
-from hivemind.peer.ca import ClusterCA, make_csr, make_key
+from hivemind.peer.ca import ClusterCA, generate_private_key_pem, make_csr
 from hivemind.peer.identity import Identity
-from hivemind.peer.token import parse_token
+from hivemind.peer.join_token import parse_token
 from tests.support.addresses import free_addresses
 from tests.support.cluster import API_PORT, PEER_PORT, Node
 from tests.support.simulated.cluster import SimulatedCluster
@@ -122,7 +122,7 @@ class TestRefused:
 
     def test_a_token_of_another_cluster(self, member: SimulatedCluster, newcomer: Newcomer) -> None:
         before, token = members_state(member), parse_token(member.join_token())
-        other = ClusterCA.make("other", now_s=time.time())
+        other = ClusterCA.generate("other", now_s=time.time())
         node = join(member, newcomer, f"hm1.{other.fingerprint}.{token.secret}")
         assert "its CA does not have the token's fingerprint: it is another cluster's" in refused(node)
         logged(member.node(1), "another cluster's")
@@ -174,7 +174,7 @@ class TestRefused:
         wait_until(lambda: node.name in member.ready_nodes(1), STARTUP_S, "the newcomer is ready")
         assert node.sigterm() == 0
         before = members_state(member)
-        certify(node, member, ca=ClusterCA.make(Identity.load(node.data_dir).cluster_id, now_s=time.time()))
+        certify(node, member, ca=ClusterCA.generate(Identity.load(node.data_dir).cluster_id, now_s=time.time()))
         size = member.node(1).log.stat().st_size
         node.start()
         logged(node, "link_.*(certificate|trust|unknown ca|refused|denied|TLS)")
@@ -199,10 +199,10 @@ def certify(
 ) -> None:
     """Gives a stopped node another certificate, by default signed by the cluster's own CA."""
     identity = Identity.load(node.data_dir)
-    key_pem = make_key()
+    key_pem = generate_private_key_pem()
     authority = ca or cluster_ca(cluster)
     now_s = time.time() - ago_s
-    certificate = authority.sign(make_csr(key_pem, node.name), node.name, now_s=now_s, lifetime_s=lifetime_s)
+    certificate = authority.sign_node_csr(make_csr(key_pem, node.name), node.name, now_s=now_s, lifetime_s=lifetime_s)
     changed = Identity(
         node_id=identity.node_id,
         cluster_id=identity.cluster_id,
@@ -227,7 +227,7 @@ def cluster_ca(cluster: SimulatedCluster) -> ClusterCA:
                 begin = start + (2 if data[start] == 0xC4 else 3)
                 if data[start] in (0xC4, 0xC5):
                     sealed = data[begin : begin + size]
-                    return ClusterCA.unseal(founder.ca_pems[0], sealed, founder.member_key)
+                    return ClusterCA.load_with_encrypted_key(founder.ca_pems[0], sealed, founder.member_key)
     raise AssertionError("no sealed CA key in the founder's log")
 
 

@@ -7,12 +7,12 @@ import re
 
 import pytest
 
-from api.catch_up import CatchUp
 from api.dispatch import dispatcher
 from api.dispatch.call import Call
 from api.events import sse
 from api.resources import etags
-from consensus.apply import origin
+from api.state_catch_up import StateCatchUp
+from consensus.apply import request_checks
 from tests.support.leaders import wait_all_voting
 from tests.support.linearizability.run import FAULTS, run
 from tests.support.simulated.faults import Faults
@@ -57,28 +57,30 @@ def test_plain_reads_are_rejected(simulate):
 @pytest.mark.parametrize("fault", ["isolate a follower", pytest.param("leader in a minority", marks=pytest.mark.soak)])
 def test_a_write_that_is_decided_on_stale_state_is_found(simulate, monkeypatch, fault):
     """A node that was cut off acknowledges a secret update without making it, because its replica has that value."""
-    monkeypatch.setattr(CatchUp, "prepare_write", lambda catch_up, *_: catch_up.catch_up_best_effort())
-    monkeypatch.setattr(Call, "depend_on", lambda *_: None)
+    monkeypatch.setattr(StateCatchUp, "catch_up_before_write", lambda catch_up, *_: catch_up.catch_up_best_effort())
+    monkeypatch.setattr(Call, "require_row_unchanged", lambda *_: None)
     wait_for_violation(start(simulate), r".* no order explains: write .*already has this value", fault)
 
 
 @pytest.mark.soak
 def test_an_ignored_condition_is_found(simulate, monkeypatch):
-    monkeypatch.setattr(etags, "parse_if_match", lambda *_: None)
+    monkeypatch.setattr(etags, "parse_if_match_guard", lambda *_: None)
     wait_for_violation(start(simulate), r".* no order explains: write . if version")
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("pattern", ["idempotency: ", ".* no order explains"])
 def test_an_ignored_idempotency_key_is_found(simulate, monkeypatch, pattern):
-    monkeypatch.setattr(dispatcher, "is_keyed", lambda *_: False)
-    monkeypatch.setattr(origin, "_find_stored_outcome", lambda *_: None)
+    monkeypatch.setattr(dispatcher, "is_idempotent_write", lambda *_: False)
+    monkeypatch.setattr(request_checks, "_find_idempotent_outcome", lambda *_: None)
     wait_for_violation(start(simulate), pattern)
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("copies", [0, 2])
 def test_a_lost_or_repeated_event_is_found(simulate, monkeypatch, copies):
-    frame = sse._frame
-    monkeypatch.setattr(sse, "_frame", lambda event: frame(event) * (copies if b'"version":2,' in frame(event) else 1))
+    frame = sse._encode_sse_event
+    monkeypatch.setattr(
+        sse, "_encode_sse_event", lambda event: frame(event) * (copies if b'"version":2,' in frame(event) else 1)
+    )
     wait_for_violation(start(simulate), "events: ")

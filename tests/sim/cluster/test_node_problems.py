@@ -28,7 +28,7 @@ def test_a_failure_that_lasts_is_an_alert_until_it_ends(simulate, monkeypatch):
         raise OSError("no counters")
 
     with monkeypatch.context() as patch:
-        patch.setattr(scrub, "count_errors", fail)
+        patch.setattr(scrub, "count_device_errors", fail)
         time.sleep(25)
         assert not list_alerts()
         message = wait_until(list_alerts, 40, "the alert", poll_s=5)[f"node-problem.{name}.pool-not-checked"]

@@ -21,7 +21,7 @@ from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.outcomes import Refusal
 from consensus.replica.watch import AppliedIndexWatch
 from consensus.store import state as state_module
-from hivemind.node.components.wiring import Components
+from hivemind.node.components.wiring import NodeComponents
 from runtime.proxy.driver import ProxyDriver
 from tests.support.row_visits import Visits, count_visits, find_growth, list_growth
 from tests.support.simulated.cluster import SimulatedCluster
@@ -133,7 +133,7 @@ CHANGES = (
     stay_idle,
 )
 
-MEASUREMENTS = ("runtime/usage_history/sampler.py:UsageSampler.sample", "runtime/volumes/space.py:map_writers")
+MEASUREMENTS = ("runtime/usage_history/sampler.py:UsageSampler.sample", "runtime/volumes/free_space.py:map_writers")
 """These run on timers, for the containers of their own node."""
 EXCEPTIONS = {
     # HAProxy's configuration is one file, and certificates are planned together. Both happen in threads.
@@ -145,9 +145,9 @@ EXCEPTIONS = {
     ),
     # Any app with several replicas may be spread better over changed nodes.
     label_node: (
-        "hivemind/orchestrator/placing/balance_watch.py",
+        "hivemind/orchestrator/placing/rebalance_trigger.py",
         "hivemind/orchestrator/scheduler/balance.py",
-        "hivemind/orchestrator/plans.py:_size",
+        "hivemind/orchestrator/reconciler_stages.py:_size",
         "consensus/queries/network/endpoints.py:is_reached_at_own_nodes",
         "consensus/queries/network/isolation_needs.py:_is_selected",
     ),
@@ -171,7 +171,7 @@ def list_old_states(state):
 def work(tmp_path_factory):
     """By change, the Work in the small and in the large cluster."""
     cores, found, woken = [], {change: [] for change in CHANGES}, set()
-    make_parts, wait_past = Components.__init__, AppliedIndexWatch.wait_past
+    make_parts, wait_past = NodeComponents.__init__, AppliedIndexWatch.wait_past_index
 
     def note_waiter(watch, index):
         woken.add(sys._getframe(1).f_code.co_qualname)
@@ -186,9 +186,9 @@ def work(tmp_path_factory):
         return [target.app for target in targets if target.app not in state.apps]
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(ProxyDriver, "_serve", configure_haproxy)
-        patch.setattr(Components, "__init__", note_core)
-        patch.setattr(AppliedIndexWatch, "wait_past", note_waiter)
+        patch.setattr(ProxyDriver, "_apply_targets", configure_haproxy)
+        patch.setattr(NodeComponents, "__init__", note_core)
+        patch.setattr(AppliedIndexWatch, "wait_past_index", note_waiter)
         with SimulatedCluster(nodes=2, data_dir=tmp_path_factory.mktemp("cluster")) as cluster:
             stage = Stage(cluster, cores)
             for name, numbers in (("few", range(FEW)), ("many", range(FEW, MANY))):

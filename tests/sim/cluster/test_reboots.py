@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 import trio
 
-from hivemind.reboots import machine
+from hivemind.reboots import machine_rebooter
 from tests.support.apps import containers, deploy
 from tests.support.leaders import followers, leader, wait_all_voting
 from tests.support.simulated.apps import Sleeper
@@ -23,8 +23,8 @@ class Machines:
     def __init__(self, monkeypatch):
         self.boots, self.commands, self.down, self.most_down = Counter(), [], set(), 0
         self.down_s, self.delay_s, self.failure, self.dead = 8.0, 0.0, "", set()
-        monkeypatch.setattr(machine, "read_boot_id", lambda: f"boot-{self.boots[current_node.get().name]}")
-        monkeypatch.setattr(machine, "run_command", self._run_command)
+        monkeypatch.setattr(machine_rebooter, "read_boot_id", lambda: f"boot-{self.boots[current_node.get().name]}")
+        monkeypatch.setattr(machine_rebooter, "run_reboot_command", self._run_command)
 
     async def _run_command(self, command):
         node = current_node.get()

@@ -12,8 +12,8 @@ import trio
 import yaml
 
 from hivemind.dashboard import load_static_files
-from hivemind.progress.changes import CREDENTIAL, PUBLIC
-from hivemind.terminal.remarks import ExitCode
+from hivemind.progress.deploy_changes import CREDENTIAL, PUBLIC
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
 

@@ -69,7 +69,7 @@ def test_the_damage_of_a_writer_is_an_alert_until_a_move_has_repaired_it(simulat
     writer = volume.cluster.node(2)
     (data,) = writer.data_dir.glob("pool/root/volumes/*/data")
     (data / "photo").write_text("intact")
-    read_file = damage._read_file
+    read_file = damage._read_with_direct_io
 
     def fail_in_volume(name, folder, buffer):
         if os.path.samestat(os.fstat(folder), inode):
@@ -77,8 +77,8 @@ def test_the_damage_of_a_writer_is_an_alert_until_a_move_has_repaired_it(simulat
         return read_file(name, folder, buffer)
 
     inode = data.stat()
-    monkeypatch.setattr(damage, "_read_file", fail_in_volume)
-    monkeypatch.setattr(scrub, "count_errors", lambda root: int(root.is_relative_to(writer.data_dir)))
+    monkeypatch.setattr(damage, "_read_with_direct_io", fail_in_volume)
+    monkeypatch.setattr(scrub, "count_device_errors", lambda root: int(root.is_relative_to(writer.data_dir)))
     (message,) = wait_until(volume.list_alerts, 30, "the alert", poll_s=2).values()
     assert "has unreadable files: photo" in message
     volume.run(*message.split("`")[1].split()[1:])

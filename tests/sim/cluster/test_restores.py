@@ -13,15 +13,15 @@ import trio
 import yaml
 from msgspec.structs import replace
 
-from api.restores.contents import collect_contents
+from api.restores.contents import collect_namespace_contents
 from consensus.model.alert import AlertKind
-from consensus.queries.backups.restores import find_newest_restore, is_closed
-from hivemind.node.components.wiring import Components
+from consensus.queries.backups.restores import find_newest_restore, is_paused_by_restore
+from hivemind.node.components.wiring import NodeComponents
 from runtime.backups.repository.repository import Repository
-from runtime.backups.repository.restic import reading, walk
-from runtime.backups.restore import fetch
+from runtime.backups.repository.restic import directory_writer, snapshot_reader
+from runtime.backups.restore import volume_fetch
 from runtime.node import disks
-from runtime.node.disks import Disk
+from runtime.node.disks import DiskSpace
 from runtime.supervision import problems
 from runtime.volumes.backups.directory_store import DirectoryStore
 from tests.sim.cluster.test_backup_policy import Owner
@@ -39,13 +39,13 @@ class Shop(Owner):
     """
 
     def __init__(self, simulate, home, patch, nodes):
-        self.starts, self.broken, self._deps, make_parts = [], set(), {}, Components.__init__
+        self.starts, self.broken, self._deps, make_parts = [], set(), {}, NodeComponents.__init__
 
         def note_deps(parts, core, membership):
             make_parts(parts, core, membership)
             self._deps[core.node_id] = parts.api.services.deps
 
-        patch.setattr(Components, "__init__", note_deps)
+        patch.setattr(NodeComponents, "__init__", note_deps)
         super().__init__(simulate(nodes=nodes, programs={"serve": self._serve}), home)
         wait_all_voting(self.cluster)
 
@@ -94,7 +94,7 @@ class Shop(Owner):
 
     def describe(self):
         """Return all that a point would have, apart from version numbers, times and places."""
-        contents = collect_contents(self.deps, self.state, "shop")
+        contents = collect_namespace_contents(self.deps, self.state, "shop")
         for key, app in self.state.apps.items():
             for mount in app.spec.secrets:
                 assert mount.version or mount.pinned == self.state.secrets[mount.name].version, key
@@ -218,7 +218,7 @@ def test_everything_returns_together_and_an_undo_reverses_it(open_shop):
 def test_a_restore_that_cannot_finish_leaves_the_stack_running(open_shop, tmp_path, monkeypatch):
     shop = open_shop()
     shop.release("old", web={"ports": ["18080:80/udp"]})
-    volume_packs, write_project = [], Repository.write_project
+    volume_packs, write_project = [], Repository.write_compose_project
 
     def note_packs(*arguments):
         """Only restic needs the packs that the compose project adds."""
@@ -226,7 +226,7 @@ def test_a_restore_that_cannot_finish_leaves_the_stack_running(open_shop, tmp_pa
         return write_project(*arguments)
 
     with monkeypatch.context() as patch:
-        patch.setattr(Repository, "write_project", note_packs)
+        patch.setattr(Repository, "write_compose_project", note_packs)
         shop.back_up()
     shop.release("new")
     before = shop.describe()
@@ -248,7 +248,7 @@ def test_a_restore_that_cannot_finish_leaves_the_stack_running(open_shop, tmp_pa
         path.write_bytes(intact)
 
     with monkeypatch.context() as patch:
-        patch.setattr("runtime.backups.restore.fetch.disks", FullDisks)
+        patch.setattr("runtime.backups.restore.volume_fetch.disks", FullDisks)
         assert "MiB free; nothing was changed" in shop.restore(fails=True)
 
     slow_down_fetches(monkeypatch, 5)
@@ -268,11 +268,11 @@ def test_a_restore_that_cannot_finish_leaves_the_stack_running(open_shop, tmp_pa
 
 
 class FullDisks:
-    Disk = disks.Disk
+    Disk = disks.DiskSpace
 
     @staticmethod
     def measure(_path):
-        return disks.Disk(total=1 << 30, free=1 << 20)
+        return disks.DiskSpace(total=1 << 30, free=1 << 20)
 
 
 def test_neither_a_rollback_nor_a_repeated_cancel_reaches_past_a_restore(open_shop, monkeypatch):
@@ -313,7 +313,7 @@ def test_services_that_do_not_start_keep_the_restored_data_until_an_undo(open_sh
     shop.release("new")
     shop.broken.add("old")
     assert "the data was restored, but" in shop.restore(fails=True)
-    assert not is_closed(shop.state, shop.state.apps["shop/web"].spec)
+    assert not is_paused_by_restore(shop.state, shop.state.apps["shop/web"].spec)
     shop.run("backup", "undo", "shop")
     shop.check("new")
 
@@ -406,7 +406,7 @@ def test_a_download_resumes_after_a_restart(open_shop, monkeypatch, end):
             starts.append(start)
         return await read_range(store, name, start, size)
 
-    monkeypatch.setattr(reading, "BATCH_BYTES", 1)
+    monkeypatch.setattr(snapshot_reader, "BATCH_BYTES", 1)
     monkeypatch.setattr(DirectoryStore, "read_range", read_slowly)
     shop.restore("--detach")
     wait_until(lambda: len(starts) >= 5, 60, "half of the download", poll_s=0.1)
@@ -439,11 +439,13 @@ def test_free_space_is_checked_against_the_files_and_not_the_manifest(open_shop,
     shop, photo = open_shop(), random.Random(0).randbytes(600_000)
     shop.release("old")
     (find_uploads(shop) / "photo").write_bytes(photo)
-    monkeypatch.setattr(walk.DirectoryWriter, "_count", lambda *_: None)
+    monkeypatch.setattr(directory_writer.DirectoryWriter, "_add_to_size_and_progress", lambda *_: None)
     shop.back_up()
     (find_uploads(shop) / "photo").unlink()
     with monkeypatch.context() as patch:
-        patch.setattr(fetch, "disks", SimpleNamespace(Disk=Disk, measure=lambda _: Disk(1_000_000, 500_000)))
+        patch.setattr(
+            volume_fetch, "disks", SimpleNamespace(Disk=DiskSpace, measure=lambda _: DiskSpace(1_000_000, 500_000))
+        )
         assert "the restore needs" in shop.restore(fails=True)
     shop.wait_tidy()
     shop.restore()
@@ -458,7 +460,7 @@ def test_a_restore_can_skip_the_migrations(open_shop):
     for options, is_skipped in ((), False), (("--skip-migrations",), True):
         shop.restore(*options)
         (task,) = shop.state.list_app_tasks("shop/migrate")
-        assert (task.has_completed, task.is_restored) == (True, is_skipped)
+        assert (task.has_completed, task.is_completion_placeholder) == (True, is_skipped)
         shop.check("1")
 
 

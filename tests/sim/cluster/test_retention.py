@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from hivemind.backups.retention import list_recent_points
+from hivemind.backups.retention_safeguards import list_recent_points
 from tests.sim.cluster.test_restores import open_shop  # noqa: F401
 
 HOUR_S = 3600

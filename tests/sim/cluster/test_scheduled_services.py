@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.sim.cluster.test_repeated_deploys import AFTER_MIGRATION, PROGRAMS, STORY, Stack, service
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until

@@ -29,7 +29,9 @@ class Shop:
     def __init__(self, simulate, folder, monkeypatch):
         self.story, self.ready, self.file = [], set(), folder / "compose.yaml"
         self.cluster = simulate(nodes=1, programs={"work": self.work, "check": self.check})
-        monkeypatch.setattr(sockets, "list_reachable", lambda container: WEB_SOCKETS if "web" in container.name else ())
+        monkeypatch.setattr(
+            sockets, "list_reachable_sockets", lambda container: WEB_SOCKETS if "web" in container.name else ()
+        )
 
     async def work(self, process):
         name = process.env["NAME"]

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from hivemind.recovery import state_backups
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.sim.cluster.test_disaster_recovery import Site
 from tests.support.simulated.faults import Faults
 from tests.support.simulated.pipelines import OPTIONS, serve_runs

@@ -13,9 +13,9 @@ from click.testing import CliRunner
 
 from api.formats.compose.loader.built_images import GENERATED_MARKER
 from api.formats.compose.loader.loading import load
-from consensus.model.secret_references import expand
+from consensus.model.secret_references import expand_references
 from hivemind.cli.main import cli
-from hivemind.deploying.older_nodes import put_stack
+from hivemind.deploying.older_node_fallbacks import put_stack_with_fallbacks
 from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.parsing import of_blocks
 from tests.support.simulated.cluster import SimulatedCluster
@@ -33,7 +33,7 @@ _numbers = itertools.count()
 def read_environment(process):
     """A real container's entry program adds the secret variables, and expands the references to them."""
     secrets = json.loads(Path(process.spec.env_file).read_text()) if process.spec.env_file else {}
-    return {name: expand(text, secrets) for name, text in process.env.items()} | secrets
+    return {name: expand_references(text, secrets) for name, text in process.env.items()} | secrets
 
 
 async def serve(process):
@@ -178,9 +178,9 @@ def test_every_request_of_a_diff_and_a_deploy_has_the_variables(shop, monkeypatc
 
     def record(client, path, body, report):
         sent.append(body.get("variables"))
-        return put_stack(client, path, body, report)
+        return put_stack_with_fallbacks(client, path, body, report)
 
-    monkeypatch.setattr("hivemind.deploying.project.put_stack", record)
+    monkeypatch.setattr("hivemind.deploying.project_deploy.put_stack_with_fallbacks", record)
     shop.env("set", "GREETING=hi")
     shop.write()
     output = shop.run("stack", "diff", shop.name, "-f", shop.file) + shop.deploy()

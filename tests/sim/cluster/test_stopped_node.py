@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from api.catch_up import CatchUp
+from api.state_catch_up import StateCatchUp
 from hivemind.peer import PeerConfig
 from tests.support.apps import containers, delete, deploy, wait_running
 from tests.support.cluster import Node
@@ -98,9 +98,9 @@ def test_requests_that_wait_for_a_paused_leader_turn_to_its_successor(
 ) -> None:
     """A machine without power closes no connection, so a call to it ends only by a timeout, long after the election."""
     if waiting_for == "proposal":
-        monkeypatch.setattr(CatchUp, "prepare_write", AsyncMock())
+        monkeypatch.setattr(StateCatchUp, "catch_up_before_write", AsyncMock())
     # These would leave no time for a second round of the election.
-    monkeypatch.setattr("api.catch_up.TIMEOUT_S", 30.0)
+    monkeypatch.setattr("api.state_catch_up.TIMEOUT_S", 30.0)
     monkeypatch.setattr("hivemind.cluster.view.BARRIER_TIMEOUT_S", 30.0)
     chief, asked = leader(three), followers(three)[0]
     with three.client(asked.number, timeout_s=30) as client:

@@ -24,7 +24,7 @@ def test_an_app_fails_over_and_keeps_its_alert_until_the_advice_is_followed(simu
     cluster = simulate(nodes=3)
     wait_all_voting(cluster)
     with monkeypatch.context() as earlier_version:
-        earlier_version.setattr("api.dispatch.call.admit_references", lambda *_: [])
+        earlier_version.setattr("api.dispatch.call.check_secret_references", lambda *_: [])
         deploy(cluster, 1, WEB | {"env": {"PASSWORD": REFERENCE}})
     (alert,) = wait_until(lambda: list_unresolved(cluster), 10)
     assert alert["severity"] == "critical"
@@ -55,7 +55,7 @@ def test_a_job_with_a_reference_in_a_file_has_an_alert_until_the_file_changes(
     file.write_text(f"password = {REFERENCE}")
     run(cluster, 1, noun, "create", "settings", str(file))
     with monkeypatch.context() as earlier_version:
-        earlier_version.setattr("api.dispatch.call.admit_references", lambda *_: [])
+        earlier_version.setattr("api.dispatch.call.check_secret_references", lambda *_: [])
         run(cluster, 1, "job", "create", "--name=dump", "--image=x", "--schedule=@yearly", flag, "settings", "true")
     (alert,) = wait_until(lambda: list_unresolved(cluster), 10)
     assert f"{REFERENCE} in {noun.replace('-', ' ')} settings" in alert["message"]

@@ -12,8 +12,8 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from consensus.model.operation import Activity, Step
-from consensus.queries.stacks.claims import Claim
+from consensus.model.operation import OperationStage, OperationStep
+from consensus.queries.stacks.operation_claims import OperationClaim
 from hivemind.cli.commands.cluster import upgrade_by_ssh
 from hivemind.installation.services import Method, SwapState
 from hivemind.recovery import backup_file
@@ -257,9 +257,11 @@ def test_a_node_waits_for_the_restore_that_it_runs_and_the_upgrade_is_visible(cl
     machines[source.number].install(NEW)
     needed = {second.name}
 
-    def list_claims(state: Any, step: Step, node_id: str) -> list[Claim]:
-        claim = Claim(activity=Activity.POINT_RESTORE, id="1", stack="default", title="the restore of db")
-        return [claim] if step is Step.DAEMON_RESTART and node_id in needed else []
+    def list_claims(state: Any, step: OperationStep, node_id: str) -> list[OperationClaim]:
+        claim = OperationClaim(
+            activity=OperationStage.POINT_RESTORE, id="1", stack="default", title="the restore of db"
+        )
+        return [claim] if step is OperationStep.DAEMON_RESTART and node_id in needed else []
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(rollout, "list_node_conflicts", list_claims)

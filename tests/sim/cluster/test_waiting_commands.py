@@ -12,7 +12,7 @@ import trio
 from api.app import Api
 from api.http.errors import RateLimited
 from api.http.responses import make_error_reply
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.support.leaders import leader, wait_all_voting
 from tests.support.simulated.cluster import SimulatedCluster
 

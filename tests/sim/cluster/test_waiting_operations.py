@@ -11,12 +11,12 @@ import pytest
 import trio
 import yaml
 
-from api.restores import swap
+from api.restores import stack_replacement
 from consensus.model.restore import RestoreStatus
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.queries.backups.restores import find_newest_restore
 from consensus.queries.stacks.stack_deploys import find_newest_deploy
-from hivemind.orchestrator.stacks import waits
+from hivemind.orchestrator.stacks import queued_operations
 from hivemind.stack_drivers import restores
 from tests.sim.cluster.test_restores import SERVICE, open_shop, slow_down_fetches  # noqa: F401
 from tests.support.waiting import wait_until
@@ -49,7 +49,7 @@ def wait_for_deploy(shop):
 
 
 def test_a_hung_migration_is_named_raises_an_alert_and_can_be_interrupted(open_shop, monkeypatch):  # noqa: F811
-    monkeypatch.setattr(waits, "LONG_WAIT_S", 30.0)
+    monkeypatch.setattr(queued_operations, "LONG_WAIT_S", 30.0)
     shop = open_shop()
     shop.release("old")
     shop.back_up()
@@ -124,14 +124,14 @@ def test_a_restore_plans_again_if_a_service_is_deleted_during_its_last_check(ope
     shop.release("new", extra={})
     slow_down_fetches(monkeypatch, 3)
     shop.restore("--detach")
-    rehearse, planned = swap.dry_run_atomically, []
+    rehearse, planned = stack_replacement.dry_run_atomically, []
 
     async def rehearse_late(*arguments, **options):
         planned.append(True)
         await trio.sleep(5)
         return await rehearse(*arguments, **options)
 
-    monkeypatch.setattr(swap, "dry_run_atomically", rehearse_late)
+    monkeypatch.setattr(stack_replacement, "dry_run_atomically", rehearse_late)
     wait_until(lambda: planned, 60, "the plan", poll_s=0.1)
     shop.run("app", "delete", "extra", "-n", "shop")
     restore = shop.wait_restored()

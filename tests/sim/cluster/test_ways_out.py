@@ -13,8 +13,8 @@ import httpx2
 import pytest
 
 from consensus.commands import DeployApp
-from consensus.raft import offline
-from hivemind.recovery.offline import replay_entries
+from consensus.raft import offline_tools
+from hivemind.recovery.offline import replay_entries_skipping_failures
 from tests.hivemind.manual.shell import ROOT
 from tests.support.apps import deploy
 from tests.support.cluster import Node
@@ -71,10 +71,10 @@ def assert_equal_replicas(cluster: SimulatedCluster) -> None:
     """Stops the daemons, compares their states at the newest entry that all know to be committed, and starts them."""
     stop_all(cluster)
     folders = [node.data_dir / "raft" for node in cluster.nodes]
-    index = min(offline.inspect(folder).committed_index for folder in folders)
+    index = min(offline_tools.inspect(folder).committed_index for folder in folders)
     replays = [
-        replay_entries(snapshot, (entry for entry in entries if entry.index <= index))
-        for snapshot, entries in map(offline.read, folders)
+        replay_entries_skipping_failures(snapshot, (entry for entry in entries if entry.index <= index))
+        for snapshot, entries in map(offline_tools.read_snapshot_and_entries, folders)
     ]
     assert [each.failed for each in replays] == [[], [], []]
     assert len({each.fsm.fingerprint for each in replays}) == 1
@@ -122,7 +122,9 @@ def test_a_row_is_dropped(cluster: SimulatedCluster) -> None:
     deploy(cluster, first.number, report.body(2))
     deploy(cluster, first.number, Sleeper(cluster, "newer").body(1))
     stop_all(cluster)
-    first, other = sorted((first, other), key=lambda node: -offline.inspect(node.data_dir / "raft").committed_index)
+    first, other = sorted(
+        (first, other), key=lambda node: -offline_tools.inspect(node.data_dir / "raft").committed_index
+    )
     done = typed(cluster, first, "hivemind admin drop-row apps report --from /var/lib/hivemind")
     place = re.search(r"--at (\S+)", done.stdout)
     assert place is not None

@@ -52,7 +52,7 @@ def one(tmp_path_factory):
     programs, folder = {**PROGRAMS, "serve": serve}, tmp_path_factory.mktemp("cluster")
     with pytest.MonkeyPatch.context() as patch:
         # A real HAProxy would outlive the simulated daemon.
-        patch.setattr("runtime.proxy.driver.find_program", find_none)
+        patch.setattr("runtime.proxy.driver.find_haproxy_binary", find_none)
         with SimulatedCluster(nodes=1, programs=programs, data_dir=folder) as cluster:
             yield cluster
 

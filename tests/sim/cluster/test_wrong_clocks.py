@@ -11,9 +11,9 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from consensus import clock
 from consensus.clock import SETTLED_S
 from consensus.queries.backups.stack_backups import has_backup
-from consensus.queries.future_times import find_future_timestamps
+from consensus.queries.future_timestamps import find_future_timestamps
+from hivemind.peer.current_identity import CurrentTlsIdentity
 from hivemind.peer.identity import Identity
-from hivemind.peer.trust import Trust
 from hivemind.recovery import offline
 from tests.sim.cluster.test_disaster_recovery import Site
 from tests.support.simulated.cluster import SimulatedCluster
@@ -263,7 +263,7 @@ def test_a_cluster_that_was_founded_with_a_wrong_clock_accepts_its_own_certifica
         restart(cluster)
         time.sleep(15)
         identity = Identity.load(cluster.node(1).data_dir)
-        name = Trust(identity).check_peer_certificate(identity.certificate.public_bytes(Encoding.DER))
+        name = CurrentTlsIdentity(identity).check_peer_certificate(identity.certificate.public_bytes(Encoding.DER))
         assert name.node_id == cluster.node(1).name
     finally:
         cluster.stop()

@@ -17,26 +17,26 @@ import trio
 
 from consensus import commands as c
 from consensus.log.errors import ConsensusError, OutcomeUnknown
-from consensus.model.copy_record import CopyName
 from consensus.model.node import NodeStatus
 from consensus.model.task import NETWORK_HOLDER
+from consensus.model.volume_copies import CopyName
 from consensus.model.volume_group import SYNC_INTERVAL_S, Mirror, StoragePoolReport
 from consensus.queries.volumes.copy_records import find_live_copy
 from hivemind.orchestrator.volumes.controller import VolumeController
 from runtime import labels
 from runtime.engine.base import ContainerState
 from runtime.network.overlay.attachment import NetworkNotReady
-from runtime.volumes.fence.grants import LeaseRequester
-from runtime.volumes.fence.interface import EnforcedFence, FenceError, Timer
+from runtime.volumes.fence.interface import EnforcedFence, FenceError, LeaseTimer
 from runtime.volumes.fence.lease_renewer import FenceController
-from runtime.volumes.fence.promises import MirrorPromises
-from runtime.volumes.mirrors.handover import HandoverSteps
-from runtime.volumes.mirrors.images import PULL_IMAGES
+from runtime.volumes.fence.lease_requests import LeaseRequester
+from runtime.volumes.fence.mirror_promises import MirrorPromises
+from runtime.volumes.mirrors.handover import HandoverRunner
+from runtime.volumes.mirrors.image_prefetch import PULL_IMAGES
 from runtime.volumes.mirrors.in_sync import InSyncDeps
 from runtime.volumes.mirrors.sender import DeliveredRound
 from runtime.volumes.mirrors.services import LEASE, PROMISE, VERIFY_REPLICAS, MirrorStatus
-from runtime.volumes.mirrors.tickets import WriteConfirmationServer
-from runtime.volumes.mounting.uses import VolumeUsageTracker
+from runtime.volumes.mirrors.write_confirmation import WriteConfirmationServer
+from runtime.volumes.mounting.usage_tracker import VolumeUsageTracker
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeUnreachable
 from tests.consensus.making import running
 from tests.sim.copies.network import WALL_START_S, LeaderProposer, Member, Signal
@@ -93,7 +93,7 @@ class Fence:
         return EnforcedFence(self.volumes, max(0.0, self.until_s - trio.current_time()))
 
     def start_timer(self, length_s):
-        return Timer(0, trio.current_time() + length_s / self._rate)
+        return LeaseTimer(0, trio.current_time() + length_s / self._rate)
 
     def enforce(self, volumes, timer):
         self.volumes, self.until_s = volumes, 0.0 if timer is None else timer.ends_at_s
@@ -183,7 +183,7 @@ class Machine:
         member = self.member
         if self.answers:
             with self.acting():
-                await self._keeper.extend(RESTART_LEASE_S)
+                await self._keeper.extend_leases_for_restart(RESTART_LEASE_S)
             if self.member is member:
                 self.kill()
 
@@ -288,10 +288,10 @@ class Machine:
     async def info(self):
         return SimpleNamespace(runtime="runc")
 
-    def check(self):
+    def check_support(self):
         pass
 
-    def locate(self, container):
+    def identify_network(self, container):
         if container not in self.containers.values():
             raise FenceError("the container has exited")
         return container.pid
@@ -303,7 +303,7 @@ class Machine:
 
     def _list_mounts(self, member, task_id):
         task = member.state.tasks.get(task_id)
-        return [] if task is None else [mount.name for mount in member.state.resolve_spec(task).all_volumes]
+        return [] if task is None else [mount.name for mount in member.state.resolve_task_spec(task).all_volume_mounts]
 
     def _find_copy(self, member, volume):
         copy = find_live_copy(member.state, volume, self.name)
@@ -319,7 +319,7 @@ class Machine:
             except (ConsensusError, NetworkNotReady, VolumeError):
                 pause_s = 0.5
             with trio.move_on_after(pause_s), self._agent_pause:
-                await member.watch.wait_past(index)
+                await member.watch.wait_past_index(index)
 
     async def _follow_tasks(self, member):
         tasks = {task.id: task for task in member.state.list_node_tasks(self.name)}
@@ -340,8 +340,8 @@ class Machine:
     async def _start_task(self, member, task):
         if task.id not in member.state.tasks:
             return
-        spec, holder = member.state.resolve_spec(task), labels.side_container_id(task.id, NETWORK_HOLDER)
-        names = [mount.name for mount in spec.all_volumes]
+        spec, holder = member.state.resolve_task_spec(task), labels.side_container_id(task.id, NETWORK_HOLDER)
+        names = [mount.name for mount in spec.all_volume_mounts]
         copies = [find_live_copy(member.state, name, self.name) for name in names]
         if None in copies or any(each.writes for each in self.containers.values()):
             raise VolumeBusy("waits for its volumes")
@@ -350,12 +350,12 @@ class Machine:
                 self.disk.setdefault(copy.engine_name, None)
                 await member.propose(c.ReportCopies(self.name, present=(CopyName(copy.volume, copy.engine_name),)))
                 raise VolumeBusy("waits for the record of its volumes")
-        if self._keeper.needs_holder(spec) and holder not in self.containers:
+        if self._keeper.needs_pause_container(spec) and holder not in self.containers:
             self.containers[holder] = self._create(holder)
         main = self._create(task.id, frozenset(copy.engine_name for copy in copies), self.containers.get(holder))
         self._created = {main.engine_id: main}
-        with self._uses.starting(names):
-            async with self._keeper.starting(task.id, main.engine_id, spec):
+        with self._uses.guard_container_start(names):
+            async with self._keeper.guard_container_start(task.id, main.engine_id, spec):
                 await self._take_time()
                 self.require_pool()
                 self.containers[task.id] = main
@@ -394,7 +394,7 @@ class Machine:
                             member, group, {name: each.engine_name for name, each in names.items()}, nursery
                         )
                 while self._describe_work(member) == work:
-                    await member.watch.wait_past(member.index)
+                    await member.watch.wait_past_index(member.index)
                 nursery.cancel_scope.cancel()
 
     def _find_link(self, group_id, epoch, node_id):
@@ -421,7 +421,7 @@ class Machine:
             self._links.append((group.id, link))
             nursery.start_soon(link.run)
             if group.handover is not None and group.handover.to == node_id:
-                steps = HandoverSteps(
+                steps = HandoverRunner(
                     group,
                     group.handover,
                     link,
@@ -446,7 +446,7 @@ class Machine:
             raise VolumeUnreachable("not the writer")
         if all(key not in self.held or self.held[key].at_s <= new.at_s for key, new in rounds.items()):
             self.held |= rounds
-        return self._promises.is_following(group_id, epoch)
+        return self._promises.is_certain_no_failover_began(group_id, epoch)
 
     async def _report_rounds(self, keys):
         self.require_pool()

@@ -17,14 +17,14 @@ from consensus import commands as c
 from consensus.model.database import DataFacts
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.databases import find_wal_stream
-from consensus.queries.volumes.volume_groups import find_group
+from consensus.queries.volumes.volume_groups import find_volume_group
 from consensus.replica.background_proposals import try_propose
-from runtime.databases.fallback import SyncReplicationFallback
+from runtime.databases.peer_calls import WHOLE
 from runtime.databases.postmaster import ObservedServer
+from runtime.databases.psql_session import SessionLost
 from runtime.databases.server import ReplicationProgress, WalReceiverStatus
-from runtime.databases.services import WHOLE
-from runtime.databases.session import SessionLost
 from runtime.databases.sync_replication import SyncReplication, SyncReplicationDeps, make_standby_name
+from runtime.databases.sync_replication_fallback import SyncReplicationFallback
 from runtime.volumes.results import VolumeUnreachable
 from tests.sim.copies.machine import Machine
 
@@ -157,11 +157,11 @@ class Server:
             raise ProcessLookupError("the server has stopped")
         self._store(standby="")
 
-    async def acknowledge(self, waiters):
+    async def cancel_commit_waits(self, waiters):
         await self._ask()
         self.cancelled.update(map(int, waiters))
 
-    async def observe(self, standby):
+    async def observe_replication(self, standby):
         await self._ask()
         connection, data, receiver = self.connection, self.data, None
         if connection is not None and make_standby_name(connection.stream) == standby:
@@ -181,20 +181,20 @@ class Server:
         await self.machine.wait_awake()
         return seen
 
-    async def require(self, standby):
+    async def set_sync_standby(self, standby):
         await self._ask()
         self._store(standby=standby)
 
-    async def settle(self):
+    async def wait_for_standby_setting(self):
         await self._ask()
         self.followed = self.data.standby
 
-    async def admit(self, stream_id):
+    async def set_up_receiver_access(self, stream_id):
         await self._ask()
         self.connection, self.admitted = None, f"{stream_id} {trio.current_time()}"
         return self.admitted
 
-    async def dismiss(self):
+    async def disconnect_receivers(self):
         await self._ask()
         self.connection, self.admitted = None, ""
 
@@ -273,7 +273,7 @@ class DatabaseMachine(Machine):
             pass
         fallback = SyncReplicationFallback("db", server, deps, _has_engine)
         while server.is_running and not self.settings.allows_login:
-            await fallback.step("failed", "the password is wrong")
+            await fallback.poll_and_unblock_commits("failed", "the password is wrong")
             await trio.sleep(1.0)
 
     # -- as a mirror
@@ -284,9 +284,9 @@ class DatabaseMachine(Machine):
 
     async def _start_receiver(self, member, server, stream_id, password, resumes):
         stream = self._find_own_stream(member)
-        if stream is None or stream.id != stream_id or find_group(member.state, "data").failover is not None:
+        if stream is None or stream.id != stream_id or find_volume_group(member.state, "data").failover is not None:
             raise VolumeUnreachable("it does not know this WAL stream, or the writer counts as lost")
-        assert server.machine.name == find_group(member.state, "data").writer, "a former writer feeds the stream"
+        assert server.machine.name == find_volume_group(member.state, "data").writer, "a former writer feeds the stream"
         if resumes and stream_id not in self.folders:
             raise VolumeUnreachable("its received WAL is missing")
         await trio.sleep(self.start_s)
@@ -310,7 +310,7 @@ class DatabaseMachine(Machine):
     async def _clean(self, member):
         """The product keeps the WAL of an ended stream longer, but only for a person's promotion."""
         while True:
-            await member.watch.wait_past(member.index)
+            await member.watch.wait_past_index(member.index)
             stream = self._find_own_stream(member)
             for stream_id in [key for key in self.folders if stream is None or key != stream.id]:
                 del self.folders[stream_id]

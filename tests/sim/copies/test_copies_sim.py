@@ -23,20 +23,20 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.log.errors import ConsensusError
-from consensus.model.copy_record import copy_id
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
+from consensus.model.volume_copies import copy_id
 from consensus.model.volume_group import StoragePoolReport, VolumePolicy
 from consensus.queries.volumes.copy_records import find_live_copy
-from consensus.queries.volumes.volume_groups import find_group, find_policy
+from consensus.queries.volumes.volume_groups import find_replication_policy, find_volume_group
 from hivemind.orchestrator.apps import replicas
 from hivemind.orchestrator.nodes import rescheduling
 from hivemind.orchestrator.placing import placement
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from hivemind.orchestrator.volumes import leases
-from runtime.volumes.fence.networks import Networks
-from runtime.volumes.fence.promises import MirrorPromises
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
+from hivemind.orchestrator.volumes import writer_leases
+from runtime.volumes.fence.mirror_promises import MirrorPromises
+from runtime.volumes.fence.networks import FencedNetworks
 from tests.consensus.making import Feed, spec
 from tests.sim.copies.machine import RESTART_LEASE_S, Machine, Row, run_inline
 from tests.sim.copies.network import WALL_START_S, LeaderProposer, Member, Network
@@ -80,7 +80,7 @@ class World:
 
     @property
     def group(self):
-        return find_group(self.state, "data")
+        return find_volume_group(self.state, "data")
 
     async def begin(self):
         for machine in self.machines.values():
@@ -113,7 +113,7 @@ class World:
             assert all(writer.fences[each.pid].is_open for each in before.values()), f"{kind} of {name} has fenced it"
 
     async def run_loss_of_writer(self):
-        self.network.commit(c.SetVolumePolicy(replace(find_policy(self.state, "data"), max_loss_s=60.0)))
+        self.network.commit(c.SetVolumePolicy(replace(find_replication_policy(self.state, "data"), max_loss_s=60.0)))
         await trio.sleep(self.rng.uniform(15, 20))
         writer, kind = self.group.writer, self.rng.choice([*LOSSES, "all power"])
         if kind == "all power":
@@ -141,7 +141,7 @@ class World:
             await trio.sleep(1)
 
     def _is_well(self):
-        group, policy = self.group, find_policy(self.state, "data")
+        group, policy = self.group, find_replication_policy(self.state, "data")
         if group is None or group.volumes != list(VOLUMES) or group.failover or group.handover or group.long_lease_s:
             return False
         is_copied = [mirror.current for mirror in group.mirrors] == [True] * (policy.copies - 1)
@@ -166,7 +166,7 @@ class World:
             if state is not planned:
                 planned = state
                 commands += rescheduling.plan(state, WALL_START_S + trio.current_time())
-                commands += [*replicas.plan(state, ["db"]), *placement.plan(state, NodeMetrics())]
+                commands += [*replicas.plan(state, ["db"]), *placement.plan(state, NodeLoadAndCoordinates())]
             for command in commands:
                 planned = None
                 with suppress(ConsensusError):
@@ -222,7 +222,7 @@ class World:
             await self._give_order(kind, name, length_s)
 
     async def _give_order(self, kind, name, length_s):
-        network, policy = self.network, find_policy(self.state, "data")
+        network, policy = self.network, find_replication_policy(self.state, "data")
         await network.changed.wait_for(lambda: network.has_majority(network.leader))
         if kind == "drain":
             network.commit(c.SetMaintenance(name, enable=True, drain=True))
@@ -286,7 +286,7 @@ class World:
         data_at_s = promotion.data_at_s - WALL_START_S
         if command.ordered:
             return
-        assert promotion.lag_s <= find_policy(self.state, "data").max_loss_s
+        assert promotion.lag_s <= find_replication_policy(self.state, "data").max_loss_s
         assert all(data_at_s <= row.at_s <= data_at_s + promotion.most_lost_s for row in lost), "more was lost"
         self.seen["rows lost"] += len(lost)
 
@@ -336,8 +336,8 @@ def test_thousands_of_histories(monkeypatch):
 
 
 def forget_earlier_terms(monkeypatch):
-    init = leases.Leases.__init__
-    monkeypatch.setattr(leases.Leases, "__init__", lambda self, began_s: init(self, -1000.0))
+    init = writer_leases.WriterLeases.__init__
+    monkeypatch.setattr(writer_leases.WriterLeases, "__init__", lambda self, began_s: init(self, -1000.0))
 
 
 def skip_confirmation(monkeypatch):
@@ -348,16 +348,16 @@ def skip_confirmation(monkeypatch):
 
 
 def forget_promises(monkeypatch):
-    monkeypatch.setattr(MirrorPromises, "_remaining_s", lambda self, key: -1000.0)
+    monkeypatch.setattr(MirrorPromises, "_get_promise_remaining_s", lambda self, key: -1000.0)
 
 
 def start_timers_after_the_answer(monkeypatch):
-    finish = Networks.finish
+    finish = FencedNetworks.finish
 
     def finish_late(self, renewal, grants, armed, now_s):
         finish(self, self.begin(renewal.length_s, now_s), grants, armed, now_s)
 
-    monkeypatch.setattr(Networks, "finish", finish_late)
+    monkeypatch.setattr(FencedNetworks, "finish", finish_late)
 
 
 @pytest.mark.slow

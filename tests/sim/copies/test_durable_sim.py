@@ -19,14 +19,14 @@ import trio.lowlevel
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.apply import volume_writer
+from consensus.apply import volume_writer_change
 from consensus.model.alert import AlertKind
 from consensus.model.app_spec import Port
 from consensus.model.http_route import HttpRoute
 from consensus.model.volume_settings import VolumeSettings
-from consensus.queries.volumes.volume_groups import find_policy
+from consensus.queries.volumes.volume_groups import find_replication_policy
 from hivemind.orchestrator.volumes import failover
-from runtime.volumes.fence.promises import MirrorPromises
+from runtime.volumes.fence.mirror_promises import MirrorPromises
 from runtime.volumes.mirrors.barrier import NotConfirmed, ReplicationBarrier
 from runtime.volumes.mirrors.in_sync import InSyncMirrors
 from tests.sim.copies.machine import Machine, Row
@@ -74,10 +74,14 @@ class DurableWorld(World):
         self._has_begun = True
 
     def _is_well(self):
-        return super()._is_well() and self.group.in_sync_ids == self.group.mirror_ids and ALERT not in self.state.alerts
+        return (
+            super()._is_well()
+            and self.group.in_sync_mirror_ids == self.group.mirror_ids
+            and ALERT not in self.state.alerts
+        )
 
     def _count_wait_for_copy_s(self):
-        is_waiting = self.without_copy == "wait" and find_policy(self.state, "data").copies == 2
+        is_waiting = self.without_copy == "wait" and find_replication_policy(self.state, "data").copies == 2
         return 5 + VolumeSettings().replace_after_s * is_waiting
 
     # -- histories
@@ -98,7 +102,7 @@ class DurableWorld(World):
     async def run_late_round(self):
         """The writer is cut off. It reaches its mirrors again just after one has prepared to take over."""
         network, group = self.network, self.group
-        network.commit(c.SetVolumePolicy(replace(find_policy(self.state, "data"), max_loss_s=60.0)))
+        network.commit(c.SetVolumePolicy(replace(find_replication_policy(self.state, "data"), max_loss_s=60.0)))
         await trio.sleep(15)
         mirrors, began_s = [self.machines[name] for name in group.mirror_ids], trio.current_time()
         network.cuts = {frozenset((group.writer, other)) for other in self.machines if other != group.writer}
@@ -139,7 +143,7 @@ class DurableWorld(World):
         await trio.sleep(20)
         continues = self.without_copy == "continue"
         assert (trio.current_time() - self.answered_s < 3) == continues
-        assert not continues or (ALERT in self.state.alerts and not self.group.in_sync_ids)
+        assert not continues or (ALERT in self.state.alerts and not self.group.in_sync_mirror_ids)
         await trio.sleep(5)
         await self._wait_until_well()
 
@@ -177,8 +181,10 @@ class DurableWorld(World):
         holders = {name for name, each in self.machines.items() if self._has_rows(each.held.values(), rows)}
         if self.without_copy == "wait":
             assert holders or self.group.writer != writer.name, "an acknowledged write is on one machine only"
-        if self.group.in_sync_ids:
-            assert holders >= set(self.group.in_sync_ids), "an acknowledged write is missing on an in-sync mirror"
+        if self.group.in_sync_mirror_ids:
+            assert holders >= set(self.group.in_sync_mirror_ids), (
+                "an acknowledged write is missing on an in-sync mirror"
+            )
         else:
             self.seen["acknowledged alone"] += 1
             # Only the app's own fsync protects such a write from a power cut.
@@ -264,22 +270,22 @@ def test_concurrent_writes_share_transfers(monkeypatch, pause_s):
 
 
 def promote_any_mirror(monkeypatch):
-    for module in (failover, volume_writer):
+    for module in (failover, volume_writer_change):
         monkeypatch.setattr(module, "explain_missing_writes", lambda *_: "")
 
 
 def continue_without_record(monkeypatch):
-    record = InSyncMirrors._record
+    record = InSyncMirrors._propose_in_sync_set
 
     async def record_or_not(self, group, node_ids):
         await record(self, group, node_ids)
         return True
 
-    monkeypatch.setattr(InSyncMirrors, "_record", record_or_not)
+    monkeypatch.setattr(InSyncMirrors, "_propose_in_sync_set", record_or_not)
 
 
 def confirm_during_failover(monkeypatch):
-    monkeypatch.setattr(MirrorPromises, "is_following", lambda *_: True)
+    monkeypatch.setattr(MirrorPromises, "is_certain_no_failover_began", lambda *_: True)
 
 
 def ignore_change_of_writer(monkeypatch):

@@ -16,12 +16,12 @@ import trio
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.apply import draft, volume_writer
+from consensus.apply import draft, volume_writer_change
 from consensus.model.volume_settings import VolumeSettings
-from consensus.queries.volumes.databases import find_synchronous_node
-from consensus.queries.volumes.volume_groups import find_policy
+from consensus.queries.volumes.databases import find_synchronous_standby_node
+from consensus.queries.volumes.volume_groups import find_replication_policy
 from hivemind.orchestrator.volumes import failover
-from runtime.databases import fallback, sync_replication
+from runtime.databases import sync_replication, sync_replication_fallback
 from runtime.databases.sync_replication import SyncReplication
 from tests.sim.copies.postgres import DatabaseMachine, Settings
 from tests.sim.copies.test_copies_sim import LOSSES, VOLUMES, WRITE_EVERY_S, World, simulate
@@ -52,7 +52,7 @@ class DatabaseWorld(World):
 
     @property
     def confirmer(self):
-        return find_synchronous_node(self.state, self.state.databases["db"])
+        return find_synchronous_standby_node(self.state, self.state.databases["db"])
 
     @property
     def stream(self):
@@ -67,7 +67,7 @@ class DatabaseWorld(World):
 
     def _count_wait_for_copy_s(self):
         # With two copies, the only other one is on the lost machine, and is replaced after this time.
-        is_waiting = self.without_copy == "wait" and find_policy(self.state, "data").copies == 2
+        is_waiting = self.without_copy == "wait" and find_replication_policy(self.state, "data").copies == 2
         return VolumeSettings().replace_after_s if is_waiting else 0.0
 
     async def _wait_for(self, condition, limit_s=60):
@@ -242,27 +242,27 @@ def test_thousands_of_histories(monkeypatch, history):
 
 
 def go_alone_before_the_record(monkeypatch):
-    monkeypatch.setattr(sync_replication, "may_commit_without_record", lambda *_: True)
+    monkeypatch.setattr(sync_replication, "may_commit_despite_stale_stream", lambda *_: True)
 
 
 def release_before_the_record(monkeypatch):
-    monkeypatch.setattr(fallback, "may_commit_without_record", lambda *_: True)
+    monkeypatch.setattr(sync_replication_fallback, "may_commit_despite_stale_stream", lambda *_: True)
 
 
 def trust_a_new_replica(monkeypatch):
-    monkeypatch.setattr(draft, "ends_confirmation", lambda *_: False)
-    monkeypatch.setattr("runtime.volumes.fence.lease_renewer.must_announce_start", lambda *_: False)
+    monkeypatch.setattr(draft, "invalidates_wal_stream", lambda *_: False)
+    monkeypatch.setattr("runtime.volumes.fence.lease_renewer.must_report_before_starting", lambda *_: False)
 
 
 def confirm_without_a_round(monkeypatch):
     async def deliver(self, stream):
         await trio.lowlevel.checkpoint()
 
-    monkeypatch.setattr(SyncReplication, "_deliver_round", deliver)
+    monkeypatch.setattr(SyncReplication, "_wait_for_sync_round", deliver)
 
 
 def promote_any_mirror(monkeypatch):
-    for module in (failover, volume_writer):
+    for module in (failover, volume_writer_change):
         monkeypatch.setattr(module, "explain_missing_writes", lambda *_: "")
 
 

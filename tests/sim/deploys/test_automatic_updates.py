@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from api.deploy_engine import deploying
-from hivemind.orchestrator.apps.new_versions import SETTLE_S
+from hivemind.orchestrator.apps.secret_config_redeploys import SETTLE_S
 from tests.api.test_routes_helm import installed
 from tests.sim.deploys.world import STACK, service
 
@@ -27,12 +27,12 @@ async def deploy_and_update_secret(world):
 
 
 def slow_down_planning(monkeypatch):
-    async def prepare_slowly(*arguments, prepare=deploying.prepare, **options):
+    async def prepare_slowly(*arguments, prepare=deploying.prepare_plan, **options):
         plan = await prepare(*arguments, **options)
         await trio.sleep(PLANNING_S)
         return plan
 
-    monkeypatch.setattr(deploying, "prepare", prepare_slowly)
+    monkeypatch.setattr(deploying, "prepare_plan", prepare_slowly)
 
 
 @pytest.mark.parametrize("version", [1, 2])
@@ -84,5 +84,5 @@ async def test_an_app_is_reported_as_up_to_date_only_once_it_has_the_new_version
     assert not await is_changing("web")
     with trio.fail_after(60):
         while await is_changing("db"):
-            await world.fsm.watch.wait_past(world.fsm.watch.index)
+            await world.fsm.watch.wait_past_index(world.fsm.watch.index)
     assert world.app("db").spec.secrets[0].pinned == 2

@@ -6,9 +6,9 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from api.restores.deploys import skip_migrations
 from api.restores.request_identity import make_author_call
-from api.restores.submission import begin_restore, make_restore
+from api.restores.saved_deploy_state import skip_migrations
+from api.restores.submission import admit_and_commit_restore, make_restore
 from consensus.model.restore import Restore
 from consensus.queries.stacks.stack_state import find_current_deploy
 from tests.sim.deploys.test_restore_steps import SOURCE, Restores
@@ -141,7 +141,7 @@ async def test_a_rejected_migration_in_an_old_recovery_point_can_be_skipped(cloc
         assert "`hivemind stack start shop` runs the migration again" in message
         call = make_author_call(restores.services, Restore(stack=STACK, source=source, author=restores.row.author))
         row = make_restore(call, kind="restore", source=source, contents=saved, volumes=())
-        await begin_restore(call, skip_migrations(row, saved))
+        await admit_and_commit_restore(call, skip_migrations(row, saved))
         await restores.reach("succeeded")
         assert (world.serving(), world.migrations["2"], get_current(world)) == ({"web": {"1"}}, 2, 1)
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 import trio
 
-from api.auth import run_tokens
+from api.auth import pipeline_run_tokens
 from consensus import commands as c
-from consensus.log.features import STACK_INTENT
+from consensus.log.feature_levels import STACK_INTENT
 from consensus.model.alert import AlertKind
 from consensus.model.pipeline_run import DEPLOY, Commit
-from consensus.queries.security.owners import find_owner
+from consensus.queries.security.owner_authorization import find_owner
 from tests.api.conftest import Client
 from tests.api.git_stacks import URL, get_pipeline, list_runs
 from tests.sim.deploys.test_current_deploy import restore
@@ -35,8 +35,8 @@ async def begin_run(world, digit, services=None):
     run = list_runs(world)[-1]
     await world.propose(c.AdvancePipelineRun(run.id, 1, DEPLOY, Commit(digit * 40)))
     if services is not None:
-        claims = run_tokens.RunClaims(run.id, 1, find_owner(world.fsm.state, "pipeline", run.pipeline))
-        headers = {"Authorization": f"Bearer {run_tokens.issue(claims, world.api.deps.run_key)}"}
+        claims = pipeline_run_tokens.RunClaims(run.id, 1, find_owner(world.fsm.state, "pipeline", run.pipeline))
+        headers = {"Authorization": f"Bearer {pipeline_run_tokens.issue(claims, world.api.deps.run_key)}"}
         await world.submit(services, Client(world.api, headers))
 
 

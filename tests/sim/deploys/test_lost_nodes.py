@@ -110,7 +110,7 @@ async def test_a_drain_waits_for_a_running_migration(clock, cluster):
     assert (await cluster.wait(2))["status"] == "succeeded"
     await trio.sleep(60)
     assert (cluster.migrations["2"], cluster.killed) == (1, [])
-    assert not cluster.fsm.state.list_unfinished_tasks(node.id)
+    assert not cluster.fsm.state.list_tasks_to_drain(node.id)
 
 
 async def test_the_old_version_is_replaced_at_once_if_it_is_lost_too(clock, cluster):

@@ -6,20 +6,20 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from api.http.errors import translate
-from api.restores.contents import collect_contents
+from api.http.errors import to_api_error
+from api.restores.contents import collect_namespace_contents
 from api.restores.request_identity import make_author_call
 from api.restores.submission import submit_restore
 from consensus import commands
 from consensus.model.alert import AlertKind
-from consensus.model.copy_record import CopyName
 from consensus.model.ownership import Person
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore
 from consensus.model.stack_deploy import DeployAuthor
 from consensus.model.user import Role
+from consensus.model.volume_copies import CopyName
 from consensus.queries.apps.image_updates import list_rolled_back_digests
 from consensus.queries.backups.restores import find_newest_restore
-from consensus.queries.security.authors import find_author_permissions
+from consensus.queries.security.version_authors import find_author_permission_level
 from hivemind.cli.commands.stacks.deploys import _merge_runs_and_deploys
 from hivemind.orchestrator.stacks.restores import CLOSED_LIMIT_S
 from hivemind.stack_drivers.restores import RestoreDriver
@@ -50,7 +50,7 @@ class Restores:
         return find_newest_restore(self.world.fsm.state, STACK)
 
     def save(self):
-        return collect_contents(self.services.deps, self.world.fsm.state, STACK)
+        return collect_namespace_contents(self.services.deps, self.world.fsm.state, STACK)
 
     async def begin(self, contents, *volumes, user="ada", source=SOURCE):
         """Return the error, or None."""
@@ -59,7 +59,7 @@ class Restores:
         try:
             await submit_restore(call, kind="restore", source=source, contents=contents, volumes=volumes)
         except Exception as error:
-            return translate(error)
+            return to_api_error(error)
         return None
 
     async def wait(self, condition):
@@ -109,7 +109,7 @@ async def test_a_restore_is_admitted_like_a_deploy(clock, world):
 
     assert await restores.begin(privileged) is None
     await restores.reach("succeeded")
-    assert find_author_permissions(world.fsm.state, world.fsm.state.secrets["shop/hers"]) == "cluster"
+    assert find_author_permission_level(world.fsm.state, world.fsm.state.secrets["shop/hers"]) == "cluster"
 
 
 @pytest.mark.parametrize("start_s", [30, 400])

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 import trio
 
-from hivemind.deploying.stack_deploy import StackDeploy
-from hivemind.progress.stack_progress import DeployUnsuccessful, require_success
+from hivemind.deploying.deploy_status import StackDeploy
+from hivemind.progress.stack_progress import DeployUnsuccessful, print_result_and_require_success
 from tests.sim.deploys.world import AFTER_MIGRATION, route, service
 
 V1 = {"api": service(1), "web": service(1, **route())}
@@ -172,5 +172,5 @@ async def test_the_next_step_is_a_data_rollback_if_the_old_version_fails_too(clo
     world.also_broken = {"1"} if is_migrated else set()
     result = await world.deploy({"web": service(2, "broken", **alone)})
     with pytest.raises(DeployUnsuccessful):
-        require_success("shop", msgspec.convert(result, StackDeploy))
+        print_result_and_require_success("shop", msgspec.convert(result, StackDeploy))
     assert ("--with-data" in capsys.readouterr().err.split("Next: ")[1]) == is_migrated

@@ -11,7 +11,7 @@ import random
 import pytest
 import trio
 
-from consensus.model.namespace import short
+from consensus.model.namespace import strip_namespace
 from tests.api.test_routes_helm import REPOSITORY
 from tests.sim.deploys.test_restore_steps import Restores
 from tests.sim.deploys.world import STACK
@@ -50,7 +50,7 @@ class Project:
         first_status = world.first_status
 
         def start(task):
-            own = world.fsm.state.resolve_spec(task).written_volumes.keys() - {f"{STACK}/uploads"}
+            own = world.fsm.state.resolve_task_spec(task).sharing_by_writable_volume.keys() - {f"{STACK}/uploads"}
             for node in world.nodes.values():
                 alive = (key for key, status in node.containers.items() if not status.state.terminal)
                 self.overlaps += [(task.id, key) for key in alive if own & node.writes[key]]
@@ -93,11 +93,13 @@ class Project:
     def map_serving(self):
         """Return the services that serve, each with its own volume."""
         state = self.world.fsm.state
-        specs = (state.resolve_spec(task) for task in state.tasks.values() if state.serves(task))
+        specs = (state.resolve_task_spec(task) for task in state.tasks.values() if state.serves(task))
         return {
-            short(spec.name): "".join({short(name) for name in spec.written_volumes} - {"uploads"})
+            strip_namespace(spec.name): "".join(
+                {strip_namespace(name) for name in spec.sharing_by_writable_volume} - {"uploads"}
+            )
             for spec in specs
-            if short(spec.name) != "release"
+            if strip_namespace(spec.name) != "release"
         }
 
 

@@ -12,14 +12,14 @@ import trio
 from msgspec.structs import replace
 
 from api.app import create_app
-from api.formats.helm.charts.service import HelmCharts
+from api.formats.helm.charts.service import HelmChartService
 from consensus.commands import CreateUser
-from consensus.log.features import LEVEL
-from consensus.model.namespace import short
+from consensus.log.feature_levels import LEVEL
+from consensus.model.namespace import strip_namespace
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.task import Health, Task, TaskState, TaskStatus
 from consensus.model.user import Role
-from consensus.queries.stacks.stack_deploys import find_open_deploy, find_row_by_name, list_deploys
+from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, find_row_by_name, list_deploys
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.stack_drivers.deploys import DeployDriver
 from tests.api import conftest as api
@@ -62,7 +62,7 @@ class DeployWorld(World):
             self.api.deps, replica=self.fsm, proposer=self._proposer, now_s=self.wall_s, deploy_watch_s=WATCH_S
         )
         self.api.app = create_app(self.api.deps)
-        self.api.app.dispatcher.services.shared[HelmCharts] = self.api.charts
+        self.api.app.dispatcher.services.shared[HelmChartService] = self.api.charts
 
     async def start(self) -> None:
         await self.open(OrchestratorConfig(deploy_watch_s=WATCH_S))
@@ -86,10 +86,10 @@ class DeployWorld(World):
 
     async def _last_lines(self, task: Task, count: int) -> Sequence[str]:
         await trio.lowlevel.checkpoint()
-        return [f"last words of {short(task.app)}"]
+        return [f"last words of {strip_namespace(task.app)}"]
 
     def first_status(self, task: Task) -> TaskStatus:
-        spec = self.fsm.state.resolve_spec(task)
+        spec = self.fsm.state.resolve_task_spec(task)
         (kind, _, seconds), version = spec.image.partition(":")[0].partition("-"), spec.env.get("VERSION", "")
         running = replace(super().first_status(task), started_at_s=self.wall_s())
         crashed = replace(
@@ -150,7 +150,7 @@ class DeployWorld(World):
     async def wait_idle(self, timeout_s: float = 7200) -> None:
         with trio.fail_after(timeout_s):
             await self.fsm.watch.wait_until(
-                lambda: find_open_deploy(self.fsm.state, STACK) is None and not self.fsm.state.changing_apps
+                lambda: find_deploy_in_progress(self.fsm.state, STACK) is None and not self.fsm.state.changing_apps
             )
 
     @property
@@ -162,13 +162,13 @@ class DeployWorld(World):
 
     def versions(self) -> dict[str, str]:
         """The version in the spec of each service."""
-        return {short(app.name): app.spec.env["VERSION"] for app in self.fsm.state.apps.values()}
+        return {strip_namespace(app.name): app.spec.env["VERSION"] for app in self.fsm.state.apps.values()}
 
     def serving(self) -> dict[str, set[str]]:
         """The versions that answer, by service."""
         state, found = self.fsm.state, dict[str, set[str]]()
         for task in filter(state.serves, state.tasks.values()):
-            found.setdefault(short(task.app), set()).add(state.resolve_spec(task).env["VERSION"])
+            found.setdefault(strip_namespace(task.app), set()).add(state.resolve_task_spec(task).env["VERSION"])
         return found
 
 

@@ -30,7 +30,7 @@ from msgspec.structs import replace
 from runtime.volumes.mirrors import consistent_snapshots
 from runtime.volumes.pool import btrfs, damage, quotas, scrub, support
 from runtime.volumes.pool.btrfs import SubvolumeInfo
-from runtime.volumes.sync import sync_base
+from runtime.volumes.sync import last_sync_record
 
 
 class _Entry(Struct, frozen=True, array_like=True):
@@ -79,19 +79,19 @@ class SimulatedBtrfs:
             "is_subvolume",
         ):
             patch.setattr(btrfs, name, getattr(self, name))
-        patch.setattr(btrfs, "has_nested", lambda path: any(self.find_subvolumes(path)))
+        patch.setattr(btrfs, "has_nested_subvolumes", lambda path: any(self.find_subvolumes(path)))
         patch.setattr(btrfs, "sync", lambda path: self._sync())
-        patch.setattr(btrfs, "count_allocated", lambda path: 0)
-        patch.setattr(scrub, "count_errors", lambda root: 0)
+        patch.setattr(btrfs, "count_allocated_chunk_bytes", lambda path: 0)
+        patch.setattr(scrub, "count_device_errors", lambda root: 0)
         patch.setattr(scrub, "scrub", _scrub)
-        patch.setattr(damage, "_read_file", lambda name, folder, buffer: iter(()))
+        patch.setattr(damage, "_read_with_direct_io", lambda name, folder, buffer: iter(()))
         patch.setattr(quotas, "set_limit", lambda path, limit: setattr(self._get(path), "limit_bytes", limit))
         patch.setattr(quotas, "read_usage", self._read_usage)
-        patch.setattr(quotas, "maintain", lambda root, may_disable: None)
+        patch.setattr(quotas, "maintain_quota_groups", lambda root, may_disable: None)
         patch.setattr(support, "detect_support", lambda directory, docker_host: support.PoolSupport("path"))
-        patch.setattr(support, "needs_file", lambda root: False)
+        patch.setattr(support, "needs_image_file", lambda root: False)
         patch.setattr(consistent_snapshots, "_snapshot_together", self._snapshot_together)
-        patch.setattr(sync_base, "_has_attributes", lambda directory: False)
+        patch.setattr(last_sync_record, "_can_store_in_xattrs", lambda directory: False)
 
     def close(self) -> None:
         for subvolume in self._subvolumes.values():

@@ -38,20 +38,20 @@ from click.testing import CliRunner
 
 from api.auth import passwords
 from consensus import apply
-from consensus.raft import durability
+from consensus.raft import group_commit
 from consensus.raft import node as raft_node
 from hivemind.cli.commands.admin.daemon import daemon
 from hivemind.cli.main import cli
 from hivemind.config import ConfigError, load
 from hivemind.lifecycle.errors import StartupError
-from hivemind.node import heap, process
-from hivemind.node.host import engine as engine_choice
+from hivemind.node import memory_tuning, process
+from hivemind.node.host import engine_selection as engine_choice
 from hivemind.node.host.lockfile import locked
-from hivemind.node.restart import Restart
+from hivemind.node.restart import DaemonRestarter
 from hivemind.observability.loop_lag import LoopLagMonitor
 from hivemind.peer.tls_stream import TlsStream
 from runtime.data_mounts import memory_folder
-from runtime.volumes.archives import sealing
+from runtime.volumes.archives import encryption
 from tests.support import waiting
 from tests.support.addresses import free_addresses
 from tests.support.cluster import PROGRAM, Cluster, Node, clean_environment
@@ -165,7 +165,7 @@ class SimulatedNode(Node):
             config = load(flags, clean_environment(), path)
             config.data_dir.mkdir(mode=0o700, exist_ok=True)
             with process.convert_startup_errors(), locked(config.data_dir), self._scope:
-                await process.run_node(config, LoopLagMonitor(), self._stop, Restart(config, lambda: config))
+                await process.run_node(config, LoopLagMonitor(), self._stop, DaemonRestarter(config, lambda: config))
         except Exception as error:
             self.error = error
             is_expected = isinstance(error, ConfigError | StartupError)
@@ -339,14 +339,14 @@ def _replace_machine(patch: pytest.MonkeyPatch, folder: Path) -> None:
     patch.setattr(engine_choice, "select_engine", open_engine)
     patch.setattr(engine_choice, "open_engine", open_engine)
     patch.setattr(waiting, "PAUSE_SHARE", 0.25)
-    patch.setattr(durability, "FlushThread", lambda ended: SimulatedFlushes(current_node.get().loop.nursery, ended))
-    patch.setattr(raft_node, "CommitMark", SimulatedCommitMark)
+    patch.setattr(group_commit, "FlushThread", lambda ended: SimulatedFlushes(current_node.get().loop.nursery, ended))
+    patch.setattr(raft_node, "CommitMarkWriter", SimulatedCommitMark)
     patch.setattr(memory_folder, "default_path", lambda name: folder / "run" / name)
-    patch.setattr(process, "_announce", lambda text: current_node.get().write_log(text))
+    patch.setattr(process, "_print_secret", lambda text: current_node.get().write_log(text))
     # These are expensive on purpose.
-    patch.setattr(sealing, "MEMORY_BYTES", 8192)
+    patch.setattr(encryption, "MEMORY_BYTES", 8192)
     patch.setattr(passwords, "_MEMORY_BYTES", 8192)
     for name in ("fsync", "fdatasync"):
         patch.setattr(os, name, lambda descriptor: None)
     for name in ("freeze_objects", "tune_garbage_collector"):
-        patch.setattr(heap, name, lambda: None)
+        patch.setattr(memory_tuning, name, lambda: None)

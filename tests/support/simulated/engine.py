@@ -29,10 +29,10 @@ from runtime.engine.base import (
     PullPolicy,
     PullProgress,
     VolumeState,
-    find_bound_path,
+    find_bind_volume_path,
 )
 from runtime.engine.errors import ContainerNotRunning, ImagePullFailed, InvalidSpec
-from runtime.engine.process.logs import encode_record
+from runtime.engine.process.logs import encode_log_record
 from runtime.engine.registry_login import RegistryLogin
 from tests.runtime.fake_engine import FakeEngine
 from tests.support.simulated.fence import SimulatedFence
@@ -168,7 +168,7 @@ class SimulatedEngine(FakeEngine):
         self, name: str, *, labels: Mapping[str, str], driver: str = "local", options: Mapping[str, str] | None = None
     ) -> VolumeState:
         volume = await super().create_volume(name, labels=labels, driver=driver, options=options)
-        if bound := find_bound_path(options):
+        if bound := find_bind_volume_path(options):
             self.volumes[name] = volume if volume.is_bound else replace(volume, path=bound, is_bound=True)
             return self.volumes[name]
         self._find_volume(name).mkdir(parents=True, exist_ok=True)
@@ -186,7 +186,7 @@ class SimulatedEngine(FakeEngine):
             return LogFiles([], "records")
         self._folder.mkdir(exist_ok=True)
         path = self._folder / f"{engine_id}.log"
-        path.write_bytes(b"".join(map(encode_record, process.lines)))
+        path.write_bytes(b"".join(map(encode_log_record, process.lines)))
         return LogFiles([path], "records")
 
     async def remove(self, engine_id: str, *, force: bool = False, volumes: bool = False) -> None:

@@ -7,7 +7,7 @@ import time
 
 import trio
 
-from runtime.volumes.fence.interface import EnforcedFence, Timer
+from runtime.volumes.fence.interface import EnforcedFence, LeaseTimer
 
 
 class SimulatedFence:
@@ -34,14 +34,14 @@ class SimulatedFence:
             self._volumes, max(0.0, self._open_until_s - trio.current_time()) if self._volumes else 0.0
         )
 
-    def start_timer(self, length_s: float) -> Timer:
+    def start_timer(self, length_s: float) -> LeaseTimer:
         now_s = trio.current_time()
         self._timers += 1
         self._timer_ends_s = {number: end_s for number, end_s in self._timer_ends_s.items() if end_s > now_s}
         self._timer_ends_s[self._timers] = now_s + length_s
-        return Timer(self._timers, time.time() + length_s)
+        return LeaseTimer(self._timers, time.time() + length_s)
 
-    def enforce(self, volumes: frozenset[str], timer: Timer | None) -> None:
+    def enforce(self, volumes: frozenset[str], timer: LeaseTimer | None) -> None:
         self._set(volumes, -math.inf if timer is None else self._timer_ends_s.get(timer.number, -math.inf))
 
     def lift(self) -> None:

@@ -27,7 +27,7 @@ from hivemind.deploying import builds
 from hivemind.git_deploy_worker import main
 from hivemind.git_deploy_worker.start import COMMAND
 from runtime.pipelines import checkout
-from runtime.pipelines.deploy_request import DeployRequest
+from runtime.pipelines.deploy_process_protocol import DeployRequest
 from tests.support.simulated.cluster import current_node
 from tests.support.simulated.host import get_host
 from tests.support.simulated.pipelines import accept_runs
@@ -141,7 +141,7 @@ class _Child:
     def _deploy(self) -> int:
         request = self.request
         with chdir(self._folder):
-            return main.deploy(_Connection(request.port, request.token, request.stack), request)
+            return main.deploy_and_get_exit_code(_Connection(request.port, request.token, request.stack), request)
 
 
 class _Connection(main.LoopbackConnection, frozen=True):

@@ -6,12 +6,12 @@ import pytest
 import trio
 
 from runtime.proxy import driver
-from runtime.proxy.haproxy import Haproxy, Processes
+from runtime.proxy.haproxy import Haproxy, HaproxyProcesses
 
 
 def replace_haproxy(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(driver, "Haproxy", _IdleHaproxy)
-    patch.setattr(driver, "find_program", lambda: "haproxy")
+    patch.setattr(driver, "find_haproxy_binary", lambda: "haproxy")
     patch.setattr(driver, "worker_user", lambda: None)
 
 
@@ -23,16 +23,16 @@ class _IdleHaproxy(Haproxy):
     def is_alive(self) -> bool:
         return self._loads > 0
 
-    async def processes(self) -> Processes | None:
+    async def processes(self) -> HaproxyProcesses | None:
         await trio.lowlevel.checkpoint()
-        return Processes(master=0, reloads=self._loads - 1, failed=False, workers=(0,)) if self._loads else None
+        return HaproxyProcesses(master=0, reloads=self._loads - 1, failed=False, workers=(0,)) if self._loads else None
 
     async def ask(self, command: str) -> str:
         await trio.lowlevel.checkpoint()
         return "Server deleted." if " del server " in command else ""
 
     async def use(self, config: str) -> None:
-        await self.save(config)
+        await self.save_config(config)
         self._loads += 1
 
     async def stop(self, *, at_once: bool = False) -> None:

@@ -19,9 +19,9 @@ from consensus import clock
 from hivemind.cluster import clock_watch
 from hivemind.node import daemon
 from hivemind.node.components import cluster, fences
-from hivemind.reboots import machine
+from hivemind.reboots import machine_rebooter
 from runtime.engine.base import ContainerState, ContainerUsage
-from runtime.network import port_reporter
+from runtime.network import occupied_port_reporter
 from runtime.node import disks
 from runtime.usage_history import sampler
 from runtime.volumes.backups.directory_store import DirectoryStore
@@ -92,9 +92,9 @@ def _replace_clocks(patch: pytest.MonkeyPatch, loop: LockstepLoop) -> None:
     patch.setattr(time, "clock_gettime", read_host_clock)
     for module in (clock, cluster, daemon):
         patch.setattr(module, "CLOCK", _HostClock())
-    patch.setattr(clock_watch, "is_synchronised", lambda: True)
+    patch.setattr(clock_watch, "is_clock_synchronised", lambda: True)
     patch.setattr(lag_clock, "_read_boot_id", lambda: get_host().boot_id)
-    patch.setattr(machine, "read_boot_id", lambda: get_host().boot_id)
+    patch.setattr(machine_rebooter, "read_boot_id", lambda: get_host().boot_id)
 
 
 class _HostClock:
@@ -110,15 +110,15 @@ class _HostClock:
 def _fix_metrics(patch: pytest.MonkeyPatch) -> None:
     """Other processes of this machine must not affect placements, conditions or alerts."""
     disk = SimpleNamespace(total=100 * _GIB, free=80 * _GIB, used=20 * _GIB, percent=20.0)
-    patch.setattr(disks, "measure", lambda path: disks.Disk(disk.total, disk.free))
+    patch.setattr(disks, "measure_disk", lambda path: disks.DiskSpace(disk.total, disk.free))
     patch.setattr(psutil, "disk_usage", lambda path: disk)
     patch.setattr(psutil, "virtual_memory", lambda: SimpleNamespace(total=16 * _GIB, available=12 * _GIB))
     patch.setattr(psutil, "cpu_percent", lambda interval: 5.0)
     patch.setattr(os, "getloadavg", lambda: (0.1, 0.1, 0.1))
-    patch.setattr(sampler, "read_host", lambda: ContainerUsage(cpu_s=0.0, memory_bytes=4 * _GIB))
-    patch.setattr(port_reporter, "ports_listened_on", lambda *_: ())
+    patch.setattr(sampler, "read_host_usage", lambda: ContainerUsage(cpu_s=0.0, memory_bytes=4 * _GIB))
+    patch.setattr(occupied_port_reporter, "list_listening_ports", lambda *_: ())
     no_kills = SimpleNamespace(poll=lambda: None, close=lambda: None)
-    patch.setattr(cluster, "OomKills", lambda look_back: no_kills)
+    patch.setattr(cluster, "OomKillDetector", lambda look_back: no_kills)
 
 
 def _sort_directories(patch: pytest.MonkeyPatch) -> None:
@@ -148,15 +148,17 @@ class _SortedEntries(AbstractContextManager["_SortedEntries"], Iterator[os.DirEn
 
 
 def _guard_backup_targets(patch: pytest.MonkeyPatch) -> None:
-    """Every operation on a directory target enters `_store_errors`. It fails as on a share whose server is down."""
-    translate_errors = DirectoryStore._store_errors
+    """Every operation on a directory target enters `_translate_store_errors`. It fails as on a share whose server is
+    down.
+    """
+    translate_errors = DirectoryStore._translate_store_errors
 
     def fail_if_blocked(store: DirectoryStore) -> AbstractContextManager[None]:
         if (host := current_host.get()) is not None and host.backup_target_blocks:
             raise StoreError(f"directory {store._folder}: {os.strerror(errno.EHOSTDOWN)}")
         return translate_errors(store)
 
-    patch.setattr(DirectoryStore, "_store_errors", fail_if_blocked)
+    patch.setattr(DirectoryStore, "_translate_store_errors", fail_if_blocked)
 
 
 class _FenceKernel:
@@ -165,10 +167,10 @@ class _FenceKernel:
     def __init__(self, engine: SimulatedEngine) -> None:
         self._engine = engine
 
-    def check(self) -> None:
+    def check_support(self) -> None:
         """Every simulated machine can have fences."""
 
-    def locate(self, container: ContainerState) -> int:
+    def identify_network(self, container: ContainerState) -> int:
         return self._find(container).fence.number
 
     def open(self, container: ContainerState, network: int) -> SimulatedFence:

@@ -24,7 +24,7 @@ import trio
 from greenlet import getcurrent, greenlet
 
 from hivemind.client._sync import transport
-from runtime.network import bulk
+from runtime.network import bulk_transfer
 from tests.support.simulated.host import current_host
 from tests.support.simulated.loop import SimulatedLoop
 
@@ -137,7 +137,7 @@ class LockstepLoop(SimulatedLoop):
         # Long work yields after a slice of real time.
         patch.setattr(time, "perf_counter", in_loop(self.elapsed_s, perf_counter))
         # A transfer's thread polls its socket for a while, before it leaves the waiting to the loop.
-        patch.setattr(bulk, "_is_ready", lambda waits: False)
+        patch.setattr(bulk_transfer, "_poll_socket", lambda waits: False)
         patch.setattr(transport, "sleep", lambda seconds: time.sleep(seconds))
 
     def _replace_processes(self, patch: pytest.MonkeyPatch) -> None:

@@ -11,10 +11,10 @@ import trio
 from msgspec.structs import replace
 
 from api.interfaces.upgrade import START_UPGRADE
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from hivemind.installation.services import BEGIN_SWAP, INSTALLATION, Installation, Method, Swap, SwapRequest, SwapState
 from runtime.container_access import GatewayError
-from runtime.peers.nodes import Nodes, Service
+from runtime.peers.rpc import NodeRpc, Service
 from tests.support.simulated.cluster import current_node
 
 OLD, NEW = "0" * 64, "1" * 64
@@ -78,9 +78,9 @@ class Machines:
     def __init__(self, patch: pytest.MonkeyPatch) -> None:
         self.swaps: list[tuple[str, str]] = []
         self._by_number: dict[int, Machine] = defaultdict(lambda: Machine(self.swaps))
-        serve = Nodes.serve
+        serve = NodeRpc.serve
 
-        def serve_simulated(nodes: Nodes, service: Service[Any, Any], handler: Any) -> None:
+        def serve_simulated(nodes: NodeRpc, service: Service[Any, Any], handler: Any) -> None:
             machine = self[current_node.get().number]
             if machine.is_released and service.name.startswith(("upgrade.", "installation.")):
                 return
@@ -90,7 +90,7 @@ class Machines:
             if service is not INSTALLATION and service is not BEGIN_SWAP:
                 serve(nodes, service, handler)
 
-        patch.setattr(Nodes, "serve", serve_simulated)
+        patch.setattr(NodeRpc, "serve", serve_simulated)
 
     def __getitem__(self, number: int) -> Machine:
         return self._by_number[number]

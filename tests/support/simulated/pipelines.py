@@ -15,7 +15,7 @@ import trio
 
 from hivemind.git_deploy_worker.start import COMMAND
 from hivemind.node.components import pipelines
-from runtime.pipelines.tools import Tools
+from runtime.pipelines.deps import PipelineDeps
 from tests.support.git_server import GitServer
 
 OPTIONS = ("--allowed-targets", "127.0.0.0/8", "--label", "hivemind.trusts=*")
@@ -37,10 +37,10 @@ def accept_runs(patch: pytest.MonkeyPatch) -> None:
     async def keep_no_caches(keeper: object) -> None:
         await trio.sleep_forever()
 
-    def make_tools(**fields: Any) -> Tools:
-        return Tools(**{**fields, "workspaces": _NoWorkspaces()})
+    def make_tools(**fields: Any) -> PipelineDeps:
+        return PipelineDeps(**{**fields, "workspaces": _NoWorkspaces()})
 
-    patch.setattr(pipelines, "Tools", make_tools)
+    patch.setattr(pipelines, "PipelineDeps", make_tools)
     patch.setattr("runtime.pipelines.caches.CacheCleaner.run", keep_no_caches)
     for module in ("consensus.apply.pipeline_run", "hivemind.orchestrator.scheduled.pipelines"):
         patch.setattr(f"{module}.docker_nodes", lambda state, namespace: list(state.nodes.values()))

@@ -15,8 +15,8 @@ from pathlib import Path
 import trio
 
 from consensus.model.added_database import SET_PASSWORD
-from consensus.model.engine_support import WHOAMI_IMAGE
-from consensus.model.secret_references import expand
+from consensus.model.process_engine_support import WHOAMI_IMAGE
+from consensus.model.secret_references import expand_references
 from runtime.container_access import LogLine, LogStreamName
 from runtime.engine.base import HOLDER_IMAGE, ContainerSpec
 from tests.support.simulated.fence import SimulatedFence
@@ -83,7 +83,7 @@ class Process:
     def read_environment(self) -> dict[str, str]:
         """Return all variables as a real program gets them, with the references to secret ones expanded."""
         secrets = self.read_secrets()
-        return {name: expand(text, secrets) for name, text in self.env.items()} | secrets
+        return {name: expand_references(text, secrets) for name, text in self.env.items()} | secrets
 
     def freeze(self) -> Callable[[], None]:
         """In the loop, run none of its tasks until the returned function is called, once."""

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import trio
 
-from consensus.raft.commit_mark import write_commit_mark
-from consensus.raft.journal import Flush, Journal
+from consensus.raft.commit_index_file import write_commit_mark
+from consensus.raft.journal import FlushBatch, Journal
 from tests.support.simulated.host import get_host
 
 
 class SimulatedFlushes:
     """Flushes take no time, unless a fault slows the disk down. Such a flush is a task in `nursery`."""
 
-    def __init__(self, nursery: trio.Nursery, ended: Callable[[Flush, BaseException | None], None]) -> None:
+    def __init__(self, nursery: trio.Nursery, ended: Callable[[FlushBatch, BaseException | None], None]) -> None:
         self._ended = ended
         self._nursery = nursery
         self._host = get_host()
@@ -24,7 +24,7 @@ class SimulatedFlushes:
         self._slow_flushes = 0
         self._slow_flush_ended = trio.Event()
 
-    def submit(self, flush: Flush) -> None:
+    def submit(self, flush: FlushBatch) -> None:
         if self._host.fsync_s:
             self._slow_flushes += 1
             self._context.copy().run(self._nursery.start_soon, self._flush_slowly, flush)
@@ -32,14 +32,14 @@ class SimulatedFlushes:
             flush.run()
             trio.lowlevel.current_trio_token().run_sync_soon(self._context.copy().run, self._ended, flush, None)
 
-    def run_blocking(self, flush: Flush, patience_s: float) -> tuple[Flush, None] | None:
+    def run_blocking(self, flush: FlushBatch, patience_s: float) -> tuple[FlushBatch, None] | None:
         if self._host.fsync_s:
             self.submit(flush)
             return None
         flush.run()
         return flush, None
 
-    async def _flush_slowly(self, flush: Flush) -> None:
+    async def _flush_slowly(self, flush: FlushBatch) -> None:
         with trio.CancelScope(shield=True):
             await trio.sleep(self._host.fsync_s)
         flush.run()
@@ -64,8 +64,8 @@ class SimulatedCommitMark:
 
     def advance(self, commit_index: int) -> None:
         index = min(commit_index, self._journal.durable_index)
-        if index > self._index and self._journal.holds(index):
-            self._index, self._term = index, self._journal.at(index).term
+        if index > self._index and self._journal.has_index(index):
+            self._index, self._term = index, self._journal.entry_at(index).term
 
     async def aclose(self) -> None:
         if self._term is not None:

@@ -13,18 +13,18 @@ from api.dispatch.batch import Operation
 from api.dispatch.call import raise_for_problems
 from api.formats.compose.extensions.routes import EXTENSION
 from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.scalars import parse_boolean
+from api.formats.compose.loader.value_parsers import parse_boolean
 from api.http.errors import InvalidRequest
 from consensus.model.backup_policy import StackBackupSettings
-from consensus.model.namespace import short
-from consensus.queries.backups.stack_backups import get_stack_backup
+from consensus.model.namespace import strip_namespace
+from consensus.queries.backups.stack_backups import get_stack_backup_state
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
 _PLACE = f"{EXTENSION}.backup"
 
 
-def plan_backup_settings(
+def build_backup_settings_request(
     state: State, stack: str, compose: Mapping[str, Any], volumes: Collection[str]
 ) -> dict[str, Operation]:
     """Return the API request that applies the file's backup settings, as {display name: request}, or {}.
@@ -32,7 +32,7 @@ def plan_backup_settings(
     Removing the key resets settings that came from the file, but keeps settings made with `hivemind backup set`. Raises
     InvalidRequest if the settings are invalid.
     """
-    given, present = (compose.get(EXTENSION) or {}).get("backup"), get_stack_backup(state, stack).settings
+    given, present = (compose.get(EXTENSION) or {}).get("backup"), get_stack_backup_state(state, stack).settings
     if given is None:
         wanted = StackBackupSettings() if present.from_file else present
     else:
@@ -45,8 +45,8 @@ def plan_backup_settings(
         exclude = tuple(each if each.startswith("/") else _lowercase_volume_name(each) for each in wanted.exclude)
         wanted = replace(wanted, exclude=exclude, include=wanted.include or UNSET, from_file=True)
         wanted = replace(wanted, images=False if wanted.images is False else UNSET)
-        known = {*volumes, *map(short, list_keys(state, "volumes", stack))}
-        for problems in (wanted.list_size_problems(present), wanted.list_problems(known)):
+        known = {*volumes, *map(strip_namespace, list_keys(state, "volumes", stack))}
+        for problems in (wanted.list_exclusion_size_problems(present), wanted.list_problems(known)):
             raise_for_problems((f"{_PLACE}.{field}", text) for field, text in problems)
     if wanted == present or stack in state.previews:
         return {}

@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import convert_or_note
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
 from api.formats.compose.extensions.routes import EXTENSION
 from api.formats.compose.model import ComposeProject
 from consensus.model.app_spec import AppSpec
@@ -34,7 +34,7 @@ class _DatabaseSettings(Struct, frozen=True):
 
 
 def apply_database_settings(
-    project: ComposeProject, apps: Mapping[str, AppSpec], notes: list[Note]
+    project: ComposeProject, apps: Mapping[str, AppSpec], notes: list[DeployNote]
 ) -> dict[str, AppSpec]:
     """Return `apps`, keyed by service name, with each service's `database` and `without_copy` settings applied."""
     result = dict(apps)
@@ -45,9 +45,9 @@ def apply_database_settings(
     return result
 
 
-def suggest_databases(apps: Mapping[str, AppSpec], volumes: Mapping[str, Volume]) -> Iterator[Note]:
+def suggest_managed_databases(apps: Mapping[str, AppSpec], volumes: Mapping[str, Volume]) -> Iterator[DeployNote]:
     for name in list_unmanaged_postgres_apps(apps, volumes):
-        yield Note(
+        yield DeployNote(
             f"services.{name}",
             f"with `{EXTENSION}: {{database: postgres}}`, this PostgreSQL loses no commit when its node fails if a"
             " second node has a replica, and supports point-in-time recovery: see `hivemind help postgres`",
@@ -63,11 +63,11 @@ def list_unmanaged_postgres_apps(apps: Mapping[str, AppSpec], volumes: Mapping[s
             not mount.read_only and (mount.name not in volumes or volumes[mount.name].type == "local")
             for mount in app.volumes
         )
-        if app.database is None and is_single and has_data and runs_postgres(app):
+        if app.database is None and is_single and has_data and runs_manageable_postgres(app):
             yield name
 
 
-def runs_postgres(app: AppSpec) -> bool:
+def runs_manageable_postgres(app: AppSpec) -> bool:
     """Return whether the app runs a PostgreSQL server of a version that Hivemind can manage."""
     major = guess_postgres_major(app.image)
     if not POSTGRES_IMAGES.fullmatch(repository(app.image).rpartition("/")[2]) or (

@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import convert_or_note
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
 from api.formats.compose.extensions.routes import EXTENSION, coerce_scalars
 from api.formats.compose.model import ComposeProject
 from consensus.model.app_spec import AppSpec
@@ -26,7 +26,7 @@ class _TopLevelSettings(Struct, frozen=True):
 
 
 def add_durable_responses(
-    project: ComposeProject, apps: Mapping[str, AppSpec], notes: list[Note]
+    project: ComposeProject, apps: Mapping[str, AppSpec], notes: list[DeployNote]
 ) -> dict[str, AppSpec]:
     """Return `apps` with `durable_responses` set on their routes. The most specific setting wins.
 
@@ -44,7 +44,7 @@ def add_durable_responses(
             if app.routes:
                 result[name] = _enable_durable_responses(app, own.get("routes") or [])
     if is_requested and not any(app.has_durable_routes for app in result.values()):
-        notes.append(Note(f"{EXTENSION}.{FIELD}", "has no effect: it applies to HTTP routes, and none gets it"))
+        notes.append(DeployNote(f"{EXTENSION}.{FIELD}", "has no effect: it applies to HTTP routes, and none gets it"))
     return result
 
 

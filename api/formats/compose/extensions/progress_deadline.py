@@ -9,17 +9,17 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
 from api.formats.compose.extensions.routes import EXTENSION
 from api.formats.compose.model import ComposeProject
 from consensus.model.app_spec import AppSpec
-from consensus.model.strategy import RollingUpdate
+from consensus.model.update_strategy import RollingUpdate
 
 FIELD = "progress_deadline"
 
 
 def add_progress_deadlines(
-    project: ComposeProject, apps: Mapping[str, AppSpec], notes: list[Note]
+    project: ComposeProject, apps: Mapping[str, AppSpec], notes: list[DeployNote]
 ) -> dict[str, AppSpec]:
     """Return `apps`, keyed by service name, with each service's deadline set in its update strategy."""
     result = dict(apps)
@@ -29,7 +29,7 @@ def add_progress_deadlines(
             continue
         given = str(own[FIELD])
         if problems := [problem for _, problem in RollingUpdate(progress_deadline=given).problems()]:
-            notes.append(Note(f"services.{name}.{EXTENSION}.{FIELD}", problems[0], refused=True))
+            notes.append(DeployNote(f"services.{name}.{EXTENSION}.{FIELD}", problems[0], refused=True))
         else:
             strategy = replace(app.update_strategy or RollingUpdate(), progress_deadline=given)
             result[name] = replace(app, update_strategy=strategy)

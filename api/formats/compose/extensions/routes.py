@@ -10,14 +10,14 @@ from msgspec import Struct, inspect
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import ComposeContent, convert_or_note
-from api.deploy_engine.notes import Note
-from api.formats.compose.loader.scalars import FLAGS
+from api.deploy_engine.notes import DeployNote
+from api.formats.compose.loader.value_parsers import FLAGS
 from api.formats.compose.model import ComposeService
 from api.formats.compose.traefik import routers as traefik
+from api.formats.compose.traefik.exposure_check import RouterRequestMatch, TranslatedRoute, restrict_overlapping_routes
 from api.formats.compose.traefik.labels import read_label_definitions
-from api.formats.compose.traefik.overlaps import RouterClaim, TranslatedRoute, restrict_overlapping_routes
 from api.formats.compose.traefik.static_config import StaticConfig, read_static_config
-from api.http.body_values import inspect_type
+from api.http.body_values import get_cached_type_info
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute, parse_route_shorthand
 
@@ -56,24 +56,24 @@ class _ServiceExtension(Struct, frozen=True, forbid_unknown_fields=True):
     progress_deadline: Any = None
 
 
-class RoutedApps(Struct, frozen=True):
+class AppsWithRoutes(Struct, frozen=True):
     """Apps with their routes, and the secrets that hold the routes' basic auth users."""
 
     apps: dict[str, AppSpec]
     secrets: dict[str, ComposeContent]
 
 
-def add_routes(
+def add_routes_to_apps(
     services: Mapping[str, Mapping[str, Any]],
     apps: Mapping[str, AppSpec],
-    notes: list[Note],
+    notes: list[DeployNote],
     *,
     proxies: Mapping[str, ComposeService],
     contents: Mapping[str, ComposeContent],
     proxy: str = "",
     has_route_rules: bool = True,
     unselected: Collection[str] = (),
-) -> RoutedApps:
+) -> AppsWithRoutes:
     """Add routes to a stack's apps, and collect the secrets that the routes need.
 
     Args:
@@ -89,7 +89,7 @@ def add_routes(
     result, secrets = dict(apps), dict[str, ComposeContent]()
     static, refusals = _read_traefik_config(proxies, contents)
     declared = read_label_definitions((app.labels for app in apps.values()), static, has_route_rules=has_route_rules)
-    claims: list[RouterClaim] = []
+    claims: list[RouterRequestMatch] = []
     translated: list[TranslatedRoute] = []
     for name, app in apps.items():
         place = f"services.{name}"
@@ -104,9 +104,11 @@ def add_routes(
             result[name] = _attach_routes(app, [route for route in routes if route is not None])
             continue
         ports = [port.container_port for port in app.ports if port.protocol == "tcp"]
-        labelled = traefik.translate_labels(name, app.labels, ports, declared, static, is_proxy=name in proxies)
+        labelled = traefik.translate_labels_to_routes(
+            name, app.labels, ports, declared, static, is_proxy=name in proxies
+        )
         if proxy and labelled.routes:
-            notes.append(Note(f"{place}.labels", f"make no routes: app {proxy!r} runs Traefik"))
+            notes.append(DeployNote(f"{place}.labels", f"make no routes: app {proxy!r} runs Traefik"))
             continue
         claims += labelled.claims
         if name in proxies:
@@ -123,13 +125,13 @@ def add_routes(
         if name not in unselected:
             secrets |= {secret: ComposeContent(content=lines) for secret, lines in labelled.secrets.items()}
     if not translated:
-        return RoutedApps(result, secrets)
+        return AppsWithRoutes(result, secrets)
     notes += refusals
     by_service: dict[str, list[HttpRoute]] = {}
     for each in restrict_overlapping_routes(translated, claims, notes):
         by_service.setdefault(each.router.service, []).append(each.route)
     result |= {name: _attach_routes(apps[name], routes) for name, routes in by_service.items()}
-    return RoutedApps(_drop_traefik_services(result, proxies.keys() & apps.keys(), notes), secrets)
+    return AppsWithRoutes(_drop_traefik_services(result, proxies.keys() & apps.keys(), notes), secrets)
 
 
 def coerce_scalars(value: Any, kind: inspect.Type | None = None) -> Any:
@@ -137,7 +139,7 @@ def coerce_scalars(value: Any, kind: inspect.Type | None = None) -> Any:
 
     Scalars in compose files are parsed as strings, and so are the values of variables.
     """
-    kind = kind or inspect_type(_ServiceExtension)
+    kind = kind or get_cached_type_info(_ServiceExtension)
     for each in kind.types if isinstance(kind, inspect.UnionType) else (kind,):
         match each, value:
             case inspect.StructType(fields=fields), dict():
@@ -156,7 +158,7 @@ def coerce_scalars(value: Any, kind: inspect.Type | None = None) -> Any:
 
 def _read_traefik_config(
     proxies: Mapping[str, ComposeService], contents: Mapping[str, ComposeContent]
-) -> tuple[StaticConfig, list[Note]]:
+) -> tuple[StaticConfig, list[DeployNote]]:
     """Return the static configuration of the compose file's Traefik service, and the errors to report if its labels are
     translated into routes.
     """
@@ -167,17 +169,17 @@ def _read_traefik_config(
             return read_static_config(service, contents), []
         except ValueError as error:
             message = f"Traefik may protect the services, and {error}; set their routes by `x-hivemind: {{routes: …}}`"
-            return StaticConfig(), [Note(f"services.{name}", message, refused=True)]
+            return StaticConfig(), [DeployNote(f"services.{name}", message, refused=True)]
     return StaticConfig(), []
 
 
-def _translate_route(given: HttpRoute | str, place: str, notes: list[Note]) -> HttpRoute | None:
+def _translate_route(given: HttpRoute | str, place: str, notes: list[DeployNote]) -> HttpRoute | None:
     if isinstance(given, HttpRoute):
         return given
     try:
         fields = parse_route_shorthand(given)
     except ValueError as error:
-        notes.append(Note(place, str(error), refused=True))
+        notes.append(DeployNote(place, str(error), refused=True))
         return None
     return convert_or_note(fields, HttpRoute, place, notes)
 
@@ -189,13 +191,15 @@ def _attach_routes(app: AppSpec, routes: list[HttpRoute]) -> AppSpec:
     return replace(app, routes=routes, ports=[*app.ports, *map(Port, new)])
 
 
-def _drop_traefik_services(apps: Mapping[str, AppSpec], left_out: set[str], notes: list[Note]) -> dict[str, AppSpec]:
+def _drop_traefik_services(
+    apps: Mapping[str, AppSpec], left_out: set[str], notes: list[DeployNote]
+) -> dict[str, AppSpec]:
     """Remove the Traefik services in `left_out`, and all dependencies on them.
 
     The nodes' built-in proxy serves the domains, on the ports that Traefik would bind.
     """
     for name in sorted(left_out):
-        notes.append(Note(f"services.{name}", "left out: every node serves the domains in the labels itself"))
+        notes.append(DeployNote(f"services.{name}", "left out: every node serves the domains in the labels itself"))
     names = {apps[name].name for name in left_out}
     return {
         name: replace(app, depends_on=[each for each in app.depends_on if each.app not in names])

@@ -11,7 +11,7 @@ import msgspec
 from msgspec import inspect
 from msgspec.structs import replace
 
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
 from api.deploy_engine.volume_policies import parse_volume_policy
 from api.formats.compose.extensions.routes import EXTENSION, coerce_scalars
 from api.formats.compose.model import ComposeProject
@@ -21,7 +21,7 @@ from consensus.model.volume_group import PolicyRequest
 
 
 def read_volume_policies(
-    project: ComposeProject, volumes: Mapping[str, Volume], apps: Mapping[str, AppSpec], notes: list[Note]
+    project: ComposeProject, volumes: Mapping[str, Volume], apps: Mapping[str, AppSpec], notes: list[DeployNote]
 ) -> dict[str, PolicyRequest]:
     """Return the policy that the project requests for each volume, keyed by name.
 
@@ -34,12 +34,16 @@ def read_volume_policies(
         for field, value in (project.extension or {}).items()
         if field not in ("backup", "routes", "image_updates", "durable_responses")
     }
-    defaults = _read(top, EXTENSION, notes) or PolicyRequest()
-    on_each_node = {mount.name for app in apps.values() if app.is_global for mount in app.all_volumes}
+    defaults = _read_policy_request(top, EXTENSION, notes) or PolicyRequest()
+    on_each_node = {mount.name for app in apps.values() if app.is_global for mount in app.all_volume_mounts}
     requests = {}
     for key, declared in project.volumes.items():
         name, place = key.lower(), f"volumes.{key}.{EXTENSION}"
-        own = _read(declared.extension, place, notes) if declared is not None and declared.extension else None
+        own = (
+            _read_policy_request(declared.extension, place, notes)
+            if declared is not None and declared.extension
+            else None
+        )
         if declared is not None and declared.external:
             problem = "the stack does not change external volumes: use `hivemind volume update`"
         elif volumes[name].type != "local":
@@ -49,9 +53,9 @@ def read_volume_policies(
             requests[name] = base if own is None else replace(base, **msgspec.to_builtins(own))
             continue
         if own is not None:
-            notes.append(Note(place, problem, refused=True))
+            notes.append(DeployNote(place, problem, refused=True))
     return {name: request for name, request in requests.items() if request != PolicyRequest()}
 
 
-def _read(fields: Mapping[str, object], place: str, notes: list[Note]) -> PolicyRequest | None:
+def _read_policy_request(fields: Mapping[str, object], place: str, notes: list[DeployNote]) -> PolicyRequest | None:
     return parse_volume_policy(coerce_scalars(fields, inspect.type_info(PolicyRequest)), place, notes)

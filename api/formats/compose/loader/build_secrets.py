@@ -19,7 +19,7 @@ from api.formats.compose.loader.local_files import read_size_limited_file
 Decrypt = Callable[[Path, bytes], bytes]
 
 
-def drop_build_secrets(project: Project) -> Project:
+def drop_build_only_secrets(project: Project) -> Project:
     """Return `project` without the secrets that only builds use, so that the cluster does not store them."""
     services, defined = project.document["services"].values(), project.document.get("secrets", {})
     mounted = {each["source"] for service in services for each in service.get("secrets", ())}
@@ -29,7 +29,7 @@ def drop_build_secrets(project: Project) -> Project:
     return replace(project, document={**project.document, "secrets": kept})
 
 
-def make_secret_readers(project: Project, decrypt: Decrypt) -> dict[str, Callable[[], bytes | None]]:
+def make_build_secret_readers(project: Project, decrypt: Decrypt) -> dict[str, Callable[[], bytes | None]]:
     """Return a function for reading each build secret, as the value of `Project.build_secrets`.
 
     `decrypt` is called with a secret file's path and content.

@@ -20,7 +20,7 @@ from msgspec import Struct
 from api.formats.compose.loader.errors import ComposeError, MalformedVariable
 from api.formats.compose.loader.interpolation import interpolate
 from consensus.model.database_variables import FALLBACK_PREFIX
-from consensus.model.expansion import Allowance, TooLarge, get_allowance
+from consensus.model.expansion_limits import ExpansionBudget, TooLarge, get_expansion_budget
 
 _NAME = re.compile(r"[^\S\n]*(?:export[^\S\n]+)?(?P<name>[\w.\[\]-]+)[^\S\n]*(?P<sign>[=:]|(?=#|\n|\Z))")
 _IMPORTED_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
@@ -56,7 +56,7 @@ def parse_env_variables(
     variables: Mapping[str, str] = {},
     *,
     raw: bool = False,
-    allowance: Allowance | None = None,
+    allowance: ExpansionBudget | None = None,
     warnings: list[str] | None = None,
 ) -> dict[str, str]:
     """Parse an env file and return its variables in order.
@@ -66,7 +66,10 @@ def parse_env_variables(
     the value. A warning is appended to `warnings` for each line that is ignored or refers to an unset variable.
     """
     found: dict[str, str] = {}
-    known, allowance = ChainMap(cast("dict[str, str]", variables), found), allowance or get_allowance("variables")
+    known, allowance = (
+        ChainMap(cast("dict[str, str]", variables), found),
+        allowance or get_expansion_budget("variables"),
+    )
     warnings = [] if warnings is None else warnings
     for one in split_assignments(text, raw=raw):
         if one.text is None:
@@ -96,7 +99,7 @@ def parse_env_variables(
     return found
 
 
-def parse_pasted_variables(text: str, kept: Collection[str] = ()) -> tuple[dict[str, str], list[str], list[str]]:
+def parse_standalone_env_file(text: str, kept: Collection[str] = ()) -> tuple[dict[str, str], list[str], list[str]]:
     """Parse a ``.env`` that is not part of a project, and return (variables, warnings, names to expand).
 
     `kept` names the variables that hold the URLs of the stack's managed databases. A reference to such a variable is
@@ -105,21 +108,21 @@ def parse_pasted_variables(text: str, kept: Collection[str] = ()) -> tuple[dict[
     warnings: list[str] = []
     # No valid value contains a NUL.
     marks = {FALLBACK_PREFIX + name: f"\0{{{name}}}" for name in kept if "\0" not in text}
-    found = parse_env_variables(text, marks, allowance=Allowance("variables"), warnings=warnings)
+    found = parse_env_variables(text, marks, allowance=ExpansionBudget("variables"), warnings=warnings)
     templates = {
         name: value.replace("$", "$$").replace("\0{", "${") for name, value in found.items() if marks and "\0{" in value
     }
     return found | templates, warnings, list(templates)
 
 
-def parse_imported_variables(text: str, *, expand: bool | None = None) -> dict[str, str]:
+def parse_env_file_for_import(text: str, *, expand: bool | None = None) -> dict[str, str]:
     """Parse an env file for import. Every variable needs a value, and the last duplicate wins.
 
     If `expand` is true, ``$NAME`` in a value refers to an earlier variable in the file, as in Docker Compose. If false,
     it is literal text, as in many libraries. If None, such a value is rejected. In single quotes it is always literal.
     """
     variables: dict[str, str] = {}
-    allowance = Allowance("variables")
+    allowance = ExpansionBudget("variables")
     for one in split_assignments(text):
         if one.text is None or not _IMPORTED_NAME.fullmatch(one.name):
             raise _make_syntax_error(one.line)
@@ -188,7 +191,7 @@ def _make_syntax_error(line: int) -> ComposeError:
 
 
 def _expand_value(
-    one: Assignment, text: str, variables: Mapping[str, str], expand: bool | None, allowance: Allowance
+    one: Assignment, text: str, variables: Mapping[str, str], expand: bool | None, allowance: ExpansionBudget
 ) -> str:
     """Return `text` with its escapes and references replaced."""
 

@@ -9,12 +9,7 @@ from msgspec import Struct
 
 from api.formats.compose.loader.errors import ComposeError, MalformedVariable
 from consensus.model.database_variables import FALLBACK_PREFIX
-from consensus.model.expansion import (
-    Allowance,
-    TooLarge,
-    check_depth,
-    get_allowance,
-)
+from consensus.model.expansion_limits import ExpansionBudget, TooLarge, check_nesting_depth, get_expansion_budget
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _OPERATOR = re.compile(r":?[-?+]")
@@ -26,13 +21,13 @@ class _Variables(Struct, frozen=True):
     """Variable values for interpolation. Each use counts against the size limit `allowance`."""
 
     values: Mapping[str, str]
-    allowance: Allowance
+    allowance: ExpansionBudget
     has_fallbacks: bool
 
-    def use(self, name: str) -> str:
+    def get_and_count_value(self, name: str) -> str:
         return self.allowance.spend_text(self.values.get(name, ""))
 
-    def choose(self, name: str) -> str:
+    def choose_lookup_key(self, name: str) -> str:
         """Return the key to look up for `name`.
 
         This is the name itself or, if it is unset, the key of a fallback database URL.
@@ -46,7 +41,7 @@ def interpolate(
     variables: Mapping[str, str],
     *,
     unset: set[str] | None = None,
-    allowance: Allowance | None = None,
+    allowance: ExpansionBudget | None = None,
     has_fallbacks: bool = True,
 ) -> str:
     """Return `text` with its variables substituted. ``$$``, and a ``$`` that starts no variable, yield a dollar sign.
@@ -62,19 +57,19 @@ def interpolate(
         return text
     missing: set[str] = set() if unset is None else unset
     try:
-        known = _Variables(variables, allowance or get_allowance("variables"), has_fallbacks)
+        known = _Variables(variables, allowance or get_expansion_budget("variables"), has_fallbacks)
         return _expand_variables(text, known, missing, depth=0)
     except TooLarge as error:
         raise ComposeError(str(error)) from None
 
 
 def _expand_variables(text: str, variables: _Variables, unset: set[str], *, depth: int) -> str:
-    check_depth(depth)
+    check_nesting_depth(depth)
     parts, at = [], 0
     while (dollar := text.find("$", at)) >= 0:
         parts.append(text[at:dollar])
         if text.startswith("${", dollar):
-            value, at = _expand_braced(text, dollar, variables, unset, depth)
+            value, at = _expand_braced_expression(text, dollar, variables, unset, depth)
         elif name := _NAME.match(text, dollar + 1):
             value, at = _look_up_variable(name[0], variables, unset), name.end()
         else:
@@ -83,7 +78,9 @@ def _expand_variables(text: str, variables: _Variables, unset: set[str], *, dept
     return "".join([*parts, text[at:]])
 
 
-def _expand_braced(text: str, at: int, variables: _Variables, unset: set[str], depth: int) -> tuple[str, int]:
+def _expand_braced_expression(
+    text: str, at: int, variables: _Variables, unset: set[str], depth: int
+) -> tuple[str, int]:
     """Expand the ``${…}`` expression at `at`, and return its value and end offset.
 
     The word after the operator is evaluated only if it is used.
@@ -97,11 +94,11 @@ def _expand_braced(text: str, at: int, variables: _Variables, unset: set[str], d
     if operator is None or (end := _find_closing_brace(text, operator.end())) < 0:
         raise _make_syntax_error(text)
     sign = operator[0][-1]
-    key = variables.choose(name[0]) if sign == "?" else name[0]
+    key = variables.choose_lookup_key(name[0]) if sign == "?" else name[0]
     given = variables.values.get(key)
     has_value = bool(given) if operator[0].startswith(":") else given is not None
     if has_value is not (sign == "+"):
-        return variables.use(key), end + 1
+        return variables.get_and_count_value(key), end + 1
     word = _expand_variables(text[operator.end() : end], variables, unset, depth=depth + 1)
     if sign == "?":
         raise ComposeError(f"the variable {name[0]} is required{f': {word}' if word else ''}")
@@ -127,9 +124,9 @@ def _find_closing_brace(text: str, at: int) -> int:
 
 
 def _look_up_variable(name: str, variables: _Variables, unset: set[str]) -> str:
-    if (name := variables.choose(name)) not in variables.values:
+    if (name := variables.choose_lookup_key(name)) not in variables.values:
         unset.add(name)
-    return variables.use(name)
+    return variables.get_and_count_value(name)
 
 
 def _make_syntax_error(text: str) -> MalformedVariable:

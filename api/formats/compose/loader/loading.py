@@ -10,20 +10,20 @@ from typing import Any
 
 from msgspec import Struct
 
-from api.formats.compose.loader.canonical import canonicalise
-from api.formats.compose.loader.documents import Override, parse_documents
 from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.interpolation import interpolate
 from api.formats.compose.loader.merging import drop_merge_markers, merge
+from api.formats.compose.loader.mount_syntax import resolve_path
+from api.formats.compose.loader.normalisation import normalise_compose_document
 from api.formats.compose.loader.ports import count_ports
-from api.formats.compose.loader.references import fill_load_time_fields, has_reference
-from api.formats.compose.loader.volumes import resolve_path
-from api.formats.compose.partial_deploys import list_written_paths
+from api.formats.compose.loader.secret_references import has_secret_reference, substitute_load_time_secrets
+from api.formats.compose.loader.yaml_parsing import OverrideTag, parse_documents
+from api.formats.compose.partial_deploys import list_writable_mount_paths
 from api.formats.text_files import decode_file
 from consensus.model.database_variables import omit_database_variables
-from consensus.model.expansion import Allowance, TooLarge
-from consensus.model.secret_references import describe_exposure, fill_in_secret_values, list_variables
+from consensus.model.expansion_limits import ExpansionBudget, TooLarge
+from consensus.model.secret_references import fill_in_secret_values, format_secret_exposure_warning, list_variables
 
 FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 _OVERRIDES = (
@@ -52,7 +52,7 @@ FileReader = Callable[[Path], bytes]
 """A function that reads a file. It may raise OSError."""
 
 
-class VolumeFolder(Struct, frozen=True):
+class FolderBackedVolume(Struct, frozen=True):
     """A local directory whose contents are stored in a volume. The directory need not exist.
 
     Attributes:
@@ -94,7 +94,7 @@ class Project(Struct, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     variables: Mapping[str, str] = {}
     beside: frozenset[Path] = frozenset()
-    folders: Mapping[str, VolumeFolder] = {}
+    folders: Mapping[str, FolderBackedVolume] = {}
     embedded: frozenset[Path] = frozenset()
     inactive: Mapping[str, list[str]] = {}
     files: frozenset[Path] = frozenset()
@@ -107,13 +107,13 @@ class Project(Struct, frozen=True, kw_only=True):
     shared_paths: frozenset[Path] = frozenset()
 
     @property
-    def deployed_document(self) -> dict[str, Any]:
+    def document_for_deploy(self) -> dict[str, Any]:
         """`document` as a deploy sends it, including the inactive services that the deploy must not delete."""
         inactive = {"x-hivemind-inactive": list(self.inactive), "x-hivemind-inactive-mounts": dict(self.inactive)}
         return {**self.document, **inactive} if self.inactive else self.document
 
 
-class _FileScope(Struct, frozen=True, kw_only=True):
+class _ComposeFileContext(Struct, frozen=True, kw_only=True):
     """The base folder and variables that apply to one compose file and the files that it refers to."""
 
     folder: Path
@@ -146,19 +146,19 @@ def load(
 
     Raises:
         ComposeError: a file cannot be read or is invalid, or the project exceeds the limits of
-            `consensus.model.expansion`. The message names the file and the location in it.
+            `consensus.model.expansion_limits`. The message names the file and the location in it.
     """
     try:
         loader = _Loader(read, files[0].absolute().parent / ".env", stack_variables, secret_values)
-        project = _load(files, loader, environment, env_files, name, profiles, target)
+        project = _load_project(files, loader, environment, env_files, name, profiles, target)
         # Services may share long strings, such as the values of variables that they pass through by name.
-        Allowance(EXPANSION_CAUSES).spend_tree(project.document)
+        ExpansionBudget(EXPANSION_CAUSES).spend_tree(project.document)
     except TooLarge as error:
         raise ComposeError(f"{files[0]}: {error}") from None
     return project
 
 
-def _load(
+def _load_project(
     files: Sequence[Path],
     loader: _Loader,
     environment: Mapping[str, str],
@@ -177,16 +177,18 @@ def _load(
         for each in sorted(settings)
         if given.get(each, settings[each]) != settings[each]
     ]
-    document = loader.files(files, _FileScope(folder=folder, variables=variables))
-    project_name = name or variables.get("COMPOSE_PROJECT_NAME") or document.get("name") or derive_project_name(folder)
+    document = loader.files(files, _ComposeFileContext(folder=folder, variables=variables))
+    project_name = (
+        name or variables.get("COMPOSE_PROJECT_NAME") or document.get("name") or derive_project_name_from_folder(folder)
+    )
     _validate_project_name(project_name)
-    chosen = set(profiles) or set(filter(None, loader.read_profiles(variables).split(",")))
+    chosen = set(profiles) or set(filter(None, loader.read_enabled_profiles(variables).split(",")))
     chosen.update(document.get("services", {}).get(target, {}).get("profiles", ()))
     services = _select_services_by_profile(document.get("services", {}), chosen)
     for service_name, service in services.items():
         service = loader.apply_env_files(service, f"services.{service_name}", variables)
         service = loader.apply_label_files(service, f"services.{service_name}.label_file")
-        services[service_name] = loader.fill_build_secret_values(service_name, service)
+        services[service_name] = loader.substitute_secrets_in_build(service_name, service)
     unset = [f"the variable {each} is not set: it is empty" for each in sorted(loader.unset)]
     return Project(
         name=project_name,
@@ -198,7 +200,7 @@ def _load(
         files=frozenset(loader.loaded),
         interpolated=frozenset(loader.interpolated),
         inactive={
-            name: list_written_paths(each)
+            name: list_writable_mount_paths(each)
             for name, each in document.get("services", {}).items()
             if name not in services
         },
@@ -222,15 +224,17 @@ def find_project_name(
     variables = {**read_project_variables(folder, env_files, read, environment), **environment}
     for file in files:
         try:
-            for document in parse_documents(read(file), Allowance(EXPANSION_CAUSES)):
+            for document in parse_documents(read(file), ExpansionBudget(EXPANSION_CAUSES)):
                 given = document.get("name")
-                given = given.value if isinstance(given, Override) else given
+                given = given.value if isinstance(given, OverrideTag) else given
                 name = interpolate(given, variables) if isinstance(given, str) else name
         except (ComposeError, TooLarge) as error:
             raise ComposeError(f"{file}: {error}") from None
         except OSError as error:
             raise ComposeError(f"{file}: {error.strerror}") from None
-    return _validate_project_name(variables.get("COMPOSE_PROJECT_NAME") or name or derive_project_name(folder))
+    return _validate_project_name(
+        variables.get("COMPOSE_PROJECT_NAME") or name or derive_project_name_from_folder(folder)
+    )
 
 
 def _validate_project_name(name: str) -> str:
@@ -247,7 +251,7 @@ def read_project_variables(
     env_files: Sequence[Path] | None = None,
     read: FileReader = Path.read_bytes,
     environment: Mapping[str, str] = {},
-    allowance: Allowance | None = None,
+    allowance: ExpansionBudget | None = None,
 ) -> dict[str, str]:
     """Return the variables of `env_files`, by default of ``.env`` in `folder`. Raises ComposeError."""
     variables: dict[str, str] = {}
@@ -260,12 +264,14 @@ def read_project_variables(
             raise ComposeError(f"{file}: no such file") from None
         except OSError as error:
             raise ComposeError(f"{file}: {error.strerror}") from None
-        variables |= _parse_env_file(data, file, {**variables, **environment}, allowance or Allowance(EXPANSION_CAUSES))
+        variables |= _parse_env_file(
+            data, file, {**variables, **environment}, allowance or ExpansionBudget(EXPANSION_CAUSES)
+        )
     return variables
 
 
 def _parse_env_file(
-    data: bytes, file: Path, variables: Mapping[str, str], allowance: Allowance, *, raw: bool = False
+    data: bytes, file: Path, variables: Mapping[str, str], allowance: ExpansionBudget, *, raw: bool = False
 ) -> dict[str, str]:
     try:
         allowance.spend(size=len(data), values=data.count(b"\n"))
@@ -274,7 +280,7 @@ def _parse_env_file(
         raise ComposeError(f"{file}: {error}") from None
 
 
-def derive_project_name(folder: Path) -> str:
+def derive_project_name_from_folder(folder: Path) -> str:
     """Derive a project name from a folder's name by removing invalid characters."""
     return re.sub(r"[^a-z0-9_-]", "", folder.name.lower()).lstrip("_-")
 
@@ -319,7 +325,7 @@ def _add_implied_dependencies(service: Mapping[str, Any]) -> dict[str, Any]:
     return {**service, "depends_on": needed} if needed else dict(service)
 
 
-def _scope_included_settings(included: dict[str, Any]) -> dict[str, Any]:
+def _push_down_included_settings(included: dict[str, Any]) -> dict[str, Any]:
     """Move an included project's top-level `x-hivemind` settings onto its own services and local volumes."""
     settings = {field: value for field, value in included.pop(_EXTENSION, {}).items() if field != "routes"}
     if defaults := {name: settings.pop(name) for name in ("image_updates", "durable_responses") if name in settings}:
@@ -342,11 +348,11 @@ def _list_mount_sources(document: Mapping[str, Any]) -> Iterator[str]:
             yield mount.partition(":")[0] if isinstance(mount, str) else mount.get("source") or ""
 
 
-def _count_ports(document: Mapping[str, Any]) -> int:
+def _count_expanded_ports(document: Mapping[str, Any]) -> int:
     """Count the ports that the short syntax in `document` expands to. The document may be invalid."""
 
     def plain(value: Any) -> Any:
-        return value.value if isinstance(value, Override) else value
+        return value.value if isinstance(value, OverrideTag) else value
 
     services = plain(document.get("services"))
     given = [plain(service) for service in services.values()] if isinstance(services, dict) else []
@@ -365,7 +371,7 @@ class _Loader:
         self._secret_values = secret_values
         self._read, self._dot_env, self.stack_variables = read, os.path.normpath(dot_env), stack_variables
         self._extended_files: dict[Path, tuple[Mapping[str, str], dict[str, Any]]] = {}
-        self.allowance = Allowance(EXPANSION_CAUSES)
+        self.allowance = ExpansionBudget(EXPANSION_CAUSES)
         self.unset: set[str] = set()
         self.warnings: list[str] = []
         self.beside: set[Path] = set()
@@ -376,26 +382,26 @@ class _Loader:
         self.allowance.spend(values=_VALUES_PER_FILE // 25)
         return self._read(file)
 
-    def read_profiles(self, variables: Mapping[str, str]) -> str:
+    def read_enabled_profiles(self, variables: Mapping[str, str]) -> str:
         profiles = fill_in_secret_values(variables.get("COMPOSE_PROFILES", ""), self._secret_values)
-        if has_reference(profiles):
+        if has_secret_reference(profiles):
             self.warnings.append("COMPOSE_PROFILES is secret, so it chooses no profile: set it with --no-secret")
         return profiles
 
-    def fill_build_secret_values(self, name: str, service: dict[str, Any]) -> dict[str, Any]:
+    def substitute_secrets_in_build(self, name: str, service: dict[str, Any]) -> dict[str, Any]:
         """Substitute the known secret values into a built service's image name and pass-through build arguments."""
         if not (self._secret_values and service.get("build")):
             return service
         if arguments := service["build"].get("args"):
             part = {"services": {name: {"build": {"args": arguments}}}}
-            filled = fill_load_time_fields(part, self._secret_values, self.warnings)["services"][name]["build"]
+            filled = substitute_load_time_secrets(part, self._secret_values, self.warnings)["services"][name]["build"]
             service = {**service, "build": service["build"] | filled}
         if known := [each for each in list_variables(service.get("image", "")) if each in self._secret_values]:
-            self.warnings += [f"services.{name}.image: {describe_exposure(each)}" for each in known]
+            self.warnings += [f"services.{name}.image: {format_secret_exposure_warning(each)}" for each in known]
             service = {**service, "image": fill_in_secret_values(service["image"], self._secret_values)}
         return service
 
-    def files(self, files: Sequence[Path], scope: _FileScope, *, depth: int = 0) -> dict[str, Any]:
+    def files(self, files: Sequence[Path], scope: _ComposeFileContext, *, depth: int = 0) -> dict[str, Any]:
         """Merge `files`, and everything that they include and extend, into one document."""
         if depth > _MAX_DEPTH:
             raise ComposeError(f"{files[0]}: includes itself")
@@ -403,7 +409,7 @@ class _Loader:
         for file in files:
             for document in self._load_documents(file, scope):
                 for included in document.pop("include", []):
-                    result = merge(result, self._load_included(included, scope, depth))
+                    result = merge(result, self._load_included_project(included, scope, depth))
                 services = document.get("services", {})
                 extended = {name: self._resolve_extends(name, services, file, scope, ()) for name in services}
                 if extended:
@@ -415,7 +421,7 @@ class _Loader:
                 service["build"] = {**service["build"], "context": resolve_path(".", scope.folder)}
         return result
 
-    def _load_documents(self, file: Path, scope: _FileScope) -> Iterator[dict[str, Any]]:
+    def _load_documents(self, file: Path, scope: _ComposeFileContext) -> Iterator[dict[str, Any]]:
         try:
             data = self.read(file)
             self.loaded.add(file)
@@ -425,9 +431,9 @@ class _Loader:
                 if "version" in document:
                     del document["version"]  # obsolete, and without effect for years
                 given = self._interpolate_values(document, "", scope.variables)
-                given = fill_load_time_fields(given, self._secret_values, self.warnings)
-                self.allowance.spend(values=_VALUES_PER_FILE + _VALUES_PER_PORT * _count_ports(given))
-                yield canonicalise(given, scope.folder)
+                given = substitute_load_time_secrets(given, self._secret_values, self.warnings)
+                self.allowance.spend(values=_VALUES_PER_FILE + _VALUES_PER_PORT * _count_expanded_ports(given))
+                yield normalise_compose_document(given, scope.folder)
                 self.beside |= {
                     Path(resolve_path(path, scope.folder))
                     for path in _list_mount_sources(given)
@@ -458,11 +464,13 @@ class _Loader:
                 }
             case list():
                 return [self._interpolate_values(item, f"{place}[{i}]", variables) for i, item in enumerate(value)]
-            case Override():
-                return Override(self._interpolate_values(value.value, place, variables))
+            case OverrideTag():
+                return OverrideTag(self._interpolate_values(value.value, place, variables))
         return value
 
-    def _load_included(self, included: Mapping[str, Any], scope: _FileScope, depth: int) -> dict[str, Any]:
+    def _load_included_project(
+        self, included: Mapping[str, Any], scope: _ComposeFileContext, depth: int
+    ) -> dict[str, Any]:
         files = [Path(resolve_path(path, scope.folder)) for path in included["path"]]
         own = included.get("project_directory")
         folder = files[0].parent if own is None else Path(resolve_path(own, scope.folder))
@@ -476,12 +484,17 @@ class _Loader:
             **read_project_variables(folder, env_files, self.read, scope.variables, self.allowance),
             **scope.variables,
         }
-        return _scope_included_settings(
-            self.files(files, _FileScope(folder=folder, variables=variables), depth=depth + 1)
+        return _push_down_included_settings(
+            self.files(files, _ComposeFileContext(folder=folder, variables=variables), depth=depth + 1)
         )
 
     def _resolve_extends(
-        self, name: str, services: Mapping[str, Any], file: Path, scope: _FileScope, chain: tuple[tuple[Path, str], ...]
+        self,
+        name: str,
+        services: Mapping[str, Any],
+        file: Path,
+        scope: _ComposeFileContext,
+        chain: tuple[tuple[Path, str], ...],
     ) -> Any:
         """Return the service `name` of `file`, merged with the service that it extends."""
         service = services[name]
@@ -496,7 +509,7 @@ class _Loader:
         base_name = extends.get("service", name)
         if "file" in extends:
             other = Path(resolve_path(extends["file"], scope.folder))
-            inner = _FileScope(folder=other.parent, variables=scope.variables)
+            inner = _ComposeFileContext(folder=other.parent, variables=scope.variables)
             others = self._load_services_to_extend(other, inner)
         else:
             other, inner, others = file, scope, services
@@ -506,7 +519,7 @@ class _Loader:
         self.allowance.spend_tree(base)
         return merge(base, {key: value for key, value in service.items() if key != "extends"})
 
-    def _load_services_to_extend(self, file: Path, scope: _FileScope) -> Mapping[str, Any]:
+    def _load_services_to_extend(self, file: Path, scope: _ComposeFileContext) -> Mapping[str, Any]:
         """Return the services of `file`, which is cached for all services that extend one of them."""
         variables, services = self._extended_files.get(file, (None, {}))
         if variables is not scope.variables:

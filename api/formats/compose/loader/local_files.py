@@ -17,19 +17,21 @@ from msgspec.structs import replace
 
 from api.formats.compose.files import FileAccess
 from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.inherited_volumes import inherit_volumes
-from api.formats.compose.loader.loading import EXPANSION_CAUSES, Project, VolumeFolder
+from api.formats.compose.loader.loading import EXPANSION_CAUSES, FolderBackedVolume, Project
 from api.formats.compose.loader.mount_layout import VALUES_PER_FILE, MountLayout, VolumeLocation, is_local
-from consensus.model.expansion import Allowance, TooLarge
+from api.formats.compose.loader.volumes_from import expand_volumes_from
+from consensus.model.expansion_limits import ExpansionBudget, TooLarge
 from consensus.model.mounts import normalize_path
-from consensus.model.versions import MAX_BYTES, encode_as_text
-from runtime.portable_files import make_relative, translate_mode
+from consensus.model.secret_and_config_versions import MAX_BYTES, encode_as_text
+from runtime.portable_files import make_relative, to_portable_file_mode
 
 
-def read_access(file: Path) -> FileAccess:
+def read_mode_and_owner(file: Path) -> FileAccess:
     """Return the permissions and the owner of a local file. Raises OSError."""
     status = file.stat()
-    return FileAccess(mode=f"0{translate_mode(status.st_mode) & 0o777:03o}", uid=status.st_uid, gid=status.st_gid)
+    return FileAccess(
+        mode=f"0{to_portable_file_mode(status.st_mode) & 0o777:03o}", uid=status.st_uid, gid=status.st_gid
+    )
 
 
 def embed_local_files(
@@ -39,7 +41,7 @@ def embed_local_files(
     *,
     copies: bool = True,
     in_place: Collection[str] = (),
-    get_access: Callable[[Path], FileAccess] = read_access,
+    get_access: Callable[[Path], FileAccess] = read_mode_and_owner,
     open_secret: Callable[[Path, bytes], bytes] = lambda file, data: data,
 ) -> Project:
     """Return `project` with its local files converted to secrets, configs and volumes.
@@ -53,11 +55,11 @@ def embed_local_files(
         ComposeError: a file cannot be read or is too large, or a variable is missing.
     """
     try:
-        project = _inherit_volumes(project)
-        allowance = Allowance(EXPANSION_CAUSES)
+        project = _expand_project_volumes_from(project)
+        allowance = ExpansionBudget(EXPANSION_CAUSES)
         layout = MountLayout(project, folder, volumes, allowance, copies=copies)
-        embedded = _FileEmbedder(project, folder, layout, allowance, get_access, open_secret, in_place).project()
-        Allowance(EXPANSION_CAUSES).spend_tree(embedded.document)
+        embedded = _FileEmbedder(project, folder, layout, allowance, get_access, open_secret, in_place).embed_project()
+        ExpansionBudget(EXPANSION_CAUSES).spend_tree(embedded.document)
     except TooLarge as error:
         raise ComposeError(f"the project has {error}") from None
     except OSError as error:
@@ -65,9 +67,9 @@ def embed_local_files(
     return embedded
 
 
-def _inherit_volumes(project: Project) -> Project:
+def _expand_project_volumes_from(project: Project) -> Project:
     """Expand `volumes_from`. This must happen while files are still mounts, and before a deploy selects services."""
-    services, notes = inherit_volumes(project.document["services"], Allowance(EXPANSION_CAUSES))
+    services, notes = expand_volumes_from(project.document["services"], ExpansionBudget(EXPANSION_CAUSES))
     warnings = (*project.warnings, *map(": ".join, notes))
     return replace(project, document={**project.document, "services": services}, warnings=warnings)
 
@@ -78,7 +80,7 @@ class _FileEmbedder:
         project: Project,
         folder: Path,
         layout: MountLayout,
-        allowance: Allowance,
+        allowance: ExpansionBudget,
         get_access: Callable[[Path], FileAccess],
         open_secret: Callable[[Path, bytes], bytes],
         in_place: Collection[str],
@@ -92,11 +94,11 @@ class _FileEmbedder:
         self._open_secret = open_secret
         self._configs: dict[str, Any] = {}
         self._paths: dict[str, Path] = {}
-        self._folders: dict[str, VolumeFolder] = {}
+        self._folders: dict[str, FolderBackedVolume] = {}
         self._embedded: set[Path] = set()
         self._warnings: list[str] = []
 
-    def project(self) -> Project:
+    def embed_project(self) -> Project:
         document = self._project.document
         for kind in ("secrets", "configs"):
             contents = {
@@ -152,15 +154,19 @@ class _FileEmbedder:
                 )
             self._warn_about_nested_volumes(source, normalize_path(mount["target"]), sources)
             if (found := self._layout.find_volume_location(source)) is not None:
-                mounts.append(self._add_volume(found, source, mount))
+                mounts.append(self._convert_bind_to_volume(found, source, mount))
             elif source.is_file():
                 is_writable = not mount.get("read_only")
-                configs.append(self._add_config(place, source, mount["target"], service, writable=is_writable))
-                writable += [self._format_path(source)] if is_writable else []
+                configs.append(
+                    self._embed_file_as_config(place, source, mount["target"], service, writable=is_writable)
+                )
+                writable += [self._format_relative_path(source)] if is_writable else []
             else:
                 target = normalize_path(mount["target"])
                 files, empty = self._list_files_and_empty_entries(source, target, targets)
-                configs += [self._add_config(place, source / file, f"{target}/{file}", service) for file in files]
+                configs += [
+                    self._embed_file_as_config(place, source / file, f"{target}/{file}", service) for file in files
+                ]
                 directories.append({"mount_path": target, **({"empty": empty} if empty else {})})
         if writable:
             self._warnings.append(
@@ -194,7 +200,7 @@ class _FileEmbedder:
                 (files if is_config else empty).append(str(name))
             elif path.is_symlink() or not path.is_dir():
                 self._warnings.append(
-                    f"{self._format_path(path)} is left out: expected a file, a directory or a link to a file"
+                    f"{self._format_relative_path(path)} is left out: expected a file, a directory or a link to a file"
                 )
             elif path not in parents:
                 self._embedded.add(path)
@@ -208,10 +214,10 @@ class _FileEmbedder:
             return mount
         return {**mount, "mode": "0555"}
 
-    def _add_config(
+    def _embed_file_as_config(
         self, place: str, file: Path, target: str, service: Mapping[str, Any], *, writable: bool = False
     ) -> dict[str, Any]:
-        name = self._reserve_name(self._layout.make_name("configs", file), file)
+        name = self._reserve_object_name(self._layout.derive_name_from_path("configs", file), file)
         self._embedded.add(file)
         self._allowance.spend(size=len(target), values=VALUES_PER_FILE)
         if name not in self._configs:
@@ -226,7 +232,7 @@ class _FileEmbedder:
         user = (service.get("user") or "0").partition(":")[0]
         if not mode & 0o044 and user not in ("0", "root", str(access.uid)):
             self._warnings.append(
-                f"{place}: {self._format_path(file)} has mode {access.mode}, so only root and uid"
+                f"{place}: {self._format_relative_path(file)} has mode {access.mode}, so only root and uid"
                 f" {access.uid} can read it;"
                 f" the service runs as {user}"
             )
@@ -237,13 +243,13 @@ class _FileEmbedder:
         if place.startswith("secrets."):
             data = self._open_secret(file, data)
         self._allowance.spend(size=len(data), values=VALUES_PER_FILE)
-        return _encode_text(data)
+        return _encode_content_fields(data)
 
-    def _add_volume(self, place: VolumeLocation, source: Path, mount: Mapping[str, Any]) -> dict[str, Any]:
-        is_alone = place.volume != self._layout.make_name("volumes", place.root, ".ro" * place.on_all_nodes)
-        self._reserve_name(place.volume, source if is_alone else place.root)
+    def _convert_bind_to_volume(self, place: VolumeLocation, source: Path, mount: Mapping[str, Any]) -> dict[str, Any]:
+        is_alone = place.volume != self._layout.derive_name_from_path("volumes", place.root, ".ro" * place.on_all_nodes)
+        self._reserve_object_name(place.volume, source if is_alone else place.root)
         read_only = bool(mount.get("read_only"))
-        known = self._folders.get(place.volume, VolumeFolder(place.root, frozenset(), True, place.on_all_nodes))
+        known = self._folders.get(place.volume, FolderBackedVolume(place.root, frozenset(), True, place.on_all_nodes))
         self._folders[place.volume] = replace(
             known, parts=known.parts | {place.sub_path}, read_only=known.read_only and read_only
         )
@@ -261,7 +267,7 @@ class _FileEmbedder:
         `sources` maps the targets of the service's mounts to their sources.
         """
         around = self._layout.find_volume_location(outer)
-        for path in self._layout.list_nested_sources(outer):
+        for path in self._layout.list_mounted_paths_below(outer):
             place = self._layout.find_volume_location(path)
             is_written = path in self._layout.written or outer in self._layout.written
             if place is None or not is_written or (around is not None and around.volume == place.volume):
@@ -270,18 +276,18 @@ class _FileEmbedder:
                 continue
             if sources.get(f"{target}/{path.relative_to(outer).as_posix()}") != path:
                 self._warnings.append(
-                    f"{self._format_path(path)} has its own volume {place.volume}, so the mounts of"
-                    f" {self._format_path(outer)} show"
+                    f"{self._format_relative_path(path)} has its own volume {place.volume}, so the mounts of"
+                    f" {self._format_relative_path(outer)} show"
                     " other files there; see `hivemind help compose-mounts`"
                 )
 
-    def _reserve_name(self, name: str, path: Path) -> str:
+    def _reserve_object_name(self, name: str, path: Path) -> str:
         other = self._paths.setdefault(name, path)
         if other != path:
             raise ComposeError(f"{other} and {path} would both be called {name!r} in the cluster: rename one")
         return name
 
-    def _format_path(self, path: Path) -> str:
+    def _format_relative_path(self, path: Path) -> str:
         relative = make_relative(path, self._folder)
         return relative if relative.split("/")[0] in (".", "..") else f"./{relative}"
 
@@ -298,6 +304,6 @@ def read_size_limited_file(place: str, file: Path) -> bytes:
     return data
 
 
-def _encode_text(data: bytes) -> dict[str, str]:
+def _encode_content_fields(data: bytes) -> dict[str, str]:
     text, encoding = encode_as_text(data)
     return {"content": text} if encoding == "text" else {"content": text, "encoding": encoding}

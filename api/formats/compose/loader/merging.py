@@ -1,4 +1,4 @@
-"""Merges compose files that canonical.py has normalised. Later files override earlier ones.
+"""Merges compose files that normalisation.py has normalised. Later files override earlier ones.
 
 Mappings are merged by key. Lists are merged by the identity of their items, such as a mount's target or a port's
 number. Other values are replaced.
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from api.formats.compose.loader.documents import Override, Reset
+from api.formats.compose.loader.yaml_parsing import OverrideTag, ResetTag
 
 _REPLACED_LISTS = frozenset({"command", "entrypoint", "test"})
 """Keys whose lists are replaced as a whole instead of being merged."""
@@ -26,14 +26,14 @@ _LIST_MERGE_KEYS: Mapping[str, Callable[[Any], object]] = {
 
 def merge(below: Any, above: Any, name: str = "") -> Any:
     """Merge `above` over `below` and return the result. `name` is the key under which both appear."""
-    if isinstance(above, Override):
+    if isinstance(above, OverrideTag):
         return above.value
     if isinstance(below, dict) and isinstance(above, dict):
         if name == "logging" and below.get("driver") != above.get("driver", below.get("driver")):
             return above  # options are specific to the driver
         result = dict(below)
         for key, value in above.items():
-            if isinstance(value, Reset):
+            if isinstance(value, ResetTag):
                 result.pop(key, None)
             elif key in result and result[key] is not None and value is not None:
                 result[key] = merge(result[key], value, key)
@@ -48,8 +48,8 @@ def merge(below: Any, above: Any, name: str = "") -> Any:
 
 def drop_merge_markers(value: Any) -> Any:
     """Return `value` with its `!reset` entries removed and its `!override` markers unwrapped."""
-    if isinstance(value, Override):
+    if isinstance(value, OverrideTag):
         return drop_merge_markers(value.value)
     if isinstance(value, dict):
-        return {key: drop_merge_markers(item) for key, item in value.items() if not isinstance(item, Reset)}
+        return {key: drop_merge_markers(item) for key, item in value.items() if not isinstance(item, ResetTag)}
     return value

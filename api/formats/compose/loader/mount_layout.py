@@ -20,10 +20,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.formats.compose.loader.loading import Project
-from consensus.model.expansion import Allowance
+from consensus.model.expansion_limits import ExpansionBudget
 from consensus.model.namespace import make_valid_name
-from consensus.model.versions import MAX_BYTES
-from runtime.folders import read_entries, walk_folder
+from consensus.model.secret_and_config_versions import MAX_BYTES
+from runtime.directory_listing import read_entries, walk_folder
 
 _MAX_FILES = 200
 _MAX_ENTRIES = 1000
@@ -48,7 +48,7 @@ class VolumeLocation(Struct, frozen=True):
     on_all_nodes: bool = False
 
 
-def list_local_mounts(project: Project, folder: Path) -> Iterator[tuple[str, Mapping[str, Any]]]:
+def list_project_bind_mounts(project: Project, folder: Path) -> Iterator[tuple[str, Mapping[str, Any]]]:
     """Yield (service name, mount) for each bind mount of a path that belongs to the project."""
     for name, service in project.document["services"].items():
         yield from ((name, mount) for mount in service.get("volumes", ()) if is_local(project, folder, mount))
@@ -69,7 +69,7 @@ class MountLayout:
     """
 
     def __init__(
-        self, project: Project, folder: Path, volumes: Mapping[str, bool], allowance: Allowance, *, copies: bool
+        self, project: Project, folder: Path, volumes: Mapping[str, bool], allowance: ExpansionBudget, *, copies: bool
     ) -> None:
         self._folder = folder
         self._volumes = volumes
@@ -79,7 +79,7 @@ class MountLayout:
         self._declared = {kind: set(map(str.lower, project.document.get(kind, {}))) for kind in ("configs", "volumes")}
         self._places: dict[Path, VolumeLocation | None] = {}
         self._listings: dict[Path, list[Path] | None] = {}
-        mounts = [mount for _, mount in list_local_mounts(project, folder)]
+        mounts = [mount for _, mount in list_project_bind_mounts(project, folder)]
         self.sources = {Path(mount["source"]) for mount in mounts}
         self._inner: dict[Path, list[Path]] = {}
         for path in sorted(self.sources):
@@ -87,12 +87,12 @@ class MountLayout:
             for outer in self.sources.intersection(path.parents):
                 self._inner.setdefault(outer, []).append(path)
         self.written = {Path(mount["source"]) for mount in mounts if not mount.get("read_only")}
-        self._data = {path for path in self.written if not path.is_file() or _looks_like_data(path)}
+        self._data = {path for path in self.written if not path.is_file() or _looks_like_data_file(path)}
         self._around_data = {
             each for path in self._data if self._find_existing_volume(path) is None for each in path.parents
         }
 
-    def make_name(self, kind: str, path: Path, suffix: str = "") -> str:
+    def derive_name_from_path(self, kind: str, path: Path, suffix: str = "") -> str:
         """Derive a volume or config name from a path: ``./proxy/nginx.conf`` becomes ``proxy.nginx.conf``.
 
         A hash is added if the project already declares that name.
@@ -111,28 +111,30 @@ class MountLayout:
             self._places[path] = found or (own if self._adopts and path in self.written else None)
         return self._places[path]
 
-    def list_nested_sources(self, outer: Path) -> list[Path]:
+    def list_mounted_paths_below(self, outer: Path) -> list[Path]:
         """Return the mounted paths below `outer`."""
         inner = self._inner.get(outer, [])
         self._allowance.spend(values=len(inner))
         return inner
 
     def _make_folder_location(self, path: Path) -> VolumeLocation:
-        return VolumeLocation(self.make_name("volumes", path), path)
+        return VolumeLocation(self.derive_name_from_path("volumes", path), path)
 
     def _make_file_location(self, path: Path) -> VolumeLocation:
-        return VolumeLocation(self.make_name("volumes", path, ".file"), path.parent, path.name)
+        return VolumeLocation(self.derive_name_from_path("volumes", path, ".file"), path.parent, path.name)
 
-    def _make_all_nodes_location(self, path: Path) -> VolumeLocation:
+    def _make_read_only_shared_location(self, path: Path) -> VolumeLocation:
         """Return the location of a read-only path in a volume that every node can mount.
 
         Its name differs from that of the local volume, which the path will need as soon as a service writes to it.
         """
-        as_file = VolumeLocation(self.make_name("volumes", path, ".file.ro"), path.parent, path.name, on_all_nodes=True)
+        as_file = VolumeLocation(
+            self.derive_name_from_path("volumes", path, ".file.ro"), path.parent, path.name, on_all_nodes=True
+        )
         # The path does not exist when a node parses the stack's stored files.
         if path.is_file() or (not path.exists() and as_file.volume in self._volumes):
             return as_file
-        return VolumeLocation(self.make_name("volumes", path, ".ro"), path, on_all_nodes=True)
+        return VolumeLocation(self.derive_name_from_path("volumes", path, ".ro"), path, on_all_nodes=True)
 
     def _find_existing_volume(self, path: Path) -> VolumeLocation | None:
         """Return the stack's existing volume for exactly this path, if any.
@@ -153,7 +155,7 @@ class MountLayout:
         is_data = path in self._data or path in self._around_data
         is_near_data = is_data or not self._data.isdisjoint(path.parents)
         if not is_near_data and path not in self.written:
-            place = self._make_all_nodes_location(path)
+            place = self._make_read_only_shared_location(path)
             if place.volume in self._volumes or (self._copies and not fits and _has_files(path)):
                 return place
         if not self._copies and (fits or path.is_file()):
@@ -171,7 +173,11 @@ class MountLayout:
             place = self.find_volume_location(outer)
         elif path in self._data and outer.is_relative_to(self._folder):
             # Keep the data in place even if the service that mounted `outer` was removed, or is in another profile.
-            place = self._make_folder_location(outer) if self.make_name("volumes", outer) in self._volumes else None
+            place = (
+                self._make_folder_location(outer)
+                if self.derive_name_from_path("volumes", outer) in self._volumes
+                else None
+            )
         else:
             return None
         # If the path goes through a symbolic link, its files are not inside `outer`.
@@ -200,7 +206,7 @@ def _has_files(path: Path) -> bool:
     return path.is_file() or (path.is_dir() and any(path.iterdir()))
 
 
-def _looks_like_data(file: Path) -> bool:
+def _looks_like_data_file(file: Path) -> bool:
     """Return whether a writable file seems to hold application data. Most are config files that merely lack ``:ro``."""
     if file.suffix in _DATABASE_SUFFIXES or not 0 < file.stat().st_size <= MAX_BYTES:
         return True

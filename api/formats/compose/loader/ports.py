@@ -22,8 +22,8 @@ def expand_ports(short: str, place: str) -> list[dict[str, Any]]:
     match = _SHORT_SYNTAX.fullmatch(short.strip())
     if match is None:
         raise ComposeError(f"{place}: expected [[IP:]PUBLISHED:]TARGET[/PROTOCOL], got {short!r}")
-    targets = _parse_range(match["target"], place)
-    published = _parse_range(match["published"], place) if match["published"] else range(0)
+    targets = _parse_port_range(match["target"], place)
+    published = _parse_port_range(match["published"], place) if match["published"] else range(0)
     common: dict[str, Any] = {"mode": "ingress", "protocol": (match["protocol"] or "tcp").lower()}
     if match["ip"]:
         common["host_ip"] = match["ip"].strip("[]")
@@ -42,12 +42,12 @@ def count_ports(short: str) -> int:
     """Return the maximum number of ports that `expand_ports` produces for `short`, or 0 if it is invalid."""
     match = _SHORT_SYNTAX.fullmatch(short.strip())
     try:
-        return 0 if match is None else len(_parse_range(match["target"], ""))
+        return 0 if match is None else len(_parse_port_range(match["target"], ""))
     except ComposeError:
         return 0
 
 
-def _parse_range(text: str, place: str) -> range:
+def _parse_port_range(text: str, place: str) -> range:
     first, _, last = text.partition("-")
     low, high = int(first), int(last or first)
     if not 0 <= low <= high <= 65535:

@@ -16,16 +16,16 @@ from msgspec import Struct
 
 from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.render.variables import ParsedStackFiles
-from api.deploy_engine.settings_store import load_settings
-from api.deploy_engine.substitutions import Variables
-from api.deploy_engine.variable_access import select_secret_values
+from api.deploy_engine.secret_substitution import Variables
+from api.deploy_engine.secret_variable_access import authorize_and_select_secret_values
+from api.deploy_engine.settings_store import load_settings_for_next_deploy
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import GENERATED_MARKER, PUBLIC_PREFIXES, get_service_image_name
 from api.formats.compose.secret_fields import select_exposed_secrets
-from api.formats.compose.translation import list_existing_objects, translate_stack
+from api.formats.compose.translation import list_existing_stack_objects, translate_stack
 from consensus.model.database_variables import FALLBACK_PREFIX
-from consensus.model.secret_references import describe_build_arg_leak, describe_exposure, list_variables
+from consensus.model.secret_references import describe_build_arg_leak, format_secret_exposure_warning, list_variables
 
 BuildArguments = dict[str, dict[str, Any]]
 
@@ -61,23 +61,23 @@ async def read_files(
     `new_secrets` names the secrets that the request creates. Like existing secrets, they need no source file. Raises
     InvalidRequest if the files are invalid, or cannot be read on this node.
     """
-    from api.formats.compose.reading import read_project
+    from api.formats.compose.server_side_parsing import read_project
 
     state = call.state
-    present = {**list_existing_objects(state, stack), "images": (), "builds": ()}
+    present = {**list_existing_stack_objects(state, stack), "images": (), "builds": ()}
     present["secrets"] = {*present["secrets"], *new_secrets}
     # These values are the same for every read, so fields that the loader fills from them change only at the next
     # deploy.
-    known = load_settings(call, stack).git_secret_values
+    known = load_settings_for_next_deploy(call, stack).referenced_secret_values
     read = await trio.to_thread.run_sync(
         partial(read_project, stack, files, present, stack_variables=variables, secret_values=known)
     )
     messages = {warning.rpartition(": ")[2] for warning in read.warnings}
     interpreted = frozenset(
-        name for name in known if {describe_exposure(name), describe_build_arg_leak(name)} & messages
+        name for name in known if {format_secret_exposure_warning(name), describe_build_arg_leak(name)} & messages
     )
-    document, arguments = read.compose, extract_builds(stack, read.compose, variables)
-    values = select_secret_values(call, stack, document, secret_variables)
+    document, arguments = read.compose, replace_builds_with_images(stack, read.compose, variables)
+    values = authorize_and_select_secret_values(call, stack, document, secret_variables)
     objects = await trio.to_thread.run_sync(partial(translate_stack, state, document, stack, secret_values=values))
     revealed = select_exposed_secrets(objects, values)
     return InterpolatedProject(
@@ -90,7 +90,7 @@ async def read_files(
     )
 
 
-def extract_builds(stack: str, document: dict[str, Any], variables: Mapping[str, str]) -> BuildArguments:
+def replace_builds_with_images(stack: str, document: dict[str, Any], variables: Mapping[str, str]) -> BuildArguments:
     """Replace each build in `document` by the name of its image. Return the build arguments by service."""
     arguments: BuildArguments = {}
     for name, service in document["services"].items():

@@ -16,14 +16,14 @@ from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.stored.stored_files import load_files
 from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX
-from consensus.model.expansion import TooLarge
+from consensus.model.expansion_limits import TooLarge
 from consensus.model.secret_references import REFERENCE
 from consensus.model.stack_settings import StackSettings
 
 _WITHOUT_DEFAULT = re.compile(r"\$(?:(\w+)|\{(\w+)(?:\}|:?\?))")
 
 
-def parse_dot_env(files: ComposeFiles) -> dict[str, str]:
+def parse_stored_dot_env(files: ComposeFiles) -> dict[str, str]:
     """Return the variables of the stored ``.env``."""
     # A deploy has normally parsed this text already, but any client may send an invalid `source`.
     with suppress(ComposeError, TooLarge):
@@ -31,9 +31,9 @@ def parse_dot_env(files: ComposeFiles) -> dict[str, str]:
     return {}
 
 
-def select_referenced_variables(files: ComposeFiles, variables: Collection[str]) -> list[str]:
+def select_used_database_variables(files: ComposeFiles, variables: Collection[str]) -> list[str]:
     """Return the names in `variables` (the variables of the stack's managed databases) that the files may use."""
-    from api.formats.compose.loader.sources import find_variable_names
+    from api.formats.compose.loader.source_files import find_variable_names
 
     texts = [files.file, files.variables, *(each.content for each in files.files.values())]
     used = {name for text in texts if DATABASE_PREFIX in text for name in find_variable_names(text)}
@@ -50,7 +50,9 @@ async def mark_secret_overrides(
     """
     of_files: set[str] = set()
     if body.variables.keys() - settings.all_variables.keys() and (files := await load_files(call, stack)) is not None:
-        of_files = {name for name, text in (parse_dot_env(files) | files.environment).items() if REFERENCE.search(text)}
+        of_files = {
+            name for name, text in (parse_stored_dot_env(files) | files.environment).items() if REFERENCE.search(text)
+        }
     containers = {each.name: each for spec in running.workloads for each in (*spec.sidecars, spec)}
     services = dict(body.services)
     for name in services.keys() & containers.keys():

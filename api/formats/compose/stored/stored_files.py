@@ -14,24 +14,24 @@ import zstandard
 from msgspec.structs import replace
 
 from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.settings_store import translate_unavailable
-from api.deploy_engine.substitutions import make_variable_mount, map_secret_references
-from api.dispatch.batch import Operation, RecordWrite
+from api.deploy_engine.secret_substitution import make_secret_variable_mount, map_secret_references
+from api.deploy_engine.settings_store import translate_secret_unavailable
+from api.dispatch.batch import DeployMetadataWrite, Operation
 from api.dispatch.call import Call
 from api.formats import bounded_zstd
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import GENERATED_MARKER
 from api.http.errors import Unavailable
-from api.specs.secret_values import secret_has_value
-from api.specs.stored_inputs import limit_to_author_permissions
-from api.views.stack import LABEL, find_files_secret
+from api.specs.secret_comparison import secret_has_value
+from api.specs.stored_input_guard import limit_to_author_permissions
+from api.views.stack import LABEL, find_stack_files_secret
 from consensus.authorization.access import Access, RequiredPermission
-from consensus.log.features import PROJECT_MOUNTS
-from consensus.model.namespace import short
+from consensus.log.feature_levels import PROJECT_MOUNTS
+from consensus.model.namespace import strip_namespace
 from consensus.model.ownership import AuthorRights
 from consensus.model.secret import SecretUnavailable
-from consensus.model.versions import MAX_BYTES
-from consensus.queries.security.authors import find_author_permissions
+from consensus.model.secret_and_config_versions import MAX_BYTES
+from consensus.queries.security.version_authors import find_author_permission_level
 from consensus.queries.stacks.owned_objects import EXTERNAL_LABEL, format_external_label_entry, list_deploy_created_keys
 
 SECRET_NAME = LABEL
@@ -39,7 +39,7 @@ SECRET_NAME = LABEL
 _RESOURCE_TYPE_NAMES = {"volumes": "volume", "secrets": "secret", "config_files": "config file"}
 
 
-class StoredFiles(ComposeFiles, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class FilesWithDecryptedValues(ComposeFiles, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Compose files stored together with the decrypted values that they refer to.
 
     Both are in the same version of the secret, so they roll back together.
@@ -62,7 +62,7 @@ async def load_files(call: Call, stack: str, version: int = 0) -> ComposeFiles |
     environment = {
         name: _replace_secret_with_reference(call, stack, name, text) for name, text in files.environment.items()
     }
-    return replace(_omit_decrypted(files), environment=environment)
+    return replace(_omit_decrypted_values(files), environment=environment)
 
 
 def _replace_secret_with_reference(call: Call, stack: str, name: str, text: str) -> str:
@@ -72,8 +72,8 @@ def _replace_secret_with_reference(call: Call, stack: str, name: str, text: str)
     them.
     """
     for reference in map_secret_references([(name, text)]):
-        if (row := find_secret(call.state, stack, make_variable_mount(reference).name)) is not None:
-            with translate_unavailable():
+        if (row := find_secret(call.state, stack, make_secret_variable_mount(reference).name)) is not None:
+            with translate_secret_unavailable():
                 values = [call.deps.secret_values.open(call.state, row.name, version) for version in row.versions]
             return f"$({reference})" if text.encode() in values else text
     return text
@@ -82,25 +82,25 @@ def _replace_secret_with_reference(call: Call, stack: str, name: str, text: str)
 async def load_decrypted_values(call: Call, stack: str) -> dict[str, str]:
     """Return the decrypted values that the files of the last deploy refer to. Raises Unavailable."""
     files = await _load_stored_files(call, stack, 0)
-    if not isinstance(files, StoredFiles):
+    if not isinstance(files, FilesWithDecryptedValues):
         return {}
-    limit_to_author_permissions(call, find_files_secret(call.state, stack), stack)
+    limit_to_author_permissions(call, find_stack_files_secret(call.state, stack), stack)
     return files.decrypted
 
 
-def _omit_decrypted(files: ComposeFiles) -> ComposeFiles:
+def _omit_decrypted_values(files: ComposeFiles) -> ComposeFiles:
     return ComposeFiles(**{name: getattr(files, name) for name in ComposeFiles.__struct_fields__})
 
 
 async def _load_stored_files(call: Call, stack: str, version: int) -> ComposeFiles | None:
-    row = find_files_secret(call.state, stack)
+    row = find_stack_files_secret(call.state, stack)
     if row is None:
         return None
     try:
         value = call.deps.secret_values.open(call.state, row.name, version or row.version)
     except SecretUnavailable as error:
         raise Unavailable(str(error)) from None
-    return await trio.to_thread.run_sync(_unpack, value)
+    return await trio.to_thread.run_sync(_decompress_files, value)
 
 
 class FileStoragePlan(msgspec.Struct, frozen=True):
@@ -114,7 +114,7 @@ class FileStoragePlan(msgspec.Struct, frozen=True):
     has_files: bool
 
 
-async def plan_storage(
+async def plan_file_storage(
     call: Call,
     stack: str,
     files: ComposeFiles | None,
@@ -125,16 +125,16 @@ async def plan_storage(
     """Plan to store `files`, or to delete the files of an earlier deploy if `files` is None.
 
     `external` lists the objects that the files declare external, in the format of `format_external_label_entry`.
-    `rights` are the author's permissions to record with the files; see `RecordWrite`.
+    `rights` are the author's permissions to record with the files; see `DeployMetadataWrite`.
     """
     declared = {
-        entry: f"{noun} {short(key)}"
+        entry: f"{noun} {strip_namespace(key)}"
         for table, noun in (_RESOURCE_TYPE_NAMES.items() if external else ())
         for key in list_deploy_created_keys(call.state, table, stack)
         if (entry := format_external_label_entry(table, key)) in external
     }
     given_up = " ".join(declared)
-    before, path = find_files_secret(call.state, stack), f"/security/secrets/{SECRET_NAME}?namespace={stack}"
+    before, path = find_stack_files_secret(call.state, stack), f"/security/secrets/{SECRET_NAME}?namespace={stack}"
     if files is not None and call.state.feature_level < PROJECT_MOUNTS:
         # Older nodes cannot decode file permissions or empty directories.
         plain = {name: replace(file, access=None) for name, file in files.files.items() if not name.endswith("/")}
@@ -148,13 +148,15 @@ async def plan_storage(
     content = {"value": base64.b64encode(data).decode(), "encoding": "base64", "labels": labels}
     if before is None:
         new = {"name": SECRET_NAME, "namespace": stack, "description": "The stack's compose file"}
-        verb, operation = "create", RecordWrite("POST", "/security/secrets/create", content | new, rights)
+        verb, operation = "create", DeployMetadataWrite("POST", "/security/secrets/create", content | new, rights)
     elif data:
-        verb, operation = "update", RecordWrite("PUT", path, content, rights)
+        verb, operation = "update", DeployMetadataWrite("PUT", path, content, rights)
     else:
-        verb, operation = "delete", RecordWrite("DELETE", path)
+        verb, operation = "delete", DeployMetadataWrite("DELETE", path)
     needed = bool(data) if before is None else labels != before.labels or not secret_has_value(call, before, data)
-    if needed and not call.identity.reach(need := RequiredPermission(Access.OPERATE, f"secrets:{verb}")).holds(stack):
+    if needed and not call.identity.get_allowed_namespaces(
+        need := RequiredPermission(Access.OPERATE, f"secrets:{verb}")
+    ).holds(stack):
         problem, needed = f"you lack the permission {need.permission}", False
     warnings = [f"the files are not kept for later changes: {problem}"] if files is not None and problem else []
     if problem or not data:
@@ -172,23 +174,26 @@ async def plan_restore_files(call: Call, stack: str, version: int) -> Mapping[st
 
     Returns {} if the version no longer exists.
     """
-    row = find_files_secret(call.state, stack)
+    row = find_stack_files_secret(call.state, stack)
     if row is None or version not in row.versions:
         return {}
     files = await _load_stored_files(call, stack, version)
-    external, rights = row.labels.get(EXTERNAL_LABEL, "").split(), find_author_permissions(call.state, row, version)
-    return (await plan_storage(call, stack, files, external=external, rights=rights)).operations
+    external, rights = (
+        row.labels.get(EXTERNAL_LABEL, "").split(),
+        find_author_permission_level(call.state, row, version),
+    )
+    return (await plan_file_storage(call, stack, files, external=external, rights=rights)).operations
 
 
-def is_generated(value: bytes) -> bool:
+def is_generated_compose_file(value: bytes) -> bool:
     """Return whether the stored files in `value` are a compose file that was generated for a build. Blocks."""
-    return _unpack(value).file.startswith(GENERATED_MARKER)
+    return _decompress_files(value).file.startswith(GENERATED_MARKER)
 
 
 def _compress_files(files: ComposeFiles) -> bytes:
     return zstandard.compress(msgspec.msgpack.encode(files))
 
 
-def _unpack(value: bytes) -> ComposeFiles:
-    files = msgspec.msgpack.decode(bounded_zstd.decompress(value), type=StoredFiles)
-    return files if files.decrypted else _omit_decrypted(files)
+def _decompress_files(value: bytes) -> ComposeFiles:
+    files = msgspec.msgpack.decode(bounded_zstd.decompress(value), type=FilesWithDecryptedValues)
+    return files if files.decrypted else _omit_decrypted_values(files)

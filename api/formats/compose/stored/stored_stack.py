@@ -8,34 +8,34 @@ import trio
 from msgspec.structs import replace
 
 from api.deploy_engine.decrypted import NAME_PREFIX
-from api.deploy_engine.render.stack import Rendered, load_source, render
+from api.deploy_engine.render.stack import RenderResult, convert_stored_source, render
 from api.deploy_engine.render.variables import ParsedStackFiles
 from api.deploy_engine.rendering import may_search_for_secrets
 from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.substitutions import (
+from api.deploy_engine.secret_substitution import (
     Variables,
     convert_configs_to_secrets,
     map_secret_references,
-    replace_with_references,
+    replace_values_with_references,
 )
 from api.deploy_engine.variable_secrets import find_referenced_secrets
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.stored.decrypted_files import extract_decrypted_values
+from api.formats.compose.stored.decrypted_values import extract_decrypted_values
 from api.formats.compose.stored.reinterpolation import InterpolatedProject, compare_interpolations, read_files
-from api.formats.compose.stored.secret_variables import select_referenced_variables
+from api.formats.compose.stored.secret_variables import select_used_database_variables
 from api.formats.compose.stored.stored_files import load_files
 from api.formats.compose.stored.stored_variables import list_stored_and_past_secrets
 from api.http.errors import InvalidRequest
-from api.specs.stored_inputs import limit_to_author_permissions
-from api.views.stack import find_files_secret
+from api.specs.stored_input_guard import limit_to_author_permissions
+from api.views.stack import find_stack_files_secret
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.secret_references import PREFIX
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings
 
 
-class StoredStack:
+class StoredStackRenderer:
     """A stack's stored source and its compose files, which are parsed lazily and cached per set of variables.
 
     `files_version` is 0 for the newest files. All methods may raise ApiError.
@@ -48,7 +48,7 @@ class StoredStack:
         self._others: Variables = []
         self._readings: dict[object, InterpolatedProject] = {}
 
-    async def render(self, settings: StackSettings, *, has_contents: bool = False) -> Rendered:
+    async def render(self, settings: StackSettings, *, has_contents: bool = False) -> RenderResult:
         """Render the source with `settings`.
 
         If `has_contents`, include the secrets and config files that the files define. Raises InvalidRequest if the
@@ -58,18 +58,21 @@ class StoredStack:
             await self.read_with_old_and_new_variables(settings) if has_contents or self.is_outdated(settings) else None
         )
         values = map_secret_references([*settings.secret_variables, *self._others])
-        source = load_source(self._stack, self.source)
+        source = convert_stored_source(self._stack, self.source)
         return await trio.to_thread.run_sync(partial(render, self._stack, source, settings, values, readings=readings))
 
-    async def describe(self, settings: StackSettings, *, has_contents: bool = False) -> Rendered:
+    async def render_with_fallback(self, settings: StackSettings, *, has_contents: bool = False) -> RenderResult:
         """Render the source with `settings`, leaving the variables unapplied if they would make the files invalid."""
         try:
             return await self.render(settings, has_contents=has_contents)
         except InvalidRequest:
-            source, values = load_source(self._stack, self.source), map_secret_references(settings.secret_variables)
+            source, values = (
+                convert_stored_source(self._stack, self.source),
+                map_secret_references(settings.secret_variables),
+            )
             return await trio.to_thread.run_sync(render, self._stack, source, settings, values)
 
-    def limit_to_input_authors(self, call: Call, settings: StackSettings, version: int = 0) -> None:
+    def cap_permissions_at_input_authors(self, call: Call, settings: StackSettings, version: int = 0) -> None:
         """Limit the request to the permissions of the users who wrote the stack's files, settings and secrets.
 
         This applies to the first deploy of changed variables. A git-deployed stack's variables can change without a
@@ -87,12 +90,12 @@ class StoredStack:
         """Return whether the variables in `settings` may produce different specs than the stored source."""
         secret = dict(reversed(settings.secret_variables))
         is_rotated = any(secret.get(name, value) != value for name, value in self.source.revealed.items())
-        return is_rotated or self.source.variables != settings.file_variables
+        return is_rotated or self.source.variables != settings.interpolation_variables
 
     def uses_new_database_variables(self, settings: StackSettings) -> bool:
         """Return whether the loaded files use database variables that are new or changed since their deploy."""
         new = {name for name, text in settings.database_variables.items() if self.source.variables.get(name) != text}
-        return self._files is not None and bool(select_referenced_variables(self._files, new))
+        return self._files is not None and bool(select_used_database_variables(self._files, new))
 
     async def read_with_old_and_new_variables(self, settings: StackSettings) -> ParsedStackFiles | None:
         """Parse the files with their original variables and with those in `settings`, and compare the results.
@@ -101,7 +104,7 @@ class StoredStack:
         """
         if (original := await self.read_with_original_variables(settings)) is None:
             return None
-        present = await self._read(settings.file_variables, settings.secret_variables)
+        present = await self._read_with_variables(settings.interpolation_variables, settings.secret_variables)
         return compare_interpolations(original, present)
 
     async def read_with_original_variables(self, settings: StackSettings) -> InterpolatedProject | None:
@@ -118,7 +121,7 @@ class StoredStack:
             if name not in revealed and PREFIX in variables.get(name, "")
         ]
         try:
-            return await self._read(variables, [*revealed.items(), *secret])
+            return await self._read_with_variables(variables, [*revealed.items(), *secret])
         except InvalidRequest:
             # Clients may read files that they do not send. The caller warns that the variables take effect at the next
             # deploy.
@@ -126,7 +129,7 @@ class StoredStack:
 
     async def _load_files(self) -> bool:
         call, stack, version = self._call, self._stack, self._files_version
-        row = find_files_secret(call.state, stack)
+        row = find_stack_files_secret(call.state, stack)
         if self._files is None and self.source.has_files and row is not None and version in (0, *row.versions):
             self._files = await load_files(call, stack, version)
             if self._files is not None and self.source.commit:
@@ -137,7 +140,7 @@ class StoredStack:
             self._others = [*decrypted.items(), *list_stored_and_past_secrets(call, stack)]
         return self._files is not None
 
-    async def _read(self, variables: dict[str, str], secret_variables: Variables) -> InterpolatedProject:
+    async def _read_with_variables(self, variables: dict[str, str], secret_variables: Variables) -> InterpolatedProject:
         key = (tuple(sorted(variables.items())), tuple(secret_variables))
         if key not in self._readings:
             assert self._files is not None
@@ -146,6 +149,6 @@ class StoredStack:
             # Replace decrypted values as a deploy does, so that the result matches the stored source.
             values = map_secret_references(known) if may_search_for_secrets(self._call, self._stack) else {}
             decrypted = {name: value for name, value in values.items() if name.startswith(PREFIX + NAME_PREFIX)}
-            objects, _ = await trio.to_thread.run_sync(replace_with_references, reading.objects, decrypted)
+            objects, _ = await trio.to_thread.run_sync(replace_values_with_references, reading.objects, decrypted)
             self._readings[key] = replace(reading, objects=convert_configs_to_secrets(objects, values.values()))
         return self._readings[key]

@@ -11,22 +11,26 @@ import re
 from collections.abc import Mapping
 
 from api.deploy_engine.secret_rows import find_secret, plan_secret_write
-from api.deploy_engine.settings_store import find_settings_namespace, read_settings, translate_unavailable
-from api.deploy_engine.variable_secrets import find_referenced_secrets, resolve_variables
+from api.deploy_engine.settings_store import (
+    find_settings_namespace,
+    read_settings_with_secret_values,
+    translate_secret_unavailable,
+)
+from api.deploy_engine.variable_secrets import find_referenced_secrets, resolve_secret_variables
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.loader.errors import ComposeError
 from api.http.errors import Conflict, Unavailable
-from api.specs.secret_values import secret_has_value
-from consensus.model.expansion import TooLarge
+from api.specs.secret_comparison import secret_has_value
+from consensus.model.expansion_limits import TooLarge
 from consensus.model.secret import SecretUnavailable
 from consensus.model.secret_references import VARIABLES_SECRET
 
 _ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "$": "\\$", "\n": "\\n", "\r": "\\r"})
 
 
-def load_variables(call: Call, stack: str) -> dict[str, str]:
+def load_secret_variables(call: Call, stack: str) -> dict[str, str]:
     """Return the stack's stored secret variables.
 
     Raises Conflict if the secret is not in ``.env`` format, and Unavailable if it cannot be decrypted.
@@ -40,14 +44,14 @@ def load_variables(call: Call, stack: str) -> dict[str, str]:
 def list_secret_variables(call: Call, namespace: str) -> list[tuple[str, str]]:
     """Return a stack's secret variables as (name, value) pairs; [] if the namespace is no stack. Raises ApiError."""
     present, earlier = _list_settings_secrets(call, namespace)
-    return [*present, *earlier, *load_variables(call, namespace).items()]
+    return [*present, *earlier, *load_secret_variables(call, namespace).items()]
 
 
 def list_stored_and_past_secrets(call: Call, namespace: str) -> list[tuple[str, str]]:
     """Return the stack's stored secret variables, and the earlier values of those in its settings. The settings'
     current values are left out. Raises ApiError.
     """
-    return [*_list_settings_secrets(call, namespace)[1], *load_variables(call, namespace).items()]
+    return [*_list_settings_secrets(call, namespace)[1], *load_secret_variables(call, namespace).items()]
 
 
 def _list_settings_secrets(call: Call, stack: str) -> tuple[list[tuple[str, str]], list[tuple[str, str]]]:
@@ -57,18 +61,18 @@ def _list_settings_secrets(call: Call, stack: str) -> tuple[list[tuple[str, str]
     still contains it.
     """
     state, open_secret, home = call.state, call.deps.secret_values.open, find_settings_namespace(call.state, stack)
-    with translate_unavailable():
-        settings = read_settings(state, open_secret, stack)
+    with translate_secret_unavailable():
+        settings = read_settings_with_secret_values(state, open_secret, stack)
         ages = range(1, max((len(row.versions) for row in find_referenced_secrets(state, home, settings)), default=0))
-        versions = [resolve_variables(state, open_secret, home, settings, age) for age in ages]
+        versions = [resolve_secret_variables(state, open_secret, home, settings, age) for age in ages]
     present = dict.fromkeys(settings.secret_variables)
     earlier = dict.fromkeys(each for version in versions for each in version.secret_variables if each not in present)
     return list(present), list(earlier)
 
 
-def plan_variables_write(call: Call, stack: str, variables: Mapping[str, str]) -> dict[str, Operation]:
+def plan_secret_variables_write(call: Call, stack: str, variables: Mapping[str, str]) -> dict[str, Operation]:
     """Return the API request that stores `variables`, as {display name: request}, or {} if unchanged."""
-    if variables == load_variables(call, stack):
+    if variables == load_secret_variables(call, stack):
         return {}
     return plan_stack_secret_write(
         call, stack, VARIABLES_SECRET, format_env_file(variables).encode(), "The stack's passwords and keys"

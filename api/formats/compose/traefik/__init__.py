@@ -4,7 +4,7 @@ forward_auth.py       translates Traefik's `forwardAuth` middleware into a route
 headers.py            translates Traefik's `headers` middleware into a route's response headers and CORS settings
 labels.py             parses Traefik labels and groups them by router, service and middleware, as Traefik does
 middlewares.py        translates the middlewares of a Traefik router into route settings
-overlaps.py           ensures that routes translated from Traefik labels expose no more than Traefik did
+exposure_check.py     ensures that routes translated from Traefik labels expose no more than Traefik did
 path_rewrites.py      translates Traefik middlewares that change paths and URLs into regex rewrites and redirects
 redirect_regex.py     translates Traefik's RedirectRegex middleware into redirect routes
 routers.py            translates the Traefik labels on compose services into Hivemind routes

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 
-from api.formats.compose.traefik.labels import Options, is_true, split_list
+from api.formats.compose.traefik.labels import Options, is_true, split_comma_list
 from api.formats.compose.traefik.rules import NotCarried
 from consensus.model.forward_auth import ForwardAuth
 
@@ -34,7 +34,7 @@ def translate_forward_auth(name: str, middleware: Options) -> ForwardAuth:
         return is_true(options.get(option, ""))
 
     def read_list(option: str) -> tuple[str, ...]:
-        return tuple(split_list(options.get(option, "")))
+        return tuple(split_comma_list(options.get(option, "")))
 
     for option in options:
         if option not in _SUPPORTED_OPTIONS | _IGNORED_OPTIONS and (option != "forwardbody" or read_flag(option)):

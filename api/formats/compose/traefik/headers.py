@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from api.formats.compose.traefik.labels import Options, is_true, split_list
-from consensus.model.quantity import is_unsigned_integer
+from api.formats.compose.traefik.labels import Options, is_true, split_comma_list
 from consensus.model.route_headers import Cors
+from consensus.model.sizes_and_durations import is_unsigned_integer
 
 REQUEST_HEADER = "headers.customrequestheaders."
 _RESPONSE_HEADER = "headers.customresponseheaders."
@@ -66,7 +66,9 @@ def list_response_headers(options: Options) -> Iterator[tuple[str, str, str]]:
 
 def translate_cors(options: Options, *, is_behind_login: bool) -> Cors:
     """Translate a middleware's `CORS_OPTIONS` into CORS settings. Raises ValueError if they are invalid."""
-    origins, methods, headers, expose_headers = (tuple(split_list(options.get(option, ""))) for option in _CORS_LISTS)
+    origins, methods, headers, expose_headers = (
+        tuple(split_comma_list(options.get(option, ""))) for option in _CORS_LISTS
+    )
     cors = Cors(
         origins=origins,
         methods=methods,

@@ -35,7 +35,7 @@ def is_true(value: str) -> bool:
     return bool(value) and value.lower() in TRUE
 
 
-def split_list(value: str) -> list[str]:
+def split_comma_list(value: str) -> list[str]:
     return list(filter(None, map(str.strip, value.split(","))))
 
 
@@ -44,7 +44,7 @@ def unescape_dollars(value: str) -> str:
     return value.replace("$$", "$")
 
 
-def is_enabled(labels: Mapping[str, str], static: StaticConfig) -> bool:
+def is_traefik_enabled(labels: Mapping[str, str], static: StaticConfig) -> bool:
     """Return whether Traefik is enabled for the service that has these labels."""
     given = [is_true(value) for label, value in labels.items() if label.lower() == "traefik.enable"]
     return all(given) if given else static.exposes_by_default
@@ -76,7 +76,7 @@ def read_label_definitions(
     middlewares: dict[str, Options] = {}
     routers: dict[str, Options] = {}
     conflicting = set()
-    for labels in (each for each in services if is_enabled(each, static)):
+    for labels in (each for each in services if is_traefik_enabled(each, static)):
         for name, options in group_options_by_name(labels, "http.middlewares").items():
             if middlewares.setdefault(name, options) != options:
                 middlewares[name] = {}

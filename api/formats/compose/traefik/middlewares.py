@@ -22,7 +22,7 @@ from api.formats.compose.traefik.headers import (
     list_response_headers,
     translate_cors,
 )
-from api.formats.compose.traefik.labels import Middlewares, Options, is_true, split_list, unescape_dollars
+from api.formats.compose.traefik.labels import Middlewares, Options, is_true, split_comma_list, unescape_dollars
 from api.formats.compose.traefik.path_rewrites import (
     parse_literal_path,
     translate_pattern_redirect,
@@ -32,14 +32,14 @@ from api.formats.compose.traefik.path_rewrites import (
 from api.formats.compose.traefik.redirect_regex import WELL_KNOWN, translate_redirect
 from api.formats.compose.traefik.rules import NotCarried
 from api.formats.compose.traefik.static_config import FALSE
-from consensus.model.expansion import TooLarge, spend
+from consensus.model.expansion_limits import TooLarge, spend
 from consensus.model.http_route import MAX_PATTERNS, Redirect
 from consensus.model.namespace import make_valid_name
-from consensus.model.quantity import is_unsigned_integer
 from consensus.model.rate_limit import RateLimit
 from consensus.model.route_headers import RouteHeaders, find_header_problem
 from consensus.model.route_login import RouteLogin
 from consensus.model.route_patterns import PathRewrite, PatternRedirect
+from consensus.model.sizes_and_durations import is_unsigned_integer
 
 _KEEPS_PATH = re.compile(r"(https://)?\$\$?\{?1\}?/?")
 """Matches redirect replacements that only add a slash or HTTPS, and so restrict no access."""
@@ -69,22 +69,22 @@ _IGNORED_OPTIONS = frozenset((
 ))  # fmt: skip
 
 
-def expand_chain(names: str, middlewares: Middlewares, depth: int = 0) -> Iterator[tuple[str, Options]]:
+def expand_middleware_chains(names: str, middlewares: Middlewares, depth: int = 0) -> Iterator[tuple[str, Options]]:
     """Yield each middleware's name and options, expanding chains. Unknown middlewares have empty options."""
     spend(size=len(names), values=1 + names.count(","))
-    for name in split_list(names):
+    for name in split_comma_list(names):
         options = middlewares.get(name.removesuffix("@docker"), {})
         if list(options) != ["chain.middlewares"] or depth > 10:
             yield name, options
         else:
-            yield from expand_chain(options["chain.middlewares"], middlewares, depth + 1)
+            yield from expand_middleware_chains(options["chain.middlewares"], middlewares, depth + 1)
 
 
 def may_restrict_access(middleware: Options) -> bool:
     """Return whether dropping this middleware could weaken the service's access control."""
     if len(_list_middleware_types(middleware)) != 1:
         return True
-    if _KEEPS_PATH.fullmatch(middleware.get("redirectregex.replacement", "")) or _rewrites_well_known(middleware):
+    if _KEEPS_PATH.fullmatch(middleware.get("redirectregex.replacement", "")) or _rewrites_well_known_paths(middleware):
         return False
     return any(
         option.partition(".")[0] not in _NON_GUARD_MIDDLEWARES
@@ -110,13 +110,13 @@ def _list_middleware_types(middleware: Options) -> list[str]:
     return sorted({option.partition(".")[0] for option in middleware})
 
 
-def _rewrites_well_known(middleware: Options) -> bool:
+def _rewrites_well_known_paths(middleware: Options) -> bool:
     """Return whether the middleware is a ReplacePathRegex for public paths, as in Nextcloud's files."""
     regex = middleware.get("replacepathregex.regex", "").replace("\\.", ".").removeprefix("^")
     return regex.startswith(WELL_KNOWN) and "|" not in re.sub(r"\([^()]*\)", "", regex)
 
 
-class RouterSettings:
+class RouteSettingsBuilder:
     """Accumulates the route settings that result from one router's middlewares.
 
     Attributes:
@@ -145,16 +145,16 @@ class RouterSettings:
         self.warnings: list[str] = []
 
     @property
-    def _changes_url(self) -> bool:
+    def _changes_path_or_host(self) -> bool:
         return bool(self._rewrites) or "Host" in self._request
 
-    def make_fields(self) -> dict[str, Any]:
+    def make_route_fields(self) -> dict[str, Any]:
         """Return the fields that all of the router's routes share."""
         headers = RouteHeaders(request=self._request, response=self._response, user=self._user_header)
         own = {"headers": None if headers == RouteHeaders() else headers, "rewrites": tuple(self._rewrites)}
         return self._fields | own
 
-    def add(self, name: str, options: Options) -> None:
+    def add_middleware(self, name: str, options: Options) -> None:
         """Apply the router's next middleware. Raises NotCarried."""
         if not options:
             raise NotCarried(f"middleware {name!r} is not in this file exactly once, and may protect the service")
@@ -166,12 +166,12 @@ class RouterSettings:
             self._add_forward_auth(name, options)
             return
         if kind in _REWRITING:
-            with self._handle_unsupported(name, options, kind):
+            with self._handle_unsupported_option(name, options, kind):
                 self._add_rewrite(translate_rewrite(kind, options))
         elif kind == "redirectregex":
             self._add_redirects(name, options)
         elif kind == "ratelimit":
-            with self._handle_unsupported(name, options, kind):
+            with self._handle_unsupported_option(name, options, kind):
                 self._add_rate_limit(options)
         elif kind == "headers":
             self._add_response_headers(name, options)
@@ -193,15 +193,15 @@ class RouterSettings:
                 pass
             case "basicauth.removeheader":
                 if is_true(value):
-                    with self._handle_unsupported(name, None, option):
+                    with self._handle_unsupported_option(name, None, option):
                         self._set_request_header("Authorization", "")
             case "basicauth.headerfield":
-                with self._handle_unsupported(name, {option: value}, option):
+                with self._handle_unsupported_option(name, {option: value}, option):
                     self._set_request_header(value.title(), "")
                     self._user_header = value.title()
                     del self._request[self._user_header]
             case "headers.allowedhosts":
-                hosts = set(split_list(value.lower()))
+                hosts = set(split_comma_list(value.lower()))
                 if refused := [domain for domain in self.redirects if domain not in hosts]:
                     raise NotCarried(f"{refused[0]} is not among the `allowedHosts` of its middlewares")
             case "redirectscheme.scheme":
@@ -213,10 +213,10 @@ class RouterSettings:
                 ranges = tuple(each.strip() for each in value.split(","))
                 self._fields["allow_from"] = _intersect_allow_lists(self._fields.get("allow_from", ranges), ranges)
             case "stripprefix.prefixes":
-                self._add_prefix_stripping(name, option, [(each, re.escape(each)) for each in split_list(value)])
+                self._add_prefix_stripping(name, option, [(each, re.escape(each)) for each in split_comma_list(value)])
             case "stripprefixregex.regex":
                 self._add_prefix_stripping(
-                    name, option, [(parse_literal_path(each), each) for each in split_list(value)]
+                    name, option, [(parse_literal_path(each), each) for each in split_comma_list(value)]
                 )
             case "compress":
                 self._fields["compress"] = value.lower() not in FALSE
@@ -232,7 +232,7 @@ class RouterSettings:
             case "headers.customrequestheaders.x-forwarded-for" if value:
                 self.warnings.append(f"ignored: `{option}` of middleware {name!r}: it has the client's address")
             case _ if option.startswith(REQUEST_HEADER):
-                with self._handle_unsupported(name, {option: value}, option):
+                with self._handle_unsupported_option(name, {option: value}, option):
                     self._set_request_header(option.removeprefix(REQUEST_HEADER).title(), unescape_dollars(value))
             case "buffering.maxrequestbodybytes" if is_unsigned_integer(value):
                 if int(value):
@@ -245,7 +245,7 @@ class RouterSettings:
                 raise NotCarried(f"`{option}` of middleware {name!r} is not supported, and may protect the service")
 
     @contextmanager
-    def _handle_unsupported(self, name: str, dropped: Options | None, option: str) -> Iterator[None]:
+    def _handle_unsupported_option(self, name: str, dropped: Options | None, option: str) -> Iterator[None]:
         """Handle a ValueError from translating an option inside the `with` block.
 
         Raises NotCarried if the `dropped` options may protect the service. Otherwise, records a warning.
@@ -259,7 +259,7 @@ class RouterSettings:
                 raise NotCarried(f"`{option}` of middleware {name!r} may protect the service: {error}") from None
             self.warnings.append(f"ignored: `{option}` of middleware {name!r}: {error}")
 
-    def _require_route_rules(self) -> None:
+    def _require_route_rule_support(self) -> None:
         if not self._has_route_rules:
             raise ValueError("deploy again when all nodes are upgraded")
 
@@ -290,7 +290,7 @@ class RouterSettings:
                 raise NotCarried(f"middleware {name!r} would get the client's `{header}`: name it before `headers`")
 
     def _set_request_header(self, header: str, value: str) -> None:
-        self._require_route_rules()
+        self._require_route_rule_support()
         if problem := find_header_problem(header, value, is_request=True):
             raise ValueError(problem)
         self._request[header] = value
@@ -299,8 +299,8 @@ class RouterSettings:
 
     def _add_response_headers(self, name: str, options: Options) -> None:
         for option, header, value in list_response_headers(options):
-            with self._handle_unsupported(name, None, option):
-                self._require_route_rules()
+            with self._handle_unsupported_option(name, None, option):
+                self._require_route_rule_support()
                 if problem := find_header_problem(header, value, is_request=False):
                     raise ValueError(problem)
                 if "$NONCE" in value:
@@ -309,8 +309,8 @@ class RouterSettings:
                 if header != "Strict-Transport-Security" or "hsts" not in self._fields:
                     self._response.setdefault(header, unescape_dollars(value))
         if given := CORS_OPTIONS.intersection(options):
-            with self._handle_unsupported(name, None, min(given)):
-                self._require_route_rules()
+            with self._handle_unsupported_option(name, None, min(given)):
+                self._require_route_rule_support()
                 cors = translate_cors(options, is_behind_login="basic_auth" in self._fields or "login" in self._fields)
                 if self._fields.setdefault("cors", cors) != cors:
                     raise ValueError("an earlier middleware has the settings for CORS")
@@ -321,7 +321,7 @@ class RouterSettings:
             raise ValueError("expected whole numbers as `average` and `burst`")
         if not int(average):
             return
-        self._require_route_rules()
+        self._require_route_rule_support()
         limit = RateLimit(requests=int(average), period=options.get("ratelimit.period", "1s"), burst=int(burst) or 1)
         for field, problem in limit.problems():
             raise ValueError(f"{field}: {problem}")
@@ -329,7 +329,7 @@ class RouterSettings:
             raise ValueError("a route has one rate limit, and an earlier middleware sets it")
 
     def _add_rewrite(self, rewrite: PathRewrite) -> None:
-        self._require_route_rules()
+        self._require_route_rule_support()
         if len(self._rewrites) == MAX_PATTERNS:
             raise ValueError(f"a route has at most {MAX_PATTERNS} rewrites")
         self._rewrites.append(rewrite)
@@ -343,7 +343,7 @@ class RouterSettings:
         if len(paths) == len(prefixes) and not self._rewrites:
             self.strip.append(paths)
             return
-        with self._handle_unsupported(name, None, option):
+        with self._handle_unsupported_option(name, None, option):
             self._add_rewrite(translate_prefix_stripping(pattern for _, pattern in prefixes))
             self.warnings.append(f"middleware {name!r} strips its prefix without sending X-Forwarded-Prefix")
 
@@ -359,17 +359,17 @@ class RouterSettings:
                 raise
             except ValueError:
                 found = None
-            if found is not None and not (found and self._changes_url):
+            if found is not None and not (found and self._changes_path_or_host):
                 self.redirects[domain] = found | known
             elif None not in known:
                 hides_nothing = found is not None and None not in found
-                with self._handle_unsupported(name, None if hides_nothing else options, "redirectregex.regex"):
+                with self._handle_unsupported_option(name, None if hides_nothing else options, "redirectregex.regex"):
                     self._add_pattern_redirect(self.patterns[domain], options)
 
     def _add_pattern_redirect(self, known: list[PatternRedirect], options: Options) -> None:
-        if self.strip or self._changes_url:
+        if self.strip or self._changes_path_or_host:
             raise ValueError("name it before the middlewares that change the path or the host")
-        self._require_route_rules()
+        self._require_route_rule_support()
         if len(known) == MAX_PATTERNS:
             raise ValueError(f"a route has at most {MAX_PATTERNS} redirects")
         known.append(translate_pattern_redirect(options, adds_tls=self._adds_tls))

@@ -12,8 +12,8 @@ from typing import TypeVar
 from urllib.parse import quote
 
 from api.formats.compose.traefik.labels import Options, is_true, unescape_dollars
-from consensus.model.expansion import spend
-from consensus.model.route_patterns import PathRewrite, PatternRedirect, count_groups
+from consensus.model.expansion_limits import spend
+from consensus.model.route_patterns import PathRewrite, PatternRedirect, validate_and_count_regex_groups
 
 _GROUP = re.compile(r"\\.|\[(?:[^]\[\\]|\\.)*\]|(?P<opening>\((?:\?P?<(?P<name>\w+)>|(?!\?)))")
 _REFERENCE = re.compile(r"\$(?:\{(\w+)\}|(\w+))|[^$]+|\$", re.ASCII)
@@ -27,22 +27,24 @@ def translate_rewrite(kind: str, options: Options) -> PathRewrite:
     """Translate a middleware whose `kind` is addprefix, replacepath or replacepathregex into a path rewrite."""
     if kind == "replacepathregex":
         regex, replacement = (options.get(f"{kind}.{name}", "").strip() for name in ("regex", "replacement"))
-        pattern, to = _translate(regex, replacement, _SAFE_PATH_CHARACTERS)
-        return _validate_rule(PathRewrite(pattern=pattern, to=to))
+        pattern, to = _convert_named_groups(regex, replacement, _SAFE_PATH_CHARACTERS)
+        return _validate_rewrite_or_redirect(PathRewrite(pattern=pattern, to=to))
     path = options.get("addprefix.prefix" if kind == "addprefix" else "replacepath.path", "")
     if not path:
         raise ValueError("expected a path")
     if kind == "addprefix":
-        return _validate_rule(
+        return _validate_rewrite_or_redirect(
             PathRewrite(pattern="^/", to=quote(f"{path}/", _SAFE_PATH_CHARACTERS.replace("%", ""), errors="replace"))
         )
-    return _validate_rule(PathRewrite(pattern="^/.*", to=quote(path, _SAFE_PATH_CHARACTERS, errors="replace")))
+    return _validate_rewrite_or_redirect(
+        PathRewrite(pattern="^/.*", to=quote(path, _SAFE_PATH_CHARACTERS, errors="replace"))
+    )
 
 
 def translate_prefix_stripping(patterns: Iterable[str]) -> PathRewrite:
     """Return a rewrite that strips the first of `patterns` that matches the start of a path."""
-    pattern, to = _translate(f"^(?:{'|'.join(patterns)})", "", _SAFE_PATH_CHARACTERS)
-    return _validate_rule(PathRewrite(pattern=pattern, to=to))
+    pattern, to = _convert_named_groups(f"^(?:{'|'.join(patterns)})", "", _SAFE_PATH_CHARACTERS)
+    return _validate_rewrite_or_redirect(PathRewrite(pattern=pattern, to=to))
 
 
 def parse_literal_path(pattern: str) -> str | None:
@@ -57,14 +59,14 @@ def translate_pattern_redirect(options: Options, *, adds_tls: bool) -> PatternRe
     `adds_tls` says whether the route uses HTTPS although the router used plain HTTP.
     """
     regex, replacement = (options.get(f"redirectregex.{name}", "") for name in ("regex", "replacement"))
-    pattern, to = _translate(
+    pattern, to = _convert_named_groups(
         regex.replace("http:", "https?:") if adds_tls else regex, replacement, f"{_SAFE_PATH_CHARACTERS}?#"
     )
     status = 308 if is_true(options.get("redirectregex.permanent", "")) else 307
-    return _validate_rule(PatternRedirect(pattern=pattern, to=to, status=status))
+    return _validate_rewrite_or_redirect(PatternRedirect(pattern=pattern, to=to, status=status))
 
 
-def _translate(regex: str, replacement: str, safe: str) -> tuple[str, str]:
+def _convert_named_groups(regex: str, replacement: str, safe: str) -> tuple[str, str]:
     """Return the pattern and the replacement, with named groups converted to numbered groups."""
     if len(regex) > _MAX_PATTERN_LENGTH or len(replacement) > _MAX_PATTERN_LENGTH:
         raise ValueError(f"expected a pattern and a replacement of at most {_MAX_PATTERN_LENGTH} characters")
@@ -72,7 +74,7 @@ def _translate(regex: str, replacement: str, safe: str) -> tuple[str, str]:
     regex = unescape_dollars(regex)
     names = [group["name"] for group in _GROUP.finditer(regex) if group["opening"]]
     pattern = _GROUP.sub(lambda group: "(" if group["opening"] else group[0], regex)
-    numbers = {str(number): number for number in range(count_groups(pattern) + 1)}
+    numbers = {str(number): number for number in range(validate_and_count_regex_groups(pattern) + 1)}
     numbers |= {name: number for number, name in enumerate(names, 1) if name}
 
     def convert(part: re.Match[str]) -> str:
@@ -84,7 +86,7 @@ def _translate(regex: str, replacement: str, safe: str) -> tuple[str, str]:
     return pattern, _REFERENCE.sub(convert, unescape_dollars(replacement))
 
 
-def _validate_rule(rule: _Rule) -> _Rule:
+def _validate_rewrite_or_redirect(rule: _Rule) -> _Rule:
     for _, problem in rule.problems():
         raise ValueError(problem)
     if len(rule.to) > _MAX_PATTERN_LENGTH:

@@ -40,7 +40,7 @@ def translate_redirect(options: Mapping[str, str], domain: str, *, has_tls: bool
     try:
         target = find_target(f"/{ANY_SUFFIX}")
     except Unreadable:
-        paths = pattern.list_paths()
+        paths = pattern.list_literal_paths()
         # A pattern anchored at its end protects nothing, because any query string bypasses it.
         if not all(is_whole or path.startswith(WELL_KNOWN) for path, is_whole in paths):
             raise

@@ -17,30 +17,30 @@ from typing import Any
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from api.deploy_engine.notes import Note
+from api.deploy_engine.notes import DeployNote
+from api.formats.compose.traefik.exposure_check import TOP_PRIORITY, RouterRequestMatch
 from api.formats.compose.traefik.labels import (
     LabelDefinitions,
     Middlewares,
     Options,
     group_options_by_name,
-    is_enabled,
+    is_traefik_enabled,
     is_true,
     reject_unknown_labels,
 )
 from api.formats.compose.traefik.middlewares import (
-    RouterSettings,
-    expand_chain,
+    RouteSettingsBuilder,
+    expand_middleware_chains,
     may_restrict_access,
     only_modifies_requests,
     redirects_to_https,
 )
-from api.formats.compose.traefik.overlaps import TOP_PRIORITY, RouterClaim
 from api.formats.compose.traefik.rules import NotCarried, overestimate_rule_matches, parse_router_rule
 from api.formats.compose.traefik.static_config import FALSE, EntryPoint, StaticConfig
-from api.formats.route_defaults import ASSUMED_PORT, TRAEFIK_DEFAULTS
-from consensus.model.expansion import get_allowance, spend
-from consensus.model.http_route import AUTO, OFF, HttpRoute, Redirect, ascii_domain
-from consensus.model.quantity import is_unsigned_integer
+from api.formats.traefik_route_defaults import ASSUMED_PORT, TRAEFIK_DEFAULTS
+from consensus.model.expansion_limits import get_expansion_budget, spend
+from consensus.model.http_route import AUTO, OFF, HttpRoute, Redirect, normalize_domain_to_ascii
+from consensus.model.sizes_and_durations import is_unsigned_integer
 
 _PORT_LABEL = "traefik.http.services.NAME.loadbalancer.server.port"
 _ROUTER_OPTION = re.compile(
@@ -66,18 +66,18 @@ class LabelTranslation(Struct, kw_only=True):
     routers: dict[tuple[str, str, bool], str] = field(default_factory=dict)
     details: dict[tuple[str, tuple[str, str, bool]], list[HttpRoute]] = field(default_factory=dict)
     secrets: dict[str, str] = field(default_factory=dict)
-    notes: list[Note] = field(default_factory=list)
-    claims: list[RouterClaim] = field(default_factory=list)
+    notes: list[DeployNote] = field(default_factory=list)
+    claims: list[RouterRequestMatch] = field(default_factory=list)
 
 
-class Backends(Struct, frozen=True):
+class TraefikBackendServices(Struct, frozen=True):
     """A compose service's name, the Traefik services that its labels define, and its TCP ports."""
 
     name: str
     services: Mapping[str, Options]
     ports: tuple[int, ...]
 
-    def choose(self, router: Options) -> Options:
+    def choose_service_options(self, router: Options) -> Options:
         """Return the options of the Traefik service that `router` names. If it names none, use the only service that
         the labels define.
 
@@ -98,7 +98,7 @@ class Backends(Struct, frozen=True):
         raise NotCarried(f"service {name!r} is not in the labels of {self.name}")
 
 
-def translate_labels(
+def translate_labels_to_routes(
     service: str,
     labels: Mapping[str, str],
     ports: Iterable[int],
@@ -113,18 +113,18 @@ def translate_labels(
     """
     result, place = LabelTranslation(), f"services.{service}.labels"
     routers, middlewares = group_options_by_name(labels, "http.routers"), declared.middlewares
-    if not is_enabled(labels, static):
+    if not is_traefik_enabled(labels, static):
         if routers:
-            result.notes.append(Note(place, "no routes: `traefik.enable` is not true"))
+            result.notes.append(DeployNote(place, "no routes: `traefik.enable` is not true"))
         return result
     for kind in ("tcp", "udp"):
         for name, options in group_options_by_name(labels, f"{kind}.routers").items():
             where = f"{place}.traefik.{kind}.routers.{name}"
-            result.notes.append(Note(where, "no route: only `ports` publishes TCP and UDP"))
+            result.notes.append(DeployNote(where, "no route: only `ports` publishes TCP and UDP"))
             if kind == "tcp" and not _has_tls(options):
-                result.claims += _list_tcp_claims(options, static, where)
+                result.claims += _list_tcp_router_matches(options, static, where)
     services = group_options_by_name(labels, "http.services")
-    backends = Backends(service, services, tuple(ports))
+    backends = TraefikBackendServices(service, services, tuple(ports))
     # If several routers match the same requests, the first in this order gets the route.
     for name in sorted(routers, key=lambda name: (-_compute_router_priority(routers[name]), name)):
         options, where = routers[name], f"{place}.traefik.http.routers.{name}"
@@ -137,7 +137,7 @@ def translate_labels(
         names = [*(each.middlewares for each in entry_points.values()), options.get("middlewares", "")]
         # A router without a service may still redirect.
         with suppress(NotCarried):
-            names.append(backends.choose(options).get("middlewares", ""))
+            names.append(backends.choose_service_options(options).get("middlewares", ""))
         spend(size=sum(map(len, names)), values=len(names))
         options = {**options, "middlewares": ",".join(names)}
         # If Traefik is not in the file, its default entry points may lack TLS. A service's only router is assumed to
@@ -148,36 +148,43 @@ def translate_labels(
             if name in declared.conflicting_routers:
                 raise NotCarried("another service has a router of this name")
             if not is_proxy:
-                tls = _choose_tls(options, entry_points.values(), middlewares, is_known=is_known or len(routers) == 1)
+                tls = _choose_tls_mode(
+                    options, entry_points.values(), middlewares, is_known=is_known or len(routers) == 1
+                )
                 if tls is not None:
                     _add_router_routes(result, options, tls, where, declared, backends)
                     is_routed = True
                 else:
-                    result.notes.append(Note(where, ONLY_REDIRECTS_WARNING))
+                    result.notes.append(DeployNote(where, ONLY_REDIRECTS_WARNING))
         except NotCarried as error:
             result.routes, result.routers = before
             result.notes.append(_make_no_route_warning(where, error))
-        claim = _make_router_claim(options, entry_points, middlewares, service, where, is_routed=is_routed)
+        claim = _make_router_request_match(options, entry_points, middlewares, service, where, is_routed=is_routed)
         if not is_routed and (named := options.get("service", "").removesuffix("@docker")) and named not in services:
             claim = replace(claim, service=named)
         claim = replace(claim, is_certain=is_routed and (is_known or not claim.redirected))
-        result.claims += _narrow_claim_to_rule(claim, options.get("rule", ""), static)
+        result.claims += _narrow_match_to_rule(claim, options.get("rule", ""), static)
     return result
 
 
-def warn_about_foreign_routers(proxy: str, labelled: LabelTranslation) -> Iterator[Note]:
+def warn_about_foreign_routers(proxy: str, labelled: LabelTranslation) -> Iterator[DeployNote]:
     """Yield a warning for each router in Traefik's own labels that targets another container's service."""
     for where, service in {claim.where: claim.service for claim in labelled.claims}.items():
         if service and service != proxy and "@" not in service:
             yield _make_no_route_warning(where, NotCarried(f"service {service!r} is not in the labels of {proxy}"))
 
 
-def _make_no_route_warning(where: str, error: NotCarried) -> Note:
-    return Note(where, f"no route: {error}; `x-hivemind: {{routes: …}}` sets one")
+def _make_no_route_warning(where: str, error: NotCarried) -> DeployNote:
+    return DeployNote(where, f"no route: {error}; `x-hivemind: {{routes: …}}` sets one")
 
 
 def _add_router_routes(
-    result: LabelTranslation, options: Options, tls: str, where: str, declared: LabelDefinitions, backends: Backends
+    result: LabelTranslation,
+    options: Options,
+    tls: str,
+    where: str,
+    declared: LabelDefinitions,
+    backends: TraefikBackendServices,
 ) -> None:
     """Add the routes of one router. Raises NotCarried."""
     if "tls.options" in options:
@@ -186,19 +193,19 @@ def _add_router_routes(
         if not _ROUTER_OPTION.fullmatch(name):
             raise NotCarried(f"its `{name}` is not supported, and may protect the service")
     matches = parse_router_rule(options.get("rule", ""))
-    settings = RouterSettings(
+    settings = RouteSettingsBuilder(
         (match[0] for match in matches),
         has_tls=tls != OFF,
         adds_tls=tls != OFF and not _has_tls(options),
         has_route_rules=declared.has_route_rules,
     )
-    for name, middleware in expand_chain(options["middlewares"], declared.middlewares):
-        settings.add(name, middleware)
-    fields, warnings, port = settings.make_fields(), settings.warnings, None
+    for name, middleware in expand_middleware_chains(options["middlewares"], declared.middlewares):
+        settings.add_middleware(name, middleware)
+    fields, warnings, port = settings.make_route_fields(), settings.warnings, None
     is_served = any(None not in each for each in settings.redirects.values())
     if is_served:
-        given = backends.choose(options)
-        port = _choose_port(given, backends.ports)
+        given = backends.choose_service_options(options)
+        port = _choose_backend_port(given, backends.ports)
         fields |= {**_translate_load_balancer(given, warnings), "port": port or ASSUMED_PORT, **TRAEFIK_DEFAULTS}
     for domain, path, is_exact in matches:
         redirects, patterns = settings.redirects[domain], tuple(settings.patterns[domain])
@@ -215,12 +222,12 @@ def _add_router_routes(
             route = _apply_prefix_stripping(route, path, settings.strip, where, result)
         _add_or_merge_route(result, route, where)
     result.secrets |= settings.secrets
-    result.notes += (Note(where, warning) for warning in dict.fromkeys(warnings))
+    result.notes += (DeployNote(where, warning) for warning in dict.fromkeys(warnings))
     if "login" in fields and (caveat := fields["login"].forward.server.external_server_warning):
-        result.notes.append(Note(where, caveat))
+        result.notes.append(DeployNote(where, caveat))
     if is_served and port is None:
         assumed = f"port {ASSUMED_PORT} of the container is assumed; `{_PORT_LABEL}` names another"
-        result.notes.append(Note(where, assumed))
+        result.notes.append(DeployNote(where, assumed))
 
 
 def _choose_entry_points(options: Options, static: StaticConfig) -> dict[str, EntryPoint]:
@@ -234,7 +241,7 @@ def _choose_entry_points(options: Options, static: StaticConfig) -> dict[str, En
     return chosen
 
 
-def _choose_tls(
+def _choose_tls_mode(
     options: Options, entry_points: Iterable[EntryPoint], middlewares: Middlewares, *, is_known: bool
 ) -> str | None:
     """Return the `tls` mode for the router's routes, or None if it only redirects to HTTPS.
@@ -245,7 +252,9 @@ def _choose_tls(
     if _has_tls(options) or (is_known and any(each.has_tls for each in entry_points)):
         return AUTO
     priority = _compute_router_priority(options)
-    if _always_redirects_to_https(options, middlewares) or all(each.redirects(priority) for each in entry_points):
+    if _always_redirects_to_https(options, middlewares) or all(
+        each.redirects_plain_http(priority) for each in entry_points
+    ):
         return None
     return AUTO if not names or _SECURE.search(names) else OFF
 
@@ -261,7 +270,7 @@ def _compute_router_priority(options: Options) -> int:
     return (int(given) if re.fullmatch(r"[-+]?[0-9]{1,19}", given) else 0) or len(options.get("rule", "").encode())
 
 
-def _make_router_claim(
+def _make_router_request_match(
     options: Options,
     entry_points: Mapping[str, EntryPoint],
     middlewares: Middlewares,
@@ -269,12 +278,15 @@ def _make_router_claim(
     where: str,
     *,
     is_routed: bool,
-) -> RouterClaim:
-    """Build a `RouterClaim` with the router's priority and access controls.
+) -> RouterRequestMatch:
+    """Build a `RouterRequestMatch` with the router's priority and access controls.
 
     The claim initially covers all domains and paths.
     """
-    chain = {name.removesuffix("@docker"): each for name, each in expand_chain(options["middlewares"], middlewares)}
+    chain = {
+        name.removesuffix("@docker"): each
+        for name, each in expand_middleware_chains(options["middlewares"], middlewares)
+    }
     guards = {name for name, each in chain.items() if may_restrict_access(each)}
     edits = frozenset(name for name in guards if only_modifies_requests(chain[name]))
     guards |= {name for name in options if not _ROUTER_OPTION.fullmatch(name)}
@@ -286,7 +298,7 @@ def _make_router_claim(
         _always_redirects_to_https(options, middlewares),
     )
     lanes = {(name, has_tls or each.has_tls): each for name, each in entry_points.items()}
-    return RouterClaim(
+    return RouterRequestMatch(
         where=where,
         service=service,
         priority=priority,
@@ -294,23 +306,23 @@ def _make_router_claim(
         edits=edits,
         lanes=frozenset(lanes),
         redirected=frozenset(
-            lane for lane, each in lanes.items() if not lane[1] and (redirects or each.redirects(priority))
+            lane for lane, each in lanes.items() if not lane[1] and (redirects or each.redirects_plain_http(priority))
         ),
     )
 
 
-def _narrow_claim_to_rule(claim: RouterClaim, rule: str, static: StaticConfig) -> list[RouterClaim]:
+def _narrow_match_to_rule(claim: RouterRequestMatch, rule: str, static: StaticConfig) -> list[RouterRequestMatch]:
     """Narrow `claim` to the domains and paths that `rule` matches, overestimating if the rule is unsupported."""
     if not rule:
         # Traefik's built-in default rule matches the container name, which is not a public domain.
         return [replace(claim, priority=TOP_PRIORITY)] if static.has_default_rule else []
     return [
-        replace(claim, domain=domain and ascii_domain(domain), path=path or "/", is_exact=is_exact)
+        replace(claim, domain=domain and normalize_domain_to_ascii(domain), path=path or "/", is_exact=is_exact)
         for domain, path, is_exact in overestimate_rule_matches(rule)
     ]
 
 
-def _list_tcp_claims(options: Options, static: StaticConfig, where: str) -> list[RouterClaim]:
+def _list_tcp_router_matches(options: Options, static: StaticConfig, where: str) -> list[RouterRequestMatch]:
     """Return the set of requests that a TCP router without TLS may intercept.
 
     Such a router receives the plaintext connections on its entry points before any HTTP router does.
@@ -319,12 +331,12 @@ def _list_tcp_claims(options: Options, static: StaticConfig, where: str) -> list
         lanes = frozenset((name, False) for name in _choose_entry_points(options, static))
     except NotCarried:
         return []
-    return [RouterClaim(where=where, priority=TOP_PRIORITY, guards=frozenset({"its TCP router"}), lanes=lanes)]
+    return [RouterRequestMatch(where=where, priority=TOP_PRIORITY, guards=frozenset({"its TCP router"}), lanes=lanes)]
 
 
 def _add_or_merge_route(result: LabelTranslation, route: HttpRoute, where: str) -> None:
     """Add a router's route to `result`. An HTTP router and an HTTPS router for the same path merge into one route."""
-    get_allowance().spend_tree(route)
+    get_expansion_budget().spend_tree(route)
     problem = next(route.problems(), None)
     if problem is not None:
         raise NotCarried(f"{problem[0]}: {problem[1]}")
@@ -332,7 +344,7 @@ def _add_or_merge_route(result: LabelTranslation, route: HttpRoute, where: str) 
     if known is None:
         result.routes[route.key], result.routers[route.key] = route, where
     elif known.tls == route.tls:
-        result.notes.append(Note(where, f"ignored: another router has {route.domain}{route.path}, too"))
+        result.notes.append(DeployNote(where, f"ignored: another router has {route.domain}{route.path}, too"))
     else:
         result.routes[route.key] = replace(known if route.tls == OFF else route, keep_http=True)
         if route.tls != OFF:
@@ -344,7 +356,9 @@ def _add_or_merge_route(result: LabelTranslation, route: HttpRoute, where: str) 
 
 def _always_redirects_to_https(options: Options, middlewares: Middlewares) -> bool:
     """Return whether the router redirects all requests to HTTPS."""
-    return any(redirects_to_https(each) for _, each in expand_chain(options.get("middlewares", ""), middlewares))
+    return any(
+        redirects_to_https(each) for _, each in expand_middleware_chains(options.get("middlewares", ""), middlewares)
+    )
 
 
 def _list_subpath_routes(
@@ -369,11 +383,11 @@ def _list_subpath_routes(
         if each is not None and each.startswith(path) and route.has(each)
     ]
     for detail in details:
-        get_allowance().spend_tree(detail)
+        get_expansion_budget().spend_tree(detail)
         if (problem := next(detail.problems(), None)) is None:
             yield detail
         else:
-            result.notes.append(Note(where, f"ignored: its middlewares for {detail.path}: {problem[1]}"))
+            result.notes.append(DeployNote(where, f"ignored: its middlewares for {detail.path}: {problem[1]}"))
 
 
 def _apply_prefix_stripping(
@@ -388,11 +402,13 @@ def _apply_prefix_stripping(
         return replace(route, strip_path=bool(stripped))
     if route.path.startswith(f"{stripped}/"):
         return replace(route, strip_prefix=stripped)
-    result.notes.append(Note(where, f"ignored: {stripped} is not stripped from {path}, as it ends within a segment"))
+    result.notes.append(
+        DeployNote(where, f"ignored: {stripped} is not stripped from {path}, as it ends within a segment")
+    )
     return route
 
 
-def _choose_port(service: Options, ports: Iterable[int]) -> int | None:
+def _choose_backend_port(service: Options, ports: Iterable[int]) -> int | None:
     """Choose the port that a label names, or else the container's lowest, as Traefik does."""
     given = service.get("loadbalancer.server.port", "")
     return int(given) if is_unsigned_integer(given) else min(ports, default=None)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from consensus.model.expansion import check_depth, spend
+from consensus.model.expansion_limits import check_nesting_depth, spend
 
 _TOKEN = re.compile(r"""\s*(?:(&&|\|\||[()!])|(\w+)\(((?:\s*(?:`[^`]*`|"[^"]*")\s*,?)+)\))\s*""")
 _TEXT = re.compile(r"""`([^`]*)`|"([^"]*)\"""")
@@ -102,7 +102,7 @@ def _parse_and(tokens: list[str | list[Match]], depth: int) -> list[Match]:
 
 
 def _parse_operand(tokens: list[str | list[Match]], depth: int) -> list[Match]:
-    check_depth(depth)
+    check_nesting_depth(depth)
     token = tokens.pop(0) if tokens else ""
     if isinstance(token, list):
         return token

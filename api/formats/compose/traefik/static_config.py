@@ -20,8 +20,8 @@ from api.formats import bounded_toml
 from api.formats.compose.model import ComposeService
 from api.formats.compose.traefik.service_detection import runs_traefik
 from consensus.encoding import bounded_yaml
-from consensus.model.expansion import limit_document_expansion, spend
-from consensus.model.quantity import is_unsigned_integer
+from consensus.model.expansion_limits import limit_document_expansion, spend
+from consensus.model.sizes_and_durations import is_unsigned_integer
 
 TRUE = ("true", "t", "1", "")
 FALSE = ("false", "f", "0")
@@ -58,7 +58,7 @@ class EntryPoint(Struct, frozen=True, kw_only=True):
     has_tls: bool = False
     redirect_priority: int | None = None
 
-    def redirects(self, priority: int) -> bool:
+    def redirects_plain_http(self, priority: int) -> bool:
         """Return whether this entry point redirects the plain HTTP requests of a router with `priority`."""
         return self.redirect_priority is not None and self.redirect_priority >= priority
 
@@ -98,13 +98,13 @@ def read_static_config(service: ComposeService, contents: Mapping[str, ComposeCo
 
     `contents` holds the project's configs and secrets. Raises ValueError if the configuration is not understood.
     """
-    flags = dict(_read_flags([*(service.entrypoint or ()), *(service.command or ())]))
+    flags = dict(_parse_command_line_flags([*(service.entrypoint or ()), *(service.command or ())]))
     variables = {
         name.lower().removeprefix("traefik_").replace("_", "."): value or ""
         for name, value in service.environment.items()
         if name.upper().startswith("TRAEFIK_")
     }
-    options = _read_file(service, contents, flags.get("configfile"))
+    options = _read_config_file_options(service, contents, flags.get("configfile"))
     if options is None:
         options = flags or variables
     for name in options:
@@ -149,7 +149,7 @@ def _is_published_on_all_addresses(address: str, service: ComposeService) -> boo
     return host in _ANY_ADDRESS and (service.network_mode == "host" or port in published)
 
 
-def _read_flags(words: list[str]) -> Iterator[tuple[str, str]]:
+def _parse_command_line_flags(words: list[str]) -> Iterator[tuple[str, str]]:
     """Parse command-line flags into (name, value) pairs. The values of a repeated flag are joined by commas."""
     found: dict[str, list[str]] = {}
     for i, word in enumerate(words):
@@ -163,7 +163,7 @@ def _read_flags(words: list[str]) -> Iterator[tuple[str, str]]:
     return ((name, ",".join(values)) for name, values in found.items())
 
 
-def _read_file(
+def _read_config_file_options(
     service: ComposeService, contents: Mapping[str, ComposeContent], named: str | None
 ) -> dict[str, str] | None:
     """Return the options in the configuration file; None if there is none."""

@@ -13,7 +13,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from consensus.model.expansion import check_depth, spend
+from consensus.model.expansion_limits import check_nesting_depth, spend
 
 ANY_SUFFIX = "\0"
 """A wildcard character that stands for any suffix when it ends a URL."""
@@ -47,7 +47,7 @@ class _PatternElement(Struct, frozen=True):
     def is_dot(self) -> bool:
         return self.is_negated and not self.ranges
 
-    def accepts(self, character: str) -> bool:
+    def matches_character(self, character: str) -> bool:
         return any(low <= character <= high for low, high in self.ranges) is not self.is_negated
 
 
@@ -63,7 +63,7 @@ class UrlPattern:
         if not text or sum(len(token[0]) for token in self._tokens) != len(text):
             raise Unreadable("its pattern is not understood")
         self._groups = self._steps = 0
-        self._branches = self._parse(0)
+        self._branches = self._parse_alternatives(0)
         if self._tokens:
             raise Unreadable("its pattern is not understood")
         spend(values=sum(map(len, self._branches)) // 10)
@@ -74,7 +74,7 @@ class UrlPattern:
         try:
             for start in range(len(url.removesuffix(ANY_SUFFIX))):
                 for branch in self._branches:
-                    if (found := self._match(branch, url, start, ())) is not None:
+                    if (found := self._match_elements_at(branch, url, start, ())) is not None:
                         return url[:start] + _expand_group_references(replacement, url, start, *found) + url[found[0] :]
         finally:
             spend(values=self._steps // 100)
@@ -82,7 +82,7 @@ class UrlPattern:
             raise Unreadable("its pattern depends on the path")
         return None
 
-    def list_paths(self) -> list[tuple[str, bool]]:
+    def list_literal_paths(self) -> list[tuple[str, bool]]:
         """Return the literal paths that follow the domain in the pattern.
 
         Each path is paired with whether it is anchored at the end.
@@ -91,16 +91,16 @@ class UrlPattern:
         for branch in self._branches:
             items = [item for item in branch if item.kind not in "^()"]
             is_whole = bool(items) and items[-1].kind == "$"
-            text = "".join(map(_get_literal, items[: len(items) - is_whole]))
+            text = "".join(map(_get_literal_character, items[: len(items) - is_whole]))
             _, slash, path = (text.partition("://")[2] or text).partition("/")
             if ANY_SUFFIX in path or not (slash or is_whole) or (not slash and any(each.is_dot for each in items[-2:])):
                 raise Unreadable("its pattern depends on the path")
             paths += [(f"/{path}", is_whole)] if slash else []
         return list(dict.fromkeys(paths))
 
-    def _parse(self, depth: int) -> list[_Branch]:
+    def _parse_alternatives(self, depth: int) -> list[_Branch]:
         """Parse up to the end of the current group, and return its alternatives in Go's order of preference."""
-        check_depth(depth)
+        check_nesting_depth(depth)
         done: list[_Branch] = []
         branches: list[_Branch] = [()]
         while self._tokens and self._tokens[0][0] != ")":
@@ -125,7 +125,7 @@ class UrlPattern:
         if token[0] in "^$":
             return [(_PatternElement("^" if token[0] == "^" else "$"),)]
         number = self._groups = self._groups + (token[0] == "(")
-        inner = self._parse(depth + 1)
+        inner = self._parse_alternatives(depth + 1)
         if token[0] == "?" or not self._tokens:
             raise Unreadable("its pattern is not understood")
         self._tokens.pop(0)
@@ -133,7 +133,7 @@ class UrlPattern:
             return inner
         return [(_PatternElement("(", number=number), *branch, _PatternElement(")", number=number)) for branch in inner]
 
-    def _match(
+    def _match_elements_at(
         self, items: Sequence[_PatternElement], url: str, at: int, marks: _GroupBoundaries
     ) -> tuple[int, _GroupBoundaries] | None:
         """Match `items` at position `at`, and return the match's end and the group boundaries, or None."""
@@ -155,7 +155,7 @@ class UrlPattern:
             elif item.kind == "$":
                 if at < len(url):
                     return None
-            elif at < len(url) and item.accepts(url[at]):
+            elif at < len(url) and item.matches_character(url[at]):
                 at += 1
             else:
                 return None
@@ -165,14 +165,14 @@ class UrlPattern:
         self, run: _PatternElement, rest: Sequence[_PatternElement], url: str, at: int, marks: _GroupBoundaries
     ) -> tuple[int, _GroupBoundaries] | None:
         end = at
-        while end < len(url) and run.accepts(url[end]) and url[end] != ANY_SUFFIX:
+        while end < len(url) and run.matches_character(url[end]) and url[end] != ANY_SUFFIX:
             end += 1
         self._steps += end - at
         if url[end:] == ANY_SUFFIX:
             if not run.is_dot or any(item.kind not in "()$" for item in rest):
                 raise Unreadable("its pattern depends on the path")
             end += 1
-        found = (self._match(rest, url, each, marks) for each in range(end, at - 1, -1))
+        found = (self._match_elements_at(rest, url, each, marks) for each in range(end, at - 1, -1))
         return next(filter(None, found), None)
 
 
@@ -189,7 +189,7 @@ def _list_character_ranges(text: str) -> Iterator[tuple[str, str]]:
         yield from _CLASSES.get(low, [(low[-1], high or low[-1])])
 
 
-def _get_literal(item: _PatternElement) -> str:
+def _get_literal_character(item: _PatternElement) -> str:
     """Return the literal character that `item` matches, or `ANY_SUFFIX` if it matches several.
 
     A dot counts as literal, because authors rarely escape dots.
@@ -203,7 +203,7 @@ def _get_literal(item: _PatternElement) -> str:
 def _matches_only_at_start(branch: _Branch) -> bool:
     """Return whether the branch is anchored or begins with a scheme, and so is not meant to match within a path."""
     items = [item for item in branch if item.kind not in "()"]
-    return bool(items) and (items[0].kind == "^" or "".join(map(_get_literal, items[:4])) == "http")
+    return bool(items) and (items[0].kind == "^" or "".join(map(_get_literal_character, items[:4])) == "http")
 
 
 def _expand_group_references(replacement: str, url: str, start: int, end: int, marks: _GroupBoundaries) -> str:

@@ -15,8 +15,8 @@ import msgspec
 import trio
 from msgspec import Struct
 
-from api.formats.helm.charts.model import ChartError, ChartRequest, RenderedChart
-from consensus.model.expansion import Allowance, TooLarge
+from api.formats.helm.charts.model import ChartError, ChartRenderRequest, RenderedChart
+from consensus.model.expansion_limits import ExpansionBudget, TooLarge
 from runtime import oom_scores
 
 CPU_S = 60
@@ -32,7 +32,7 @@ class _Response(Struct, frozen=True):
     error: str = ""
 
 
-async def render_in_child_process(request: ChartRequest) -> RenderedChart:
+async def render_in_child_process(request: ChartRenderRequest) -> RenderedChart:
     """Render a chart in a child process. Raises ChartError."""
     command = [sys.executable, "-I", "-c", _START, str(Path(__file__).parents[4])]
     with trio.move_on_after(_TIMEOUT_S):
@@ -66,11 +66,11 @@ In development, this package is not installed.
 def main() -> None:
     resource.setrlimit(resource.RLIMIT_CPU, (CPU_S, CPU_S))
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES))
-    request = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=ChartRequest)
+    request = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=ChartRenderRequest)
     try:
         answer = _Response(chart=_render_request(request))
         # Limit the response's size, since the daemon that decodes it has no such memory limit.
-        Allowance("aliases and templates").spend_tree(answer)
+        ExpansionBudget("aliases and templates").spend_tree(answer)
     except TooLarge as error:
         answer = _Response(error=f"the rendered chart has {error}")
     except ChartError as error:
@@ -78,9 +78,9 @@ def main() -> None:
     sys.stdout.buffer.write(msgspec.msgpack.encode(answer))
 
 
-def _render_request(request: ChartRequest) -> RenderedChart:
-    from api.formats.helm.charts.chart import read_archive
-    from api.formats.helm.charts.lookup import make_lookup
+def _render_request(request: ChartRenderRequest) -> RenderedChart:
+    from api.formats.helm.charts.chart_archive import read_archive
+    from api.formats.helm.charts.lookup_function import make_lookup
     from api.formats.helm.charts.rendering import Release, render
 
     chart = read_archive(request.archive)

@@ -14,10 +14,10 @@ from typing import Any
 
 import trio
 
-from api.formats.helm.charts.chart import MAX_BYTES, Chart, parse_yaml, read_archive
+from api.formats.helm.charts.chart_archive import MAX_BYTES, Chart, parse_yaml, read_archive
 from api.formats.helm.charts.model import ChartError, ChartRepository, RepositoryResolver
 from api.formats.helm.charts.values import matches_dependency
-from api.formats.helm.charts.versions import find_newest
+from api.formats.helm.charts.versions import find_newest_matching
 
 Fetch = Callable[[ChartRepository, str, str], Awaitable[bytes]]
 MAX_FETCHED = 200
@@ -42,7 +42,7 @@ async def add_missing_subcharts(archive: bytes, repository_at: RepositoryResolve
         fetched[f"{name}-{version.strip('^~>=< ') or 'newest'}"] = await fetch(repository, name, version)
         if sum(map(len, fetched.values())) > MAX_BYTES:
             raise ChartError(f"the chart's dependencies have more than the limit of {MAX_BYTES >> 20} MiB")
-    return await trio.to_thread.run_sync(_add_subcharts, archive, fetched) if fetched else archive
+    return await trio.to_thread.run_sync(_add_subcharts_to_archive, archive, fetched) if fetched else archive
 
 
 def list_missing_dependencies(chart: Chart) -> Iterator[Mapping[str, Any]]:
@@ -74,13 +74,13 @@ def find_locked_version(chart: Chart, dependency: Mapping[str, Any]) -> str:
         for each in locked or ():
             if (
                 each.get("name") == dependency["name"]
-                and find_newest([str(each.get("version"))], constraint) is not None
+                and find_newest_matching([str(each.get("version"))], constraint) is not None
             ):
                 return str(each["version"])
     return constraint
 
 
-def _add_subcharts(archive: bytes, subcharts: Mapping[str, bytes]) -> bytes:
+def _add_subcharts_to_archive(archive: bytes, subcharts: Mapping[str, bytes]) -> bytes:
     """Return a copy of the archive with the `subcharts` archives added under ``charts/``."""
     result = io.BytesIO()
     with (

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from api.formats.helm.charts.chart import make_chart
+from api.formats.helm.charts.chart_archive import make_chart
 from api.formats.helm.charts.dependencies import list_missing_dependencies
 from api.formats.helm.charts.model import ChartError
 from api.formats.text_files import decode_file
@@ -24,7 +24,7 @@ _IGNORE = ".helmignore"
 def read_files(folder: Path) -> dict[str, bytes]:
     """Return the files by their paths within `folder`. Links are followed. Raises ChartError, OSError."""
     path = folder / _IGNORE
-    rules = _parse_rules(decode_file(path.read_bytes()) if path.is_file() else "")
+    rules = _parse_helmignore(decode_file(path.read_bytes()) if path.is_file() else "")
     return {each.relative_to(folder).as_posix(): each.read_bytes() for each in _walk(folder, folder, rules)}
 
 
@@ -32,11 +32,11 @@ def pack_folder(folder: Path) -> bytes:
     """Pack the chart in `folder`, including its ``file://`` subcharts, as ``.tgz``. Raises ChartError, OSError."""
     result = io.BytesIO()
     with tarfile.open(fileobj=result, mode="w:gz") as tar:
-        _add(tar, folder.resolve(), folder.resolve().name)
+        _add_chart_to_tar(tar, folder.resolve(), folder.resolve().name)
     return result.getvalue()
 
 
-def _add(tar: tarfile.TarFile, folder: Path, prefix: str, depth: int = 0) -> None:
+def _add_chart_to_tar(tar: tarfile.TarFile, folder: Path, prefix: str, depth: int = 0) -> None:
     files = read_files(folder)
     for name, data in files.items():
         entry = tarfile.TarInfo(f"{prefix}/{name}")
@@ -48,7 +48,7 @@ def _add(tar: tarfile.TarFile, folder: Path, prefix: str, depth: int = 0) -> Non
         place = str(dependency.get("repository") or "")
         other = folder / place.removeprefix("file://")
         if place.startswith("file://") and (other / "Chart.yaml").is_file():
-            _add(tar, other.resolve(), f"{prefix}/charts/{dependency['name']}", depth + 1)
+            _add_chart_to_tar(tar, other.resolve(), f"{prefix}/charts/{dependency['name']}", depth + 1)
 
 
 class _IgnoreRule(Struct, frozen=True):
@@ -68,7 +68,7 @@ class _IgnoreRule(Struct, frozen=True):
 _DEFAULT = _IgnoreRule("templates/.?*", for_path=True)
 
 
-def _parse_rules(text: str) -> list[_IgnoreRule]:
+def _parse_helmignore(text: str) -> list[_IgnoreRule]:
     rules = [_DEFAULT]
     for line in text.splitlines():
         pattern = line.strip()

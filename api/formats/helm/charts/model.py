@@ -9,7 +9,7 @@ from urllib.parse import unquote
 from msgspec import Struct
 from msgspec.structs import force_setattr
 
-from consensus.model.urls import without_credentials
+from consensus.model.address_validation import without_credentials
 
 
 class ChartError(Exception):
@@ -56,7 +56,7 @@ class ChartRepository(Struct, frozen=True, kw_only=True):
         return f"ChartRepository({self.name!r}, {self.url!r})"
 
 
-class ChartRequest(Struct, frozen=True, kw_only=True):
+class ChartRenderRequest(Struct, frozen=True, kw_only=True):
     """A request to render a chart for a release.
 
     Attributes:
@@ -98,7 +98,7 @@ class ChartVersion(Struct, frozen=True, kw_only=True):
     deprecated: bool = False
 
 
-class ChartSearch(Struct, frozen=True, kw_only=True):
+class ChartSearchCriteria(Struct, frozen=True, kw_only=True):
     """The criteria of a chart search.
 
     Attributes:

@@ -19,11 +19,11 @@ from gotpl.exts.helm import HelmTemplateEngine
 from msgspec import Struct
 
 from api.formats import go_yaml
-from api.formats.helm.charts.chart import Chart, Values, parse_yaml
-from api.formats.helm.charts.functions import FUNCTIONS
+from api.formats.helm.charts.chart_archive import Chart, Values, parse_yaml
 from api.formats.helm.charts.model import ChartError
-from api.formats.helm.charts.schema import validate_values
-from api.formats.helm.charts.values import prepare_values
+from api.formats.helm.charts.template_functions import FUNCTIONS
+from api.formats.helm.charts.values import resolve_subcharts_and_values
+from api.formats.helm.charts.values_schema import validate_values
 
 KUBERNETES_VERSION = "1.34"
 """The Kubernetes version that charts see. Recent public charts reject old versions."""
@@ -97,7 +97,7 @@ def render(
     Raises:
         ChartError: a template failed, or its result is not YAML. The message matches Helm's.
     """
-    chart, values = prepare_values(chart, values)
+    chart, values = resolve_subcharts_and_values(chart, values)
     if checks_values:
         validate_values(chart, values)
     sources: dict[str, str] = {}
@@ -111,7 +111,7 @@ def render(
             "IsInstall": not release.is_upgrade,
             "Service": "Helm",
         },
-        "Capabilities": _make_capabilities(),
+        "Capabilities": _make_capabilities_object(),
     }
     _collect_templates(chart, values, chart.name, common, sources, contexts, is_root=True)
     try:
@@ -124,7 +124,7 @@ def render(
         (name, each)
         for name, text in texts.items()
         if not name.endswith("/NOTES.txt")
-        for each in _parse_objects(name, text)
+        for each in _parse_rendered_objects(name, text)
     ]
     return RenderResult(objects=[each for _, each in found], sources=[name for name, _ in found], notes=notes.strip())
 
@@ -145,7 +145,7 @@ def _collect_templates(
     """
     context: dict[str, Any] = {
         **common,
-        "Chart": _convert_metadata(chart, is_root=is_root),
+        "Chart": _make_chart_template_object(chart, is_root=is_root),
         "Files": Files({name: data for name, data in chart.files.items() if name not in _NOT_FOR_TEMPLATES}),
         "Values": values,
         "Subcharts": {},
@@ -182,7 +182,7 @@ def _normalize_template_syntax(text: str) -> str:
     return _ACTION.sub(lambda action: _WORD.sub(word, action[0]).replace(".Values.AsMap", ".Values"), text)
 
 
-def _convert_metadata(chart: Chart, *, is_root: bool) -> dict[str, Any]:
+def _make_chart_template_object(chart: Chart, *, is_root: bool) -> dict[str, Any]:
     """Return Chart.yaml with the names that templates use: ``appVersion`` is `.Chart.AppVersion`."""
     special = {"apiVersion": "APIVersion"}
     fields = {special.get(key, key[:1].upper() + key[1:]): value for key, value in chart.metadata.items()}
@@ -197,7 +197,7 @@ class _ApiVersions(tuple[str, ...]):
         return version in self or version.rpartition("/")[0] in self
 
 
-def _make_capabilities() -> dict[str, Any]:
+def _make_capabilities_object() -> dict[str, Any]:
     major, minor = KUBERNETES_VERSION.split(".")
     version = f"v{KUBERNETES_VERSION}.0"
     return {
@@ -207,7 +207,7 @@ def _make_capabilities() -> dict[str, Any]:
     }
 
 
-def _parse_objects(name: str, text: str) -> Iterator[dict[str, Any]]:
+def _parse_rendered_objects(name: str, text: str) -> Iterator[dict[str, Any]]:
     for part in ("\n" + text).split("\n---"):
         document = parse_yaml(f"{part}\n", name) if part.strip() else None
         if isinstance(document, dict) and document.get("kind"):

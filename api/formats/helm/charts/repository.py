@@ -13,22 +13,22 @@ import httpx2
 import trio
 from msgspec.structs import replace
 
-from api.formats.helm.charts import index
-from api.formats.helm.charts.chart import MAX_BYTES
-from api.formats.helm.charts.model import ChartError, ChartRepository, ChartSearch, ChartVersion
-from api.formats.helm.charts.registry import fetch_from_registry
+from api.formats.helm.charts import repository_index
+from api.formats.helm.charts.chart_archive import MAX_BYTES
+from api.formats.helm.charts.model import ChartError, ChartRepository, ChartSearchCriteria, ChartVersion
+from api.formats.helm.charts.oci_registry import fetch_from_registry
 from runtime.engine.errors import LoginUnavailable
 from runtime.engine.registry_client import basic_authorization
 from runtime.engine.registry_login import NoLogins, RegistryLogins
 from runtime.request_errors import REQUEST_ERRORS, describe_error
-from runtime.user_urls import UserUrls
+from runtime.ssrf_protection import UserUrlGuard
 
 T = TypeVar("T")
 _TIMEOUT_S = 60.0
 
 
 async def fetch(
-    urls: UserUrls,
+    urls: UserUrlGuard,
     repository: ChartRepository,
     chart: str,
     version: str = "",
@@ -45,10 +45,10 @@ async def fetch(
             return await source.fetch_from_registry(repository, chart, version, devel=devel)
         return await source.fetch_from_index(chart, version, devel=devel)
 
-    return await _run_with_client(urls, repository, work, logins)
+    return await _run_with_repository_client(urls, repository, work, logins)
 
 
-async def search(urls: UserUrls, repository: ChartRepository, wanted: ChartSearch) -> list[ChartVersion]:
+async def search(urls: UserUrlGuard, repository: ChartRepository, wanted: ChartSearchCriteria) -> list[ChartVersion]:
     """Search a repository's index, and return the matching chart versions. Raises ChartError."""
     if repository.is_oci:
         raise ChartError(
@@ -56,14 +56,14 @@ async def search(urls: UserUrls, repository: ChartRepository, wanted: ChartSearc
         )
 
     async def work(source: RepositoryClient) -> list[ChartVersion]:
-        data = await source.index()
-        return await trio.to_thread.run_sync(lambda: list(index.search(data, wanted)))
+        data = await source.fetch_index()
+        return await trio.to_thread.run_sync(lambda: list(repository_index.search(data, wanted)))
 
-    return await _run_with_client(urls, repository, work)
+    return await _run_with_repository_client(urls, repository, work)
 
 
-async def _run_with_client(
-    urls: UserUrls,
+async def _run_with_repository_client(
+    urls: UserUrlGuard,
     repository: ChartRepository,
     work: Callable[[RepositoryClient], Awaitable[T]],
     logins: RegistryLogins | None = None,
@@ -114,15 +114,17 @@ class RepositoryClient:
     async def download(self, url: str) -> bytes:
         return self._get_body_or_raise(await self._get(url, self._basic_auth_headers), url)
 
-    async def index(self) -> bytes:
+    async def fetch_index(self) -> bytes:
         url = f"{self._repository.url.rstrip('/')}/index.yaml"
         data = self._get_body_or_raise(await self._get(url, self._basic_auth_headers), url)
-        return await trio.to_thread.run_sync(index.convert_json_index_to_lines, data)
+        return await trio.to_thread.run_sync(repository_index.convert_json_index_to_lines, data)
 
     async def fetch_from_index(self, chart: str, version: str, *, devel: bool = False) -> bytes:
         base = f"{self._repository.url.rstrip('/')}/"
-        data = await self.index()
-        found = await trio.to_thread.run_sync(lambda: index.choose_version(data, chart, version, devel=devel))
+        data = await self.fetch_index()
+        found = await trio.to_thread.run_sync(
+            lambda: repository_index.choose_newest_matching_version(data, chart, version, devel=devel)
+        )
         if found is None:
             raise ChartError(f"repository {self._repository} has no chart {chart!r}")
         chosen, item = found

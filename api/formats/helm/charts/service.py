@@ -8,9 +8,9 @@ from api.deps import Deps
 from api.formats.helm.charts import dependencies, repository
 from api.formats.helm.charts.child import render_in_child_process
 from api.formats.helm.charts.model import (
+    ChartRenderRequest,
     ChartRepository,
-    ChartRequest,
-    ChartSearch,
+    ChartSearchCriteria,
     ChartVersion,
     RenderedChart,
     RepositoryResolver,
@@ -20,7 +20,7 @@ _MAX_CONCURRENT = 2
 """The limit on concurrent renders, and on concurrent searches. Each render may use up to 2 GiB."""
 
 
-class HelmCharts:
+class HelmChartService:
     """A node's Helm chart service, which limits concurrent work. All methods may raise ChartError."""
 
     def __init__(self, deps: Deps) -> None:
@@ -40,11 +40,11 @@ class HelmCharts:
         """Return the chart archive after adding the subcharts that Chart.yaml lists but `charts/` lacks."""
         return await dependencies.add_missing_subcharts(archive, repository_at, self.fetch)
 
-    async def search(self, source: ChartRepository, search: ChartSearch) -> list[ChartVersion]:
+    async def search(self, source: ChartRepository, search: ChartSearchCriteria) -> list[ChartVersion]:
         """Return the matching chart versions in a repository, sorted by name and then newest first."""
         async with self._searches:
             return await repository.search(self._urls, source, search)
 
-    async def render(self, request: ChartRequest) -> RenderedChart:
+    async def render(self, request: ChartRenderRequest) -> RenderedChart:
         async with self._slots:
             return await render_in_child_process(request)

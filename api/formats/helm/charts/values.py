@@ -11,14 +11,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.formats.helm.charts.chart import Chart, Values
+from api.formats.helm.charts.chart_archive import Chart, Values
 from api.formats.helm.charts.model import ChartError
-from api.formats.helm.charts.versions import find_newest
+from api.formats.helm.charts.versions import find_newest_matching
 
 GLOBAL = "global"
 
 
-def prepare_values(chart: Chart, given: Mapping[str, Any]) -> tuple[Chart, Values]:
+def resolve_subcharts_and_values(chart: Chart, given: Mapping[str, Any]) -> tuple[Chart, Values]:
     """Return `chart` with only its enabled subcharts, and the merged values, with each subchart's under its name.
 
     Raises:
@@ -43,7 +43,7 @@ def _drop_disabled_subcharts(chart: Chart, values: Mapping[str, Any], tags: Mapp
     if not chart.dependencies:
         return chart
     tags = {**_get_nested_mapping(values, "tags"), **tags}
-    enabled = [each for each in chart.dependencies if _is_enabled(each, values, tags)]
+    enabled = [each for each in chart.dependencies if _is_dependency_enabled(each, values, tags)]
     disabled = {_get_alias_or_name(each) for each in chart.dependencies if each not in enabled}
     # As in Helm, a subchart whose version does not match the listed one is rendered under its own name.
     subcharts = [
@@ -72,10 +72,12 @@ def _get_alias_or_name(dependency: Mapping[str, Any]) -> str:
 def matches_dependency(dependency: Mapping[str, Any], chart: Chart) -> bool:
     """Return whether `chart` matches the name and version constraint of `dependency`."""
     version = str(dependency.get("version") or "")
-    return chart.name == dependency["name"] and (not version or find_newest([chart.version], version) is not None)
+    return chart.name == dependency["name"] and (
+        not version or find_newest_matching([chart.version], version) is not None
+    )
 
 
-def _is_enabled(dependency: Mapping[str, Any], values: Mapping[str, Any], tags: Mapping[str, Any]) -> bool:
+def _is_dependency_enabled(dependency: Mapping[str, Any], values: Mapping[str, Any], tags: Mapping[str, Any]) -> bool:
     """Return whether a dependency is enabled.
 
     The first condition that resolves to a boolean decides. Otherwise the tags decide, and one true tag is enough.
@@ -97,14 +99,14 @@ def _apply_import_values(chart: Chart) -> Chart:
     imported: Values = {}
     for dependency in chart.dependencies:
         values = _get_nested_mapping(defaults, _get_alias_or_name(dependency))
-        for source, target in _list_imports(dependency):
+        for source, target in _list_import_value_paths(dependency):
             found = _look_up_dotted_path(values, source)
             if isinstance(found, Mapping):
-                imported = _merge(imported, _nest_under_path(target, dict(found)), keep_none=True)
-    return replace(chart, values=_merge(defaults, imported, keep_none=True))
+                imported = _deep_merge(imported, _nest_under_path(target, dict(found)), keep_none=True)
+    return replace(chart, values=_deep_merge(defaults, imported, keep_none=True))
 
 
-def _list_imports(dependency: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+def _list_import_value_paths(dependency: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     for each in dependency.get("import-values") or ():
         if isinstance(each, str):
             yield f"exports.{each}", "."
@@ -124,11 +126,11 @@ def _merge_with_defaults(chart: Chart, given: Mapping[str, Any], *, keep_none: b
         keeps = keep_none or key in names
         if key not in given:
             if default is not None or keep_none:
-                values[key] = default if keep_none else _drop_none(default)
+                values[key] = default if keep_none else _drop_none_values(default)
         elif given[key] is None and not keep_none:
             del values[key]
         elif isinstance(given[key], Mapping) and isinstance(default, Mapping):
-            values[key] = _merge(given[key], default if keeps else _drop_none(default), keep_none=keeps)
+            values[key] = _deep_merge(given[key], default if keeps else _drop_none_values(default), keep_none=keeps)
     for each in chart.subcharts:
         own = values.get(each.name, {})
         if not isinstance(own, Mapping):
@@ -144,13 +146,13 @@ def _inherit_globals(above: Mapping[str, Any], own: Mapping[str, Any]) -> Values
     for key, value in above.items():
         present = own.get(key)
         if isinstance(value, Mapping) and isinstance(present, Mapping):
-            result[key] = _merge(value, present, keep_none=True)
+            result[key] = _deep_merge(value, present, keep_none=True)
         elif key not in own or isinstance(value, Mapping) is isinstance(present, Mapping):
             result[key] = value
     return result
 
 
-def _merge(above: Mapping[str, Any], below: Mapping[str, Any], *, keep_none: bool) -> Values:
+def _deep_merge(above: Mapping[str, Any], below: Mapping[str, Any], *, keep_none: bool) -> Values:
     """Merge two mappings recursively. The values in `above` take precedence."""
     result = dict(above)
     for key, value in below.items():
@@ -159,14 +161,14 @@ def _merge(above: Mapping[str, Any], below: Mapping[str, Any], *, keep_none: boo
         elif above[key] is None and value is not None and not keep_none:
             del result[key]
         elif isinstance(above[key], Mapping) and isinstance(value, Mapping):
-            result[key] = _merge(above[key], value, keep_none=keep_none)
+            result[key] = _deep_merge(above[key], value, keep_none=keep_none)
     return result
 
 
-def _drop_none(value: Any) -> Any:
+def _drop_none_values(value: Any) -> Any:
     if not isinstance(value, Mapping):
         return value
-    return {key: _drop_none(item) for key, item in value.items() if item is not None}
+    return {key: _drop_none_values(item) for key, item in value.items() if item is not None}
 
 
 def _get_nested_mapping(values: Mapping[str, Any], name: str) -> Values:

@@ -9,7 +9,7 @@ from semantic_version import NpmSpec, Version
 from api.formats.helm.charts.model import ChartError
 
 
-def find_newest(versions: Iterable[str], constraint: str = "", *, devel: bool = False) -> str | None:
+def find_newest_matching(versions: Iterable[str], constraint: str = "", *, devel: bool = False) -> str | None:
     """Return the highest of `versions` that satisfies `constraint`, or None. Raises ChartError."""
     return next(iter(filter_versions(versions, constraint, devel=devel)), None)
 

@@ -8,10 +8,10 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list_command, run_for_each_name
+from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, add_list_command, run_for_each_name
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {
     "ID": "id",
@@ -41,7 +41,7 @@ add_list_command(api_key, "/auth/api-keys", "api_keys", _COLUMNS, "List your API
 def create(session: Session, name: str, role: str | None, expires_in: str | None) -> None:
     """Create an API key. The key is shown only once."""
     body = {"name": name, "role": role, "expires_in": expires_in}
-    show(session.output, session.ask(lambda client: client.post("/auth/api-keys", body)))
+    print_in_output_format(session.output, session.ask(lambda client: client.post("/auth/api-keys", body)))
 
 
 @api_key.command()

@@ -22,7 +22,7 @@ def context() -> None:
 @as_list_command(_COLUMNS)
 def ls(session: Session) -> list[Row]:
     """List saved contexts."""
-    saved = contexts.load()
+    saved = contexts.load_contexts()
     return [
         {
             "name": name,
@@ -39,7 +39,7 @@ def ls(session: Session) -> list[Row]:
 @click.argument("name")
 def use(name: str) -> None:
     """Set the current context."""
-    contexts.use(name)
+    contexts.set_current(name)
     click.echo(f"Now using {name}")
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.verbs import add_list_command, add_request
-from hivemind.terminal.printing import show
+from hivemind.cli.templates.request_commands import add_list_command, add_request
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {"NAME": "name", "ROLES": "roles", "MEMBERS": "members", "CREATED": "created_at"}
 
@@ -28,7 +28,7 @@ add_request(group, "info", "GET", "/groups/{name}", "Show a group.")
 def create(session: Session, name: str, roles: tuple[str, ...], members: tuple[str, ...]) -> None:
     """Create a group."""
     body = {"name": name, "roles": list(roles), "members": list(members)}
-    show(session.output, session.ask(lambda client: client.post("/groups", body)))
+    print_in_output_format(session.output, session.ask(lambda client: client.post("/groups", body)))
 
 
 @group.command()
@@ -39,7 +39,7 @@ def create(session: Session, name: str, roles: tuple[str, ...], members: tuple[s
 def update(session: Session, name: str, roles: tuple[str, ...], members: tuple[str, ...]) -> None:
     """Replace the roles and members of a group."""
     body = {"roles": list(roles), "members": list(members)}
-    show(session.output, session.ask(lambda client: client.put(f"/groups/{name}", body)))
+    print_in_output_format(session.output, session.ask(lambda client: client.put(f"/groups/{name}", body)))
 
 
 add_request(group, "delete", "DELETE", "/groups/{name}", "Delete a group. Its members are kept.")

@@ -11,7 +11,12 @@ from click.core import ParameterSource
 from msgspec.structs import replace
 
 from hivemind.cli.connection import saved_contexts as contexts
-from hivemind.cli.connection.link import FINGERPRINT_VARIABLE, Link, find_pinned_target, make_login_link
+from hivemind.cli.connection.connection_target import (
+    FINGERPRINT_VARIABLE,
+    ConnectionTarget,
+    choose_login_target,
+    find_pinned_target,
+)
 from hivemind.cli.connection.node_failover import choose_reachable_node
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.password_input import (
@@ -22,7 +27,7 @@ from hivemind.cli.inputs.password_input import (
     read_password_from_stdin,
 )
 from hivemind.client import ApiError, ServerUnreachable, UntrustedServer
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import print_in_output_format
 
 
 @click.command()
@@ -76,13 +81,17 @@ def login(
         from hivemind.cli.commands.access.single_sign_on import can_open_browser, run_sso_login
 
         has_browser = not no_browser and can_open_browser()
-        _save(session, link, name, run_sso_login(replace(session, given_link=link), provider, has_browser=has_browser))
+        _save_login_context(
+            session, link, name, run_sso_login(replace(session, given_link=link), provider, has_browser=has_browser)
+        )
         return
     secret = password or ask_password("Password")
-    _save(session, link, name, _request_token(replace(session, given_link=link), username, secret, code))
+    _save_login_context(
+        session, link, name, _log_in_with_password(replace(session, given_link=link), username, secret, code)
+    )
 
 
-def _save(session: Session, link: Link, name: str | None, data: dict[str, Any]) -> None:
+def _save_login_context(session: Session, link: ConnectionTarget, name: str | None, data: dict[str, Any]) -> None:
     """Save the token and servers from a login response as the context `name`."""
     # Older versions do not return the list of servers.
     contexts.save_login(name, session.server, data["token"], link.newest_ca, data.get("servers", ()) if link.ca else ())
@@ -91,7 +100,7 @@ def _save(session: Session, link: Link, name: str | None, data: dict[str, Any]) 
         click.echo("This cluster requires two-factor authentication: run `hivemind totp enable` first.", err=True)
 
 
-def _request_token(session: Session, username: str, password: str, code: str | None) -> Any:
+def _log_in_with_password(session: Session, username: str, password: str, code: str | None) -> Any:
     """Log in with a password, and return the response. Prompts for a 2FA code if one is required and missing."""
     body = {"username": username, "password": password} | ({"code": code} if code else {})
     try:
@@ -99,16 +108,16 @@ def _request_token(session: Session, username: str, password: str, code: str | N
     except ApiError as error:
         if error.code != "code_required":
             raise
-    return _request_token(session, username, password, prompt_two_factor_code())
+    return _log_in_with_password(session, username, password, prompt_two_factor_code())
 
 
-def _choose_login_connection(session: Session, fingerprint: str | None) -> Link:
+def _choose_login_connection(session: Session, fingerprint: str | None) -> ConnectionTarget:
     """Return the connection settings for logging in.
 
     If the node from the last login is unreachable, fail over to another node of the same cluster.
     """
     try:
-        return make_login_link(session.servers, fingerprint)
+        return choose_login_target(session.servers, fingerprint)
     except UntrustedServer:
         raise
     except ServerUnreachable:
@@ -128,7 +137,7 @@ def _choose_login_connection(session: Session, fingerprint: str | None) -> Link:
 def whoami(session: Session) -> None:
     """Show the current user, role and server."""
     answer = session.ask(lambda client: client.get("/auth/me"))
-    show(session.output, {**answer, "server": ",".join(session.link.servers)})
+    print_in_output_format(session.output, {**answer, "server": ",".join(session.link.servers)})
 
 
 @click.command()
@@ -141,5 +150,5 @@ def logout(session: Session) -> None:
         if error.status != 401:
             raise
     if not os.environ.get("HIVEMIND_TOKEN"):
-        contexts.log_out()
+        contexts.forget_current_token()
     click.echo("Logged out")

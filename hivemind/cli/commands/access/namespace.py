@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from hivemind.cli.templates.verbs import add_list_command
+from hivemind.cli.templates.request_commands import add_list_command
 
 _COLUMNS = {
     "NAME": "name",

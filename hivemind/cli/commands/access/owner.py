@@ -7,9 +7,9 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.verbs import add_list_command
+from hivemind.cli.templates.request_commands import add_list_command
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import print_in_output_format
 
 _PATHS = {
     "pipeline": "/cicd/pipelines/{}",
@@ -57,4 +57,6 @@ def set_owner(session: Session, kind: str, name: str, to: str | None, node_power
         raise click.BadParameter(f"expected logging or tracing, got {name!r}", param_hint="NAME")
     body: dict[str, Any] = {"owner": to, "node_power": node_power}
     answer = session.ask(lambda client: client.put(f"{_PATHS[kind].format(path_part(name))}/owner", body))
-    show(session.output, answer if session.output != "table" else {key: answer[key] for key in ("message", "warnings")})
+    print_in_output_format(
+        session.output, answer if session.output != "table" else {key: answer[key] for key in ("message", "warnings")}
+    )

@@ -6,8 +6,8 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.list_view import Row
-from hivemind.cli.templates.verbs import add_list_command, add_request
-from hivemind.terminal.printing import show
+from hivemind.cli.templates.request_commands import add_list_command, add_request
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {"NAME": "name", "PERMISSIONS": "permissions", "DESCRIPTION": "description"}
 _PERMISSION = click.option(
@@ -41,7 +41,7 @@ add_request(role, "info", "GET", "/roles/{name}", "Show a role.")
 def create(session: Session, name: str, permissions: tuple[str, ...], description: str) -> None:
     """Create a role. The scope namespace/NAME limits a permission to that namespace."""
     body = {"name": name, "permissions": list(map(_parse_permission, permissions)), "description": description}
-    show(session.output, session.ask(lambda client: client.post("/roles", body)))
+    print_in_output_format(session.output, session.ask(lambda client: client.post("/roles", body)))
 
 
 @role.command()
@@ -52,7 +52,7 @@ def create(session: Session, name: str, permissions: tuple[str, ...], descriptio
 def update(session: Session, name: str, permissions: tuple[str, ...], description: str) -> None:
     """Replace a role's permissions and description."""
     body = {"permissions": list(map(_parse_permission, permissions)), "description": description}
-    show(session.output, session.ask(lambda client: client.put(f"/roles/{name}", body)))
+    print_in_output_format(session.output, session.ask(lambda client: client.put(f"/roles/{name}", body)))
 
 
 add_request(role, "delete", "DELETE", "/roles/{name}", "Delete an unassigned role.")

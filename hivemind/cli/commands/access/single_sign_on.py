@@ -30,14 +30,14 @@ def run_sso_login(session: Session, provider: str | None, *, has_browser: bool) 
 
     `provider` may be None if the cluster has only one provider.
     """
-    name = _choose_provider(session, provider)
+    name = _choose_sso_provider(session, provider)
 
     def start(port: int) -> dict[str, str]:
         body = {"provider": name, "terminal_port": port}
         flow: dict[str, str] = session.ask(lambda client: client.post("/auth/sso/start", body), anonymous=True)
         return flow
 
-    flow, query = _wait_for_redirect(start) if has_browser else _ask_for_code(start)
+    flow, query = _open_browser_and_await_redirect(start) if has_browser else _prompt_for_authorization_code(start)
     if "error" in query:
         reason = query.get("error_description") or query["error"]
         raise click.ClickException(f"the provider rejected the login: {reason!r}")
@@ -59,7 +59,7 @@ def can_open_browser() -> bool:
     return has_display and not os.environ.get("SSH_CONNECTION")
 
 
-def _choose_provider(session: Session, wanted: str | None) -> str:
+def _choose_sso_provider(session: Session, wanted: str | None) -> str:
     try:
         providers = session.ask(lambda client: client.get("/auth/sso"), anonymous=True)["providers"]
     except ApiError as error:
@@ -74,13 +74,13 @@ def _choose_provider(session: Session, wanted: str | None) -> str:
     return wanted or names[0]
 
 
-def _ask_for_code(start: Callable[[int], dict[str, str]]) -> tuple[dict[str, str], Query]:
+def _prompt_for_authorization_code(start: Callable[[int], dict[str, str]]) -> tuple[dict[str, str], Query]:
     flow = start(0)
     click.echo(f"Open this URL in a browser, and log in:\n\n{flow['authorization_url']}\n", err=True)
     return flow, dict(parse_qsl(click.prompt("Code that the browser shows", err=True).strip()))
 
 
-def _wait_for_redirect(start: Callable[[int], dict[str, str]]) -> tuple[dict[str, str], Query]:
+def _open_browser_and_await_redirect(start: Callable[[int], dict[str, str]]) -> tuple[dict[str, str], Query]:
     """Open a browser, and receive the provider's redirect on a loopback port (RFC 8252, section 7.3)."""
     answers: SimpleQueue[Query] = SimpleQueue()
 

@@ -6,13 +6,13 @@ from typing import Any
 
 import click
 
-from hivemind.cli.commands.volumes.losses import add_ignored_yes_option, track_deleted_volumes
+from hivemind.cli.commands.volumes.losses import add_ignored_yes_option, make_deleted_volume_reporter
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.list_view import Row
-from hivemind.cli.templates.verbs import add_list_command, add_request
+from hivemind.cli.templates.request_commands import add_list_command, add_request
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import show
-from hivemind.terminal.readable import format_with_unit
+from hivemind.terminal.human_formats import format_if_byte_size_field
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {
     "ID": "id",
@@ -47,13 +47,13 @@ def add_quota_options(command: Any) -> Any:
 def make_quota_fields(options: dict[str, str | None]) -> dict[str, Any]:
     """Convert the quota flags that were given to the API's request fields."""
     return {
-        field: None if options[name] == "none" else _parse_number(options[name])
+        field: None if options[name] == "none" else _parse_number_or_keep_text(options[name])
         for name, (field, _) in _QUOTAS.items()
         if options[name] is not None
     }
 
 
-def _parse_number(text: str | None) -> Any:
+def _parse_number_or_keep_text(text: str | None) -> Any:
     """Convert `text` to a number if possible, because the API expects numbers for all quotas except sizes."""
     try:
         return float(text or "") if "." in (text or "") else int(text or "")
@@ -75,7 +75,7 @@ def _format_tenant_details(answer: Row) -> Row:
     """Return the tenant's details with its usage and quotas merged into one table."""
     usage, quotas = answer["usage"], answer["resource_quotas"]
     rows = [
-        {"resource": name, "used": format_with_unit(field, usage[field]), "quota": quotas.get(quota)}
+        {"resource": name, "used": format_if_byte_size_field(field, usage[field]), "quota": quotas.get(quota)}
         for (name, (quota, _)), field in zip(_QUOTAS.items(), _USAGE_FIELDS, strict=True)
     ]
     return {**{name: value for name, value in answer.items() if name not in ("usage", "resource_quotas")}, "use": rows}
@@ -120,7 +120,7 @@ def create(
         "labels": _parse_labels(labels),
         "resource_quotas": make_quota_fields(quotas),
     }
-    show(session.output, session.ask(lambda client: client.post("/tenants", body)))
+    print_in_output_format(session.output, session.ask(lambda client: client.post("/tenants", body)))
 
 
 @tenant.command()
@@ -145,7 +145,7 @@ def update(
     body: dict[str, Any] = {field: value for field, value in given.items() if value is not None}
     if changed := make_quota_fields(quotas):
         body["resource_quotas"] = changed
-    show(session.output, session.ask(lambda client: client.put(f"/tenants/{tenant_id}", body)))
+    print_in_output_format(session.output, session.ask(lambda client: client.put(f"/tenants/{tenant_id}", body)))
 
 
 @tenant.command()
@@ -159,10 +159,10 @@ def delete(session: Session, tenant_id: str, cascade: bool, volumes: bool) -> No
     query = {"cascade": cascade or None, "volumes": volumes or None}
     path = f"/tenants/{path_part(tenant_id)}"
     namespaces = session.ask(lambda client: client.get(path))["namespaces"] if volumes else ()
-    report_deleted = track_deleted_volumes(session, namespaces)
+    report_deleted = make_deleted_volume_reporter(session, namespaces)
     answer = session.ask(lambda client: client.request("DELETE", path, params=query))
     report_deleted()
-    show(session.output, answer.data)
+    print_in_output_format(session.output, answer.data)
 
 
 add_request(tenant, "suspend", "POST", "/tenants/{tenant}/suspend", "Stop a tenant's containers. Data is kept.")
@@ -178,7 +178,9 @@ add_request(tenant, "remove-member", "DELETE", "/tenants/{tenant}/members/{user}
 def add_namespace(session: Session, tenant_id: str, name: str, move: bool) -> None:
     """Add a namespace to a tenant."""
     body = {"namespace": name, "move": move}
-    show(session.output, session.ask(lambda client: client.post(f"/tenants/{tenant_id}/namespaces", body)))
+    print_in_output_format(
+        session.output, session.ask(lambda client: client.post(f"/tenants/{tenant_id}/namespaces", body))
+    )
 
 
 @tenant.command("remove-namespace")
@@ -188,7 +190,7 @@ def add_namespace(session: Session, tenant_id: str, name: str, move: bool) -> No
 def remove_namespace(session: Session, tenant_id: str, name: str) -> None:
     """Remove a namespace from a tenant. Its resources are kept."""
     path = f"/tenants/{path_part(tenant_id)}/namespaces/{path_part(name)}"
-    show(session.output, session.ask(lambda client: client.request("DELETE", path)).data)
+    print_in_output_format(session.output, session.ask(lambda client: client.request("DELETE", path)).data)
 
 
 @tenant.command("add-member")
@@ -202,4 +204,6 @@ def add_member(session: Session, tenant_id: str, username: str, role: str, new: 
     body: dict[str, Any] = {"username": username, "role": role}
     if new:
         body["password"] = click.prompt("Password", hide_input=True, confirmation_prompt=True)
-    show(session.output, session.ask(lambda client: client.post(f"/tenants/{tenant_id}/members", body)))
+    print_in_output_format(
+        session.output, session.ask(lambda client: client.post(f"/tenants/{tenant_id}/members", body))
+    )

@@ -15,9 +15,9 @@ from hivemind.cli.inputs.password_input import (
     prompt_two_factor_code,
     read_password_from_stdin,
 )
-from hivemind.cli.templates.verbs import add_request
+from hivemind.cli.templates.request_commands import add_request
 from hivemind.client import ApiError
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import print_in_output_format
 
 
 @click.group()
@@ -33,8 +33,8 @@ def enable(session: Session, password_stdin: bool) -> None:
 
     Without a terminal, finish with `hivemind totp confirm CODE`. The dashboard shows the secret as a QR code.
     """
-    body = {"password": _get_password(password_stdin)}
-    show(session.output, session.ask(lambda client: client.post("/auth/totp", body)))
+    body = {"password": _read_or_prompt_password(password_stdin)}
+    print_in_output_format(session.output, session.ask(lambda client: client.post("/auth/totp", body)))
     if password_stdin or not sys.stdin.isatty():
         click.echo("Add the secret to your authenticator app, then run `hivemind totp confirm CODE`.", err=True)
         return None
@@ -62,7 +62,7 @@ def confirm(session: Session, code: str) -> None:
 @pass_session
 def recovery_codes(session: Session, code: str | None, password_stdin: bool) -> None:
     """Replace your recovery codes and print the new ones."""
-    body = {"password": _get_password(password_stdin), "code": code or prompt_two_factor_code()}
+    body = {"password": _read_or_prompt_password(password_stdin), "code": code or prompt_two_factor_code()}
     _show_recovery_codes(session, session.ask(lambda client: client.post("/auth/totp/recovery-codes", body)))
 
 
@@ -72,8 +72,8 @@ def recovery_codes(session: Session, code: str | None, password_stdin: bool) -> 
 @pass_session
 def disable(session: Session, code: str | None, password_stdin: bool) -> None:
     """Disable your two-factor authentication, for example to change devices. Ends all your sessions."""
-    body = {"password": _get_password(password_stdin), "code": code or prompt_two_factor_code()}
-    show(session.output, session.ask(lambda client: client.post("/auth/totp/disable", body)))
+    body = {"password": _read_or_prompt_password(password_stdin), "code": code or prompt_two_factor_code()}
+    print_in_output_format(session.output, session.ask(lambda client: client.post("/auth/totp/disable", body)))
 
 
 add_request(
@@ -85,7 +85,7 @@ add_request(
 )
 
 
-def _get_password(from_stdin: bool) -> str:
+def _read_or_prompt_password(from_stdin: bool) -> str:
     return read_password_from_stdin() if from_stdin else ask_password("Password")
 
 
@@ -95,7 +95,7 @@ def _confirm_enrolment(session: Session, code: str) -> None:
 
 def _show_recovery_codes(session: Session, answer: dict[str, Any]) -> None:
     if session.output != "table":
-        show(session.output, answer)
+        print_in_output_format(session.output, answer)
         return
     click.echo(f"{answer['message']}. Each of these recovery codes works once; they are shown only now:", err=True)
     click.echo("\n".join(answer["recovery_codes"]))

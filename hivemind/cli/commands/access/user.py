@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, may_ask
+from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_if_interactive, may_ask
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.password_input import ask_password, password_stdin_option, read_password_from_stdin
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list_command, add_request, run_for_each_name
+from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, add_list_command, add_request, run_for_each_name
 from hivemind.client.address import path_part
-from hivemind.deploying.connection import collect_rows
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_note
+from hivemind.deploying.connection import fetch_all_rows_async
+from hivemind.terminal.notes_and_exit_codes import print_note
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -42,7 +42,7 @@ def create(session: Session, username: str, role: str, password: str | None, pas
     """Create a user."""
     password = read_password_from_stdin() if password_stdin else password or _ask_new_password()
     body = {"username": username, "role": role, "password": password}
-    show(session.output, session.ask(lambda client: client.post("/users", body)))
+    print_in_output_format(session.output, session.ask(lambda client: client.post("/users", body)))
 
 
 @user.command()
@@ -63,7 +63,7 @@ def delete(session: Session, user_id: Sequence[str], hand_to: str | None, yes: b
                 fate = f"passes to {hand_to}" if hand_to else "stops" if each["stops_with_owner"] else "passes to you"
                 title = "/".join(filter(None, (each["namespace"], each["name"])))
                 print_note(f"{each['kind']} {title} {fate}")
-            confirm(f"Delete {name}?" if hand_to else f"Delete {name} without --hand-to?", yes=yes)
+            confirm_if_interactive(f"Delete {name}?" if hand_to else f"Delete {name} without --hand-to?", yes=yes)
         return await client.delete(f"/users/{path_part(name)}", hand_to=hand_to)
 
     run_for_each_name(session, user_id, delete_one)
@@ -77,7 +77,7 @@ async def _list_owned_automations(client: AsyncRequests, name: str) -> list[dict
     from hivemind.client import ApiError
 
     try:
-        rows = await collect_rows(client, "/owners", "objects")
+        rows = await fetch_all_rows_async(client, "/owners", "objects")
     except ApiError as error:
         if error.status != HTTPStatus.NOT_FOUND:
             raise
@@ -96,7 +96,9 @@ async def _list_owned_automations(client: AsyncRequests, name: str) -> list[dict
 @pass_session
 def role(session: Session, user_id: str, role: str) -> None:
     """Change a user's role."""
-    show(session.output, session.ask(lambda client: client.put(f"/users/{user_id}/role", {"role": role})))
+    print_in_output_format(
+        session.output, session.ask(lambda client: client.put(f"/users/{user_id}/role", {"role": role}))
+    )
 
 
 @user.command()
@@ -111,7 +113,7 @@ def password(session: Session, user_id: str, own: bool, keep_api_keys: bool, pas
     if own or session.ask(lambda client: client.get("/auth/me"))["user_id"] == user_id:
         body["current_password"] = ask_password("Current password")
     body["password"] = read_password_from_stdin() if password_stdin else _ask_new_password()
-    show(session.output, session.ask(lambda client: client.put(f"/users/{user_id}/password", body)))
+    print_in_output_format(session.output, session.ask(lambda client: client.put(f"/users/{user_id}/password", body)))
 
 
 def _ask_new_password() -> str:

@@ -9,10 +9,10 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.verbs import add_request
+from hivemind.cli.templates.request_commands import add_request
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {"KEY": "key", "VALUE": "value", "DEFAULT": "default", "EXPECTED": "expected", "WHAT": "description"}
 
@@ -33,9 +33,9 @@ def get(session: Session, key: str) -> None:
         click.echo(f"hivemind: setting {key!r} not found; `hivemind admin config get` lists all settings", err=True)
         raise SystemExit(ExitCode.NOT_FOUND)
     if len(matches) == 1 and matches[0]["key"] == key:
-        show(session.output, matches[0])
+        print_in_output_format(session.output, matches[0])
     else:
-        show(session.output, matches, _COLUMNS)
+        print_in_output_format(session.output, matches, _COLUMNS)
 
 
 @config.command("set")
@@ -44,13 +44,16 @@ def get(session: Session, key: str) -> None:
 @pass_session
 def set_(session: Session, key: str, value: str) -> None:
     """Change a setting: `hivemind admin config set scheduler.strategy BestFit`."""
-    show(session.output, session.ask(lambda client: client.put(f"/config/{key}", {"value": _parse_scalar(value)})))
+    print_in_output_format(
+        session.output,
+        session.ask(lambda client: client.put(f"/config/{key}", {"value": _parse_json_scalar_or_text(value)})),
+    )
 
 
 add_request(config, "unset", "DELETE", "/config/{key}", "Reset a setting to its default.")
 
 
-def _parse_scalar(text: str) -> Any:
+def _parse_json_scalar_or_text(text: str) -> Any:
     """Parse `text` as a JSON number or boolean. Any other text is returned as a string."""
     try:
         value = json.loads(text)

@@ -13,7 +13,7 @@ import click
 from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.deferred_imports import import_daemon_libraries
 from hivemind.settings import SETTINGS
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 
 
 def _add_setting_options(command: Any) -> Any:

@@ -10,7 +10,7 @@ import click
 
 from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.interruptible import run_interruptible
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 
 
 @click.command()
@@ -27,15 +27,15 @@ def doctor(config: Path | None, data_dir: str | None, output: str) -> None:
     import msgspec
 
     from hivemind.config import ConfigError, load
-    from hivemind.machine.doctor import examine
-    from hivemind.machine.findings import Level
+    from hivemind.machine.doctor import run_all_checks
+    from hivemind.machine.doctor_findings import FindingSeverity
 
     try:
         settings = load({"data_dir": data_dir}, os.environ, config)
     except ConfigError as error:
         click.echo(f"hivemind: {error}", err=True)
         sys.exit(ExitCode.USAGE)
-    found = run_interruptible(examine, settings)
+    found = run_interruptible(run_all_checks, settings)
     if output == "json":
         click.echo(msgspec.json.format(msgspec.json.encode(found)).decode())
     else:
@@ -43,5 +43,5 @@ def doctor(config: Path | None, data_dir: str | None, output: str) -> None:
             click.echo(f"{finding.level:<8} {finding.check:<10} {finding.text}")
             if finding.advice:
                 click.echo(f"{'':19} → {finding.advice}")
-    if any(finding.level is Level.PROBLEM for finding in found):
+    if any(finding.level is FindingSeverity.PROBLEM for finding in found):
         sys.exit(ExitCode.GENERAL)

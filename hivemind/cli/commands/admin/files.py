@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
-from consensus.durable import open_private_file
+from consensus.atomic_files import open_private_replacement
 from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
     from consensus.replica.failed_entry import FailedEntry
@@ -61,7 +61,7 @@ def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> 
             if len(failed) > _ENTRIES_SHOWN:
                 click.echo(f"warning: it lacks {len(failed) - _ENTRIES_SHOWN} more", err=True)
         else:
-            with open_private_file(file) as target:
+            with open_private_replacement(file) as target:
                 session.run(lambda client: client.backup(target.write, consistent=not stale))
                 target.flush()
                 # Verify the file, because a proxy may end a truncated response as if it were complete.
@@ -90,7 +90,7 @@ def recover(data_dir: Path, yes: bool) -> None:
         click.confirm(f"Make the node in {data_dir} the only voter of its cluster? This cannot be undone.", abort=True)
     with exit_on_file_errors():
         recovered = offline.recover(data_dir)
-    show("table", recovered.summary)
+    print_in_output_format("table", recovered.summary)
     show_missing_resources(recovered.elsewhere)
     warn_of_failed_entries(recovered.failed, data_dir)
 
@@ -110,11 +110,11 @@ def inspect(path: Path, output: str) -> None:
             require_linux("DATA_DIR")
             from hivemind.recovery import offline
 
-            node = offline.describe(path)
-            show(output, node.summary)
+            node = offline.describe_stopped_node(path)
+            print_in_output_format(output, node.summary)
             warn_of_failed_entries(node.failed, path)
         else:
-            show(output, backup_file.summarize_backup(path))
+            print_in_output_format(output, backup_file.summarize_backup(path))
 
 
 @click.command()
@@ -133,9 +133,9 @@ def ca(data_dir: Path | None, fingerprint: bool) -> None:
     try:
         identity = Identity.load(data_dir or default_data_dir())
     except IdentityMissing as error:
-        fail(f"{error}: run this command on a node, or give its data directory with --data-dir")
+        exit_with_error(f"{error}: run this command on a node, or give its data directory with --data-dir")
     except IdentityBroken as error:
-        fail(error)
+        exit_with_error(error)
     else:
         click.echo(
             pinning.fingerprint(identity.ca_pems[0]) if fingerprint else "".join(identity.ca_pems), nl=fingerprint
@@ -160,7 +160,7 @@ def exit_on_file_errors() -> Iterator[None]:
     try:
         yield
     except BACKUP_ERRORS as error:
-        fail(error)
+        exit_with_error(error)
     finally:
         structlog.configure(processors=before)
 
@@ -182,6 +182,6 @@ def show_missing_resources(lacks: Sequence[MissingResource]) -> None:
         click.echo(f"- {lack.what}\n    {lack.command}")
 
 
-def fail(error: Exception | str) -> NoReturn:
+def exit_with_error(error: Exception | str) -> NoReturn:
     click.echo(f"hivemind: {error}", err=True)
     sys.exit(ExitCode.GENERAL)

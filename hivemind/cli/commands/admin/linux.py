@@ -6,7 +6,7 @@ import sys
 
 import click
 
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 
 
 def require_linux(usage: str = "") -> None:

@@ -9,7 +9,7 @@ import click
 
 from hivemind.cli.commands.admin.linux import require_linux
 from hivemind.interruptible import run_interruptible
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 
 
 @click.command()

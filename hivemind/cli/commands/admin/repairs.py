@@ -35,7 +35,7 @@ def skip_entry(index: Sequence[int], data_dir: Path) -> None:
     from hivemind.recovery import repairs
 
     with exit_on_file_errors():
-        done = repairs.skip_entries(data_dir, index)
+        done = repairs.skip_failing_log_entries(data_dir, index)
     _show_repair_result(done)
     warn_of_failed_entries(done.failed, data_dir)
 
@@ -69,7 +69,7 @@ def drop_row(table: str, key: str, data_dir: Path, at: tuple[int, int] | None) -
     from hivemind.recovery import repairs
 
     with exit_on_file_errors():
-        done = repairs.drop_row(data_dir, table, key, None if at is None else repairs.Position(*at))
+        done = repairs.drop_state_row(data_dir, table, key, None if at is None else repairs.RaftLogPosition(*at))
     _show_repair_result(done)
     if at is None:
         words = shlex.join((table, key, "--at", str(done.position), "--from", str(data_dir)))
@@ -101,10 +101,10 @@ def readmit(data_dir: Path) -> None:
     Shut down the other machine with its identity first. If that one still responds, this one is refused again.
     """
     require_linux()
-    from hivemind.lifecycle import clones
+    from hivemind.lifecycle import cloned_machine_check
 
     with exit_on_file_errors():
-        if not clones.readmit(data_dir):
+        if not cloned_machine_check.readmit(data_dir):
             raise ValueError(f"--from: expected the data directory of a node that was refused as a clone: {data_dir}")
     click.echo("The node may rejoin its cluster. Start its daemon.")
 

@@ -9,15 +9,25 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.admin.files import exit_on_file_errors, fail, make_data_dir_option, show_missing_resources
+from hivemind.cli.commands.admin.files import (
+    exit_on_file_errors,
+    exit_with_error,
+    make_data_dir_option,
+    show_missing_resources,
+)
 from hivemind.cli.commands.admin.linux import require_linux
-from hivemind.cli.commands.backups.options import location_options, parse_location, passphrase_option, point_option
+from hivemind.cli.commands.backups.options import (
+    location_options,
+    parse_backup_location,
+    passphrase_option,
+    point_option,
+)
 from hivemind.interruptible import run_interruptible
-from hivemind.terminal.remarks import warn
+from hivemind.terminal.notes_and_exit_codes import warn
 
 if TYPE_CHECKING:
-    from hivemind.recovery.cluster_plan import ClusterPlan
-    from hivemind.recovery.restoring import RestoreSummary
+    from hivemind.recovery.cluster_restore_plan import ClusterRestorePlan
+    from hivemind.recovery.restore_from_state_backup import RestoreSummary
 
 CONFIG_OPTION = click.option(
     "--config",
@@ -112,14 +122,16 @@ def _generate_node_name() -> str:
 def _restore_file(
     file: Path, data_dir: Path, name: str | None, key_from: Path | None, reset_admin: bool
 ) -> RestoreSummary:
-    from hivemind.recovery import backup_file, restoring
+    from hivemind.recovery import backup_file, restore_from_state_backup
     from runtime.peers.errors import IdentityBroken, IdentityMissing
 
     node_id = name or _generate_node_name()
     try:
-        done = restoring.restore(file, data_dir, node_id=node_id, key_from=key_from, reset_admin=reset_admin)
+        done = restore_from_state_backup.restore(
+            file, data_dir, node_id=node_id, key_from=key_from, reset_admin=reset_admin
+        )
     except (*backup_file.BACKUP_ERRORS, IdentityBroken, IdentityMissing) as error:
-        fail(error)
+        exit_with_error(error)
     _show_restore_summary(done)
     if key_from is None:
         click.echo(f"The secrets of cluster {done.previous_cluster} cannot be decrypted without --key-from.")
@@ -144,9 +156,9 @@ def _restore_repository(
 ) -> RestoreSummary:
     from hivemind.lifecycle.errors import StartupError
     from hivemind.machine.cluster_restore import restore_cluster
-    from hivemind.machine.service import ServiceError
+    from hivemind.machine.systemd_service import ServiceError
     from hivemind.node.host.lockfile import AlreadyRunning
-    from hivemind.recovery import cluster_plan, portable_settings, unused_node
+    from hivemind.recovery import cluster_restore_plan, portable_settings, unused_node
     from runtime.backups.repository.repository import Repository
     from runtime.volumes.backups.store import StoreError
 
@@ -154,15 +166,17 @@ def _restore_repository(
         raise click.UsageError("--passphrase-file is required with LOCATION")
     if rehearsal and host_paths:
         raise click.UsageError("--host-path: expected no --rehearsal, because production may share the path")
-    given = parse_location(location, s3)
+    given = parse_backup_location(location, s3)
 
-    async def read() -> ClusterPlan:
+    async def read() -> ClusterRestorePlan:
         repository = await Repository.unlock(given.open(), passphrase)
-        return await cluster_plan.plan_cluster_restore(repository, point=point, cluster=cluster, host_paths=host_paths)
+        return await cluster_restore_plan.plan_cluster_restore(
+            repository, point=point, cluster=cluster, host_paths=host_paths
+        )
 
     with exit_on_file_errors():
         try:
-            unused_node.require_unused(data_dir)
+            unused_node.require_no_cluster_in_use(data_dir)
             plan = run_interruptible(read)
             # Reuse the ID of a lost single node, because placement constraints and host path volumes may refer to it.
             lost = list(plan.image.state.nodes)
@@ -177,7 +191,7 @@ def _restore_repository(
                 reset_admin=reset_admin,
             )
         except (StoreError, ServiceError, AlreadyRunning, StartupError) as error:
-            fail(error)
+            exit_with_error(error)
         unset = plan.saved.settings if config is None else portable_settings.add_missing(plan.saved.settings, config)
     _show_restore_summary(done)
     _show_stacks(plan)
@@ -189,7 +203,7 @@ def _restore_repository(
 def _show_restore_summary(done: RestoreSummary) -> None:
     from consensus.clock_steps import TOLERANCE_S
     from consensus.encoding.timestamp import format_utc
-    from consensus.model.quantity import format_duration
+    from consensus.model.sizes_and_durations import format_duration
 
     counts = f"{done.apps} app{'s' * (done.apps != 1)} and {done.users} user{'s' * (done.users != 1)}"
     click.echo(f"Restored {counts} from index {done.index} as cluster {done.cluster}.")
@@ -202,7 +216,7 @@ def _show_restore_summary(done: RestoreSummary) -> None:
     click.echo(f"Its network is as before: {ranges}, services {done.network.service_range}, encryption {encryption}.")
 
 
-def _show_stacks(plan: ClusterPlan) -> None:
+def _show_stacks(plan: ClusterRestorePlan) -> None:
     from runtime.backups.clusters.incarnations import format_time
 
     for stack in plan.stacks:
@@ -216,11 +230,11 @@ def _show_stacks(plan: ClusterPlan) -> None:
         warn(warning)
 
 
-def _show_reverted_deploys(plan: ClusterPlan, stack: str, at_s: float) -> None:
+def _show_reverted_deploys(plan: ClusterRestorePlan, stack: str, at_s: float) -> None:
     from consensus.queries.stacks.git_stacks import find_stack_pipeline
-    from consensus.queries.stacks.stack_history import describe_reverted_deploys
+    from consensus.queries.stacks.stack_history import describe_deploys_lost_by_restore
 
-    if reverted := describe_reverted_deploys(plan.image.state, stack, at_s):
+    if reverted := describe_deploys_lost_by_restore(plan.image.state, stack, at_s):
         advice = "Deploy it again"
         if find_stack_pipeline(plan.image.state, stack) is not None:
             advice = f"Unless it catches up automatically, run `hivemind pipeline trigger {stack} -n {stack}`"

@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from hivemind.cli.commands.admin.linux import require_linux
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 
 _CONFIG = Path("/etc/hivemind/config.yaml")
 
@@ -30,22 +30,22 @@ def install_service(config: Path, only_print: bool) -> None:
     """
     require_linux()
     from hivemind.config import ConfigError, has_identity, load
-    from hivemind.machine import service
+    from hivemind.machine import systemd_service
 
     if only_print:
-        click.echo(service.render_unit(config.absolute()), nl=False)
+        click.echo(systemd_service.render_unit(config.absolute()), nl=False)
         return
     try:
         was_member = os.access(config, os.R_OK) and has_identity(load({}, {}, config).data_dir)
-        settings = service.install(config.absolute())
+        settings = systemd_service.install(config.absolute())
     except ConfigError as error:
         click.echo(f"hivemind: {error}", err=True)
         sys.exit(ExitCode.USAGE)
-    except (service.ServiceError, OSError) as error:
+    except (systemd_service.ServiceError, OSError) as error:
         click.echo(f"hivemind: {error}", err=True)
         sys.exit(ExitCode.GENERAL)
-    click.echo(f"{service.NAME} is running with the settings in {config}.")
-    if settings.runtime == "auto" and service.runs_without_containers(settings):
+    click.echo(f"{systemd_service.NAME} is running with the settings in {config}.")
+    if settings.runtime == "auto" and systemd_service.uses_process_engine(settings):
         click.echo(
             "warning: this node runs the commands of apps as root on the machine itself, without containers or images."
             f" To change that, install Docker, set `runtime: docker` in {config}, and repeat this command; `runtime:"
@@ -63,11 +63,11 @@ def uninstall_service() -> None:
     Settings, data and containers are kept. To remove the node from its cluster, run `hivemind leave` first.
     """
     require_linux()
-    from hivemind.machine import service
+    from hivemind.machine import systemd_service
 
     try:
-        service.uninstall()
-    except (service.ServiceError, OSError) as error:
+        systemd_service.uninstall()
+    except (systemd_service.ServiceError, OSError) as error:
         click.echo(f"hivemind: {error}", err=True)
         sys.exit(ExitCode.GENERAL)
-    click.echo(f"{service.NAME} is removed. Its settings and data stay in /etc/hivemind and /var/lib/hivemind.")
+    click.echo(f"{systemd_service.NAME} is removed. Its settings and data stay in /etc/hivemind and /var/lib/hivemind.")

@@ -13,7 +13,7 @@ from hivemind.cli.commands.admin.restore import CONFIG_OPTION, resolve_data_dir_
 from hivemind.interruptible import run_interruptible
 
 if TYPE_CHECKING:
-    from hivemind.recovery.progress import Progress
+    from hivemind.recovery.cluster_restore_progress import ClusterRestoreProgress
 
 _POLL_S = 1.0
 
@@ -47,10 +47,10 @@ def wait_restored(data_dir: Path | None, config: Path | None, timeout: int) -> N
         click.echo("The cluster is restored. Log in with your usual password, and point your DNS records here.")
 
 
-async def _follow(data_dir: Path, timeout_s: float) -> Progress:
+async def _follow(data_dir: Path, timeout_s: float) -> ClusterRestoreProgress:
     import trio
 
-    from hivemind.recovery.progress import fetch_progress
+    from hivemind.recovery.cluster_restore_progress import fetch_progress
     from hivemind.terminal.progress import show_bar
     from runtime.peers.errors import PeerError, PeerTimeout, PeerUnreachable
 

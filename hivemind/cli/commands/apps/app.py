@@ -10,12 +10,12 @@ import click
 from hivemind.cli.commands.apps import replicas as app_replicas
 from hivemind.cli.connection.session import Session, pass_session, pass_session_with_name_output
 from hivemind.cli.lazy_commands import LazyCommands
-from hivemind.cli.templates.logs import LogSource, add_log_options, print_all_logs
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list_command, add_request, run_for_each_name
+from hivemind.cli.templates.logs import LogSource, add_log_options, print_merged_logs
+from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, add_list_command, add_request, run_for_each_name
 from hivemind.client.address import path_part
-from hivemind.progress.diagnosis import explain_containers
-from hivemind.terminal.printing import show
-from hivemind.terminal.readable import format_ports
+from hivemind.progress.diagnosis import explain_non_serving_containers
+from hivemind.terminal.human_formats import with_formatted_ports
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -59,7 +59,7 @@ def app() -> None:
     """Manage apps."""
 
 
-add_list_command(app, "/apps", "apps", _COLUMNS, "List apps.", row=format_ports)
+add_list_command(app, "/apps", "apps", _COLUMNS, "List apps.", row=with_formatted_ports)
 
 
 @app.command()
@@ -77,7 +77,7 @@ def info(session: Session, name: Sequence[str]) -> None:
                 container["health"] = "none"
         # Show only the fields that are set.
         shown = {key: value for key, value in answer.items() if value not in (None, "", [], {})}
-        problems = await explain_containers(client, name)
+        problems = await explain_non_serving_containers(client, name)
         return shown if not problems else {**shown, "problems": "\n".join(problems).strip()}
 
     run_for_each_name(session, name, work)
@@ -104,7 +104,7 @@ def ports(session: Session, name: str, port: str | None) -> None:
     ]
     if port and not chosen:
         raise click.UsageError(f"app {name!r} has no port {port}")
-    show(session.output, chosen, _PORTS)
+    print_in_output_format(session.output, chosen, _PORTS)
 
 
 @app.command()
@@ -112,7 +112,7 @@ def ports(session: Session, name: str, port: str | None) -> None:
 @add_log_options
 def logs(session: Session, name: Sequence[str], **options: Any) -> None:
     """Show app logs, with the container's name on each line."""
-    print_all_logs(session, [LogSource(("apps", each)) for each in name], **options)
+    print_merged_logs(session, [LogSource(("apps", each)) for each in name], **options)
 
 
 for command in (app_replicas.scale, app_replicas.stop, app_replicas.start, app_replicas.restart):

@@ -14,14 +14,14 @@ from consensus.model.namespace import DEFAULT
 from hivemind.cli.commands.apps import update as app_update
 from hivemind.cli.connection.namespace_guard import confirm_cross_namespace_deploy
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.inputs.duration_type import DurationType
 from hivemind.cli.specs.app_spec import make_deploy_body
 from hivemind.cli.specs.container_args import ContainerArgsCommand
 from hivemind.cli.specs.spec_options import add_spec_options
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import print_sentence_or_fields, print_warnings, show
-from hivemind.terminal.remarks import ExitCode, print_note
+from hivemind.terminal.notes_and_exit_codes import ExitCode, print_note
+from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format, print_sentence_or_fields
 
 _MAX_LISTED_PORTS = 5
 _SCHEMES = {**dict.fromkeys((80, 3000, 5000, 8000, 8080), "http"), 443: "https", 8443: "https"}
@@ -32,7 +32,7 @@ _detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the
 @click.option("--name", help="Name of the app.")
 @add_spec_options
 @_detach
-@click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Time to wait for the replicas.")
+@click.option("--timeout", type=DurationType(), default=300.0, show_default=True, help="Time to wait for the replicas.")
 @click.argument("args", nargs=-1)
 @pass_session
 def deploy(session: Session, file: Path | None, detach: bool, timeout: float, **options: Any) -> None:
@@ -46,15 +46,15 @@ def deploy(session: Session, file: Path | None, detach: bool, timeout: float, **
 def deploy_app(session: Session, file: Path | None, detach: bool, timeout: float, **options: Any) -> None:
     """Deploy the app that `file` and the options of `add_spec_options` describe."""
     body = make_deploy_body(file, **options)
-    session = session.in_namespace_of_spec(body)
+    session = session.with_namespace_of_spec(body)
     if file is not None and (namespace := _find_app_namespace(session, body["name"])) is not None:
         session.ask(lambda client: confirm_cross_namespace_deploy(client, body["name"], namespace))
-        app_update.roll_out(session, body, detach, timeout)
+        app_update.update_app_and_wait(session, body, detach, timeout)
         return
-    answer = print_warnings(session.output, session.ask(lambda client: client.post("/deploy", body)))
+    answer = extract_and_print_warnings(session.output, session.ask(lambda client: client.post("/deploy", body)))
     if not detach:
         from hivemind.progress.app_progress import wait_for_replicas
-        from hivemind.progress.changes import print_new_app_warnings
+        from hivemind.progress.deploy_changes import print_new_app_warnings
 
         wait_for_replicas(session, body["name"], timeout, is_deploy=True)
         print_new_app_warnings(session, body["name"])
@@ -62,11 +62,11 @@ def deploy_app(session: Session, file: Path | None, detach: bool, timeout: float
     if session.output != "table":
         return
     publishes = any(port.get("host_port") for port in body.get("ports") or ())
-    for url in list_app_urls(body, _find_public_server(session) if publishes else ""):
+    for url in list_app_urls(body, _find_non_localhost_api_url(session) if publishes else ""):
         print_note(f"{body['name']} is published at {url}")
 
 
-def _find_public_server(session: Session) -> str:
+def _find_non_localhost_api_url(session: Session) -> str:
     """Return the API's URL, with `localhost` replaced by a node's address so that other machines can use it."""
     server = session.link.servers[0]
     if urlsplit(server).hostname not in ("localhost", "127.0.0.1", "::1"):
@@ -123,7 +123,7 @@ def plan(session: Session, file: Path | None, **options: Any) -> None:
     For an existing app, also show the spec changes.
     """
     body = make_deploy_body(file, **options)
-    session = session.in_namespace_of_spec(body)
+    session = session.with_namespace_of_spec(body)
     query = {"dry_run": True, "update": True}
     answer = session.ask(lambda client: client.request("POST", "/deploy", body=body, params=query)).data
     if session.output == "table" and (namespace := _find_app_namespace(session, body["name"])) is not None:
@@ -136,10 +136,12 @@ def plan(session: Session, file: Path | None, **options: Any) -> None:
 
 def _show_placement_plan(session: Session, body: dict[str, Any], answer: dict[str, Any]) -> None:
     if session.output != "table":
-        show(session.output, answer)
+        print_in_output_format(session.output, answer)
         return
-    print_warnings(session.output, answer)
-    show(session.output, answer["placements"], {"NODE": "node_id", "SCORE": "score.total", "WHY": "message"})
+    extract_and_print_warnings(session.output, answer)
+    print_in_output_format(
+        session.output, answer["placements"], {"NODE": "node_id", "SCORE": "score.total", "WHY": "message"}
+    )
     for task_id in answer["preempted"]:
         click.echo(f"would be preempted and rescheduled: {task_id}")
     if "image_digest" in answer:

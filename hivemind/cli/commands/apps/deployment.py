@@ -9,14 +9,14 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.inputs.duration_type import DurationType
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
-from hivemind.cli.specs.app_spec import copy_options_to_spec, get_mapping, merge_into_field
-from hivemind.cli.specs.short_forms import parse_key_value
+from hivemind.cli.specs.app_spec import copy_options_to_spec, get_mapping_field, merge_into_field
+from hivemind.cli.specs.short_syntax import parse_key_value
 from hivemind.cli.specs.strategy_options import add_strategy_options, make_strategy_body
 from hivemind.cli.templates.list_view import Row, as_list_command
-from hivemind.cli.templates.verbs import add_request
-from hivemind.terminal.printing import print_warnings, show
+from hivemind.cli.templates.request_commands import add_request
+from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 
 _COLUMNS = {
     "ID": "id",
@@ -29,7 +29,7 @@ _COLUMNS = {
 }
 _detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the deployment to finish.")
 _timeout = click.option(
-    "--timeout", type=Seconds(), default=900.0, show_default=True, help="Time to wait for the deployment."
+    "--timeout", type=DurationType(), default=900.0, show_default=True, help="Time to wait for the deployment."
 )
 
 
@@ -73,21 +73,21 @@ def ls(session: Session, app_name: str | None, status: str | None) -> Sequence[R
 def create(session: Session, file: Path | None, execute: bool, detach: bool, timeout: float, **options: Any) -> None:
     """Create a deployment from --file and the flags, which take precedence."""
     body = _make_deployment_body(file, **options)
-    answer = print_warnings(session.output, session.ask(lambda client: client.post("/deployments", body)))
+    answer = extract_and_print_warnings(session.output, session.ask(lambda client: client.post("/deployments", body)))
     if execute:
         session.ask(lambda client: client.post(f"/deployments/{answer['id']}/execute"))
         if not detach:
             from hivemind.progress.deployment_progress import wait_for_deployment
 
             answer = {**answer, "message": wait_for_deployment(session, answer["id"], timeout)}
-    show(session.output, answer)
+    print_in_output_format(session.output, answer)
 
 
 def _make_deployment_body(
     file: Path | None, *, env: Sequence[str], label: Sequence[str], **options: Any
 ) -> dict[str, Any]:
     body = {} if file is None else read_body(file)
-    strategy = make_strategy_body(options, get_mapping(body, "strategy"))
+    strategy = make_strategy_body(options, get_mapping_field(body, "strategy"))
     copy_options_to_spec(
         body, {**options, "strategy": strategy}, ("app_name", "image", "resolve_image", "replicas", "strategy")
     )
@@ -112,7 +112,9 @@ def status(session: Session, deployment_id: str, wait: bool, timeout: float) -> 
         from hivemind.progress.deployment_progress import wait_for_deployment
 
         wait_for_deployment(session, deployment_id, timeout)
-    show(session.output, session.ask(lambda client: client.get(f"/deployments/{deployment_id}/status")))
+    print_in_output_format(
+        session.output, session.ask(lambda client: client.get(f"/deployments/{deployment_id}/status"))
+    )
 
 
 @deployment.command()
@@ -127,7 +129,7 @@ def execute(session: Session, deployment_id: str, detach: bool, timeout: float) 
         from hivemind.progress.deployment_progress import wait_for_deployment
 
         answer = {**answer, "message": wait_for_deployment(session, deployment_id, timeout)}
-    show(session.output, answer)
+    print_in_output_format(session.output, answer)
 
 
 @deployment.command()
@@ -137,7 +139,9 @@ def execute(session: Session, deployment_id: str, detach: bool, timeout: float) 
 def promote(session: Session, deployment_id: str, variant: str | None) -> None:
     """Advance a deployment to its next step, even if it is paused."""
     body = {} if variant is None else {"variant": variant}
-    show(session.output, session.ask(lambda client: client.post(f"/deployments/{deployment_id}/promote", body)))
+    print_in_output_format(
+        session.output, session.ask(lambda client: client.post(f"/deployments/{deployment_id}/promote", body))
+    )
 
 
 add_request(

@@ -11,22 +11,22 @@ import click
 from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.cli.inputs.spec_file import BODY_FILE, read_body, unquote_numbers
-from hivemind.cli.specs.app_spec import apply_container_flags, copy_options_to_spec, get_mapping, merge_into_field
+from hivemind.cli.inputs.spec_file import BODY_FILE, coerce_quoted_scalars, read_body
+from hivemind.cli.specs.app_spec import apply_container_flags, copy_options_to_spec, get_mapping_field, merge_into_field
 from hivemind.cli.specs.container_args import ContainerArgsCommand
 from hivemind.cli.specs.container_options import CONTAINER_OPTIONS, CORES
 from hivemind.cli.specs.env_options import ENV_OPTIONS, apply_env_flags
-from hivemind.cli.specs.mount_forms import MOUNT_OPTIONS, add_mounts
-from hivemind.cli.specs.short_forms import expand_short_forms, parse_key_value
-from hivemind.cli.specs.stack_members import warn_of_manual_change
+from hivemind.cli.specs.manual_change_warning import warn_of_manual_change
+from hivemind.cli.specs.mount_syntax import MOUNT_OPTIONS, apply_mount_flags
+from hivemind.cli.specs.short_syntax import expand_short_forms, parse_key_value
 from hivemind.cli.specs.unset import unset_fields, unset_option
-from hivemind.cli.templates.logs import add_log_options, print_logs
-from hivemind.cli.templates.verbs import add_list_command, add_request
+from hivemind.cli.templates.logs import add_log_options, print_resource_log
+from hivemind.cli.templates.request_commands import add_list_command, add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.progress.run_progress import get_newest_run_id, wait_for_run
-from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import print_note
+from hivemind.progress.job_run_progress import get_newest_run_id, wait_for_run
+from hivemind.terminal.notes_and_exit_codes import print_note
+from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 
 if TYPE_CHECKING:
     pass
@@ -68,7 +68,7 @@ def print_stack_jobs(output: str, stack: Mapping[str, Any]) -> None:
     if output == "table" and (jobs := stack.get("jobs")):
         click.echo()
         messages = {"MESSAGE": "message"} if any(each["message"] for each in jobs) else {}
-        show(output, jobs, _COLUMNS | messages)
+        print_in_output_format(output, jobs, _COLUMNS | messages)
 
 
 def _make_job_body(
@@ -96,9 +96,9 @@ def _make_job_body(
     copy_options_to_spec(body, options, _DIRECT_FIELDS)
     merge_into_field(body, "resources", {k: v for k, v in (("cpu", cpu), ("memory", memory)) if v is not None})
     if env or env_files or env_rm:
-        body["env"] = apply_env_flags(get_mapping(body, "env"), env, env_files, env_rm)
+        body["env"] = apply_env_flags(get_mapping_field(body, "env"), env, env_files, env_rm)
     merge_into_field(body, "labels", dict(parse_key_value("--label", text) for text in label))
-    add_mounts(body, volumes=volumes, tmpfs=tmpfs, secrets=secrets, configs=configs)
+    apply_mount_flags(body, volumes=volumes, tmpfs=tmpfs, secrets=secrets, configs=configs)
     apply_container_flags(body, options)
     if args:
         body["args"] = list(args)
@@ -159,14 +159,14 @@ _add_spec_options = combine_options(_SPEC_OPTIONS)
 def create(session: Session, file: Path | None, wait: bool, **options: Any) -> None:
     """Create a job. ARGS after -- are passed to the container's command."""
     body = _make_job_body({} if file is None else _read_job_file(file), **options)
-    session = session.in_namespace_of_spec(body)
-    answer = print_warnings(session.output, session.ask(lambda client: client.post("/jobs", body)))
+    session = session.with_namespace_of_spec(body)
+    answer = extract_and_print_warnings(session.output, session.ask(lambda client: client.post("/jobs", body)))
     if body.get("schedule") and (stack := session.namespace) and str(body["image"]).startswith(f"{stack}-"):
         print_note(
             f"note: this job keeps its image, and gets no variables of stack {stack}; `hivemind set {body['name']} -n"
             f" {stack} --extends SERVICE --schedule CRON` adds one that follows the stack"
         )
-    show(session.output, answer)
+    print_in_output_format(session.output, answer)
     if wait and answer["run_id"]:
         wait_for_run(session, body["name"], answer["run_id"])
 
@@ -207,22 +207,22 @@ def update(session: Session, file: Path | None, unset: Sequence[str], **options:
     """
     from consensus.model.job import JobSpec
 
-    base = _fetch_spec(session, options["name"]) if file is None else _read_job_file(file)
+    base = _fetch_job_spec(session, options["name"]) if file is None else _read_job_file(file)
     unset_fields(base, unset, JobSpec, file=file)
     body = _make_job_body(base, **options)
     warn_of_manual_change(body)
-    session = session.in_namespace_of_spec(body)
+    session = session.with_namespace_of_spec(body)
     answer = session.ask(lambda client: client.put(f"/jobs/{path_part(body['name'])}", body))
-    show(session.output, print_warnings(session.output, answer))
+    print_in_output_format(session.output, extract_and_print_warnings(session.output, answer))
 
 
 def _read_job_file(file: Path) -> dict[str, Any]:
     from consensus.model.job import JobSpec
 
-    return unquote_numbers(expand_short_forms(read_body(file)), JobSpec)
+    return coerce_quoted_scalars(expand_short_forms(read_body(file)), JobSpec)
 
 
-def _fetch_spec(session: Session, name: str | None) -> dict[str, Any]:
+def _fetch_job_spec(session: Session, name: str | None) -> dict[str, Any]:
     if not name:
         raise click.UsageError("expected the job's name: as an argument, by --name, or as `name` in the file")
     spec: dict[str, Any] = session.ask(lambda client: client.get(f"/jobs/{path_part(name)}"))["spec"]
@@ -240,9 +240,13 @@ add_request(job, "info", "GET", "/jobs/{name}", "Show a job.")
 def runs(session: Session, name: str, run_id: str | None) -> None:
     """List a job's runs, newest first, or show one run with its containers."""
     if run_id is None:
-        show(session.output, fetch_all_rows(session, f"/jobs/{path_part(name)}/runs", "runs"), _RUN_COLUMNS)
+        print_in_output_format(
+            session.output, fetch_all_rows(session, f"/jobs/{path_part(name)}/runs", "runs"), _RUN_COLUMNS
+        )
     else:
-        show(session.output, session.ask(lambda client: client.get(f"/jobs/{path_part(name)}/runs/{run_id}")))
+        print_in_output_format(
+            session.output, session.ask(lambda client: client.get(f"/jobs/{path_part(name)}/runs/{run_id}"))
+        )
 
 
 @job.command("run")
@@ -252,7 +256,7 @@ def runs(session: Session, name: str, run_id: str | None) -> None:
 def trigger(session: Session, name: str, wait: bool) -> None:
     """Run a job now."""
     answer = session.ask(lambda client: client.post(f"/jobs/{path_part(name)}/trigger"))
-    show(session.output, answer)
+    print_in_output_format(session.output, answer)
     if wait:
         wait_for_run(session, name, answer["run_id"])
 
@@ -270,7 +274,9 @@ def delete(session: Session, name: str, run_id: str | None) -> None:
     """Delete a job and all its runs, or one finished run."""
     job = f"/jobs/{path_part(name)}"
     path = job if run_id is None else f"{job}/runs/{path_part(run_id)}"
-    show(session.output, session.ask(lambda client: run_with_namespace_guard(client, job, lambda: client.delete(path))))
+    print_in_output_format(
+        session.output, session.ask(lambda client: run_with_namespace_guard(client, job, lambda: client.delete(path)))
+    )
 
 
 @job.command()
@@ -280,4 +286,4 @@ def delete(session: Session, name: str, run_id: str | None) -> None:
 def logs(session: Session, name: str, run_id: str | None, **options: Any) -> None:
     """Show the logs of a run (default: the newest)."""
     chosen = run_id or get_newest_run_id(session.ask(lambda client: client.get(f"/jobs/{path_part(name)}")))
-    print_logs(session, "jobs", name, "runs", chosen, **options)
+    print_resource_log(session, "jobs", name, "runs", chosen, **options)

@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.connection.link import are_all_loopback_http
+from hivemind.cli.connection.connection_target import are_all_loopback_http
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
-from hivemind.cli.specs.app_spec import get_mapping, merge_into_field, pick_given_options
-from hivemind.cli.specs.short_forms import parse_key_value
+from hivemind.cli.specs.app_spec import get_mapping_field, merge_into_field, pick_given_options
+from hivemind.cli.specs.short_syntax import parse_key_value
 from hivemind.cli.specs.strategy_options import STRATEGY_TYPES
 from hivemind.cli.templates.list_view import as_list_command
-from hivemind.cli.templates.verbs import add_list_command, add_request
+from hivemind.cli.templates.request_commands import add_list_command, add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import print_note
+from hivemind.terminal.notes_and_exit_codes import print_note
+from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -122,10 +122,10 @@ _add_spec_options = combine_options(_SPEC_OPTIONS)
 @pass_session
 def create(session: Session, file: Path | None, **options: Any) -> None:
     """Create a pipeline."""
-    _merge_name_argument(options)
+    _merge_positional_name_into_options(options)
     body = _make_pipeline_body({} if file is None else read_body(file), options)
-    answer = session.in_namespace_of_spec(body).run(lambda client: client.post("/cicd/pipelines", body))
-    show(session.output, print_warnings(session.output, answer))
+    answer = session.with_namespace_of_spec(body).run(lambda client: client.post("/cicd/pipelines", body))
+    print_in_output_format(session.output, extract_and_print_warnings(session.output, answer))
 
 
 @pipeline.command()
@@ -133,7 +133,7 @@ def create(session: Session, file: Path | None, **options: Any) -> None:
 @pass_session
 def update(session: Session, file: Path | None, **options: Any) -> None:
     """Update a pipeline. Flags override its current settings, or --file; --schedule '' removes the schedule."""
-    _merge_name_argument(options)
+    _merge_positional_name_into_options(options)
     if file is not None:
         base = read_body(file)
     elif options["name"]:
@@ -142,10 +142,12 @@ def update(session: Session, file: Path | None, **options: Any) -> None:
         raise click.UsageError("NAME is required (or `name` in the file)")
     body = _make_pipeline_body(base, options)
     path = f"/cicd/pipelines/{path_part(body['name'])}"
-    show(session.output, session.in_namespace_of_spec(body).run(lambda client: client.put(path, body)))
+    print_in_output_format(
+        session.output, session.with_namespace_of_spec(body).run(lambda client: client.put(path, body))
+    )
 
 
-def _merge_name_argument(options: dict[str, Any]) -> None:
+def _merge_positional_name_into_options(options: dict[str, Any]) -> None:
     """Merge the positional name, as in `hivemind pipeline update web`, into ``options["name"]``.
 
     Raises click.UsageError if it conflicts with --name.
@@ -182,7 +184,7 @@ def _make_pipeline_body(base: Mapping[str, Any], options: Mapping[str, Any]) -> 
     if options["cache"]:
         merge_into_field(body, "cache_config", {"paths": list(options["cache"])})
     if options["build_arg"]:
-        before = get_mapping(get_mapping(body, "build_config"), "build_args")
+        before = get_mapping_field(get_mapping_field(body, "build_config"), "build_args")
         added = dict(parse_key_value("--build-arg", text) for text in options["build_arg"])
         merge_into_field(body, "build_config", {"build_args": {**before, **added}})
     if options["no_deploy"]:
@@ -191,7 +193,9 @@ def _make_pipeline_body(base: Mapping[str, Any], options: Mapping[str, Any]) -> 
         body.setdefault("deployment_config", {})
         merge_into_field(body, "deployment_config", pick_given_options(options, ("replicas",)))
         if options["strategy"] is not None:
-            body["deployment_config"] = _set_strategy(get_mapping(body, "deployment_config"), options["strategy"])
+            body["deployment_config"] = _set_deployment_strategy_type(
+                get_mapping_field(body, "deployment_config"), options["strategy"]
+            )
     if options["commit_status"] == "none":
         body.pop("status_config")
     for field, flag in (("name", "NAME"), ("repository_url", "--repository")):
@@ -203,9 +207,9 @@ def _make_pipeline_body(base: Mapping[str, Any], options: Mapping[str, Any]) -> 
     }
 
 
-def _set_strategy(deployment: dict[str, Any], kind: str) -> dict[str, Any]:
+def _set_deployment_strategy_type(deployment: dict[str, Any], kind: str) -> dict[str, Any]:
     """Set the strategy type of a pipeline's deployments. If the type is unchanged, its settings are kept."""
-    is_same = get_mapping(deployment, "strategy").get("type") == kind
+    is_same = get_mapping_field(deployment, "strategy").get("type") == kind
     return deployment if is_same else {**deployment, "strategy": {"type": kind}}
 
 
@@ -224,7 +228,7 @@ add_request(pipeline, "delete", "DELETE", "/cicd/pipelines/{name}", "Delete a pi
 @pass_session
 def webhook(session: Session, name: str) -> None:
     """Create a webhook that starts a run on each push. It replaces the pipeline's previous webhook."""
-    show(session.output, create_webhook(session, name))
+    print_in_output_format(session.output, create_webhook(session, name))
 
 
 def create_webhook(session: Session, name: str) -> dict[str, Any]:
@@ -282,19 +286,19 @@ def rerun(session: Session, name: str, run_id: str | None, follow: bool) -> None
 def cancel(session: Session, name: str, run_id: str | None) -> None:
     """Cancel a run (default: the newest)."""
     path = f"{_make_runs_path(name, run_id or _fetch_newest_run_id(session, name))}/cancel"
-    show(session.output, session.ask(lambda client: client.post(path)))
+    print_in_output_format(session.output, session.ask(lambda client: client.post(path)))
 
 
 def _show_or_follow_run(session: Session, name: str, answer: dict[str, Any], follow: bool) -> None:
     if not follow:
-        show(session.output, answer)
+        print_in_output_format(session.output, answer)
         return
-    follow_run(session, name, answer["run_id"])
+    follow_pipeline_run_log(session, name, answer["run_id"])
 
 
-def follow_run(session: Session, name: str, run_id: str, *, to_stderr: bool = False) -> None:
+def follow_pipeline_run_log(session: Session, name: str, run_id: str, *, to_stderr: bool = False) -> None:
     """Print the log of a run until it ends. Raises click.ClickException unless it succeeds."""
-    print_log(session, _make_runs_path(name, run_id), follow=True, to_stderr=to_stderr)
+    print_run_or_history_log(session, _make_runs_path(name, run_id), follow=True, to_stderr=to_stderr)
     report_run_result(session.ask(lambda client: client.get(_make_runs_path(name, run_id))), to_stderr=to_stderr)
 
 
@@ -314,7 +318,7 @@ def report_run_result(run: Mapping[str, Any], *, to_stderr: bool) -> None:
 def logs(session: Session, name: str, run_id: str | None, follow: bool) -> None:
     """Show the log of a run (default: the newest)."""
     chosen = run_id or _fetch_newest_run_id(session, name)
-    reason = print_log(session, _make_runs_path(name, chosen), follow=follow)
+    reason = print_run_or_history_log(session, _make_runs_path(name, chosen), follow=follow)
     if reason:
         click.echo(f"run {chosen}: {reason}", err=True)
 
@@ -327,7 +331,7 @@ def _fetch_newest_run_id(session: Session, name: str) -> str:
     return str(newest[0]["id"])
 
 
-def print_log(
+def print_run_or_history_log(
     session: Session,
     path: str,
     *,

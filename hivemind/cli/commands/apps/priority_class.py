@@ -6,8 +6,8 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.list_view import Row, as_list_command
-from hivemind.cli.templates.verbs import add_request
-from hivemind.terminal.printing import show
+from hivemind.cli.templates.request_commands import add_request
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {"NAME": "name", "VALUE": "value", "BUILT IN": "built_in", "DESCRIPTION": "description"}
 
@@ -32,7 +32,7 @@ def ls(session: Session) -> list[Row]:
 def create(session: Session, name: str, value: int, description: str) -> None:
     """Create a priority class. Apps with a higher VALUE are scheduled first."""
     body = {"name": name, "value": value, "description": description}
-    show(session.output, session.ask(lambda client: client.post("/priority-classes", body)))
+    print_in_output_format(session.output, session.ask(lambda client: client.post("/priority-classes", body)))
 
 
 add_request(priority_class, "delete", "DELETE", "/priority-classes/{name}", "Delete an unused priority class.")

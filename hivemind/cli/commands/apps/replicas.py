@@ -9,8 +9,8 @@ import click
 from msgspec.structs import replace
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, run_for_each_name
+from hivemind.cli.inputs.duration_type import DurationType
+from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, run_for_each_name
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 _detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the replicas.")
 _timeout = click.option(
-    "--timeout", type=Seconds(), default=300.0, show_default=True, help="Time to wait for the replicas."
+    "--timeout", type=DurationType(), default=300.0, show_default=True, help="Time to wait for the replicas."
 )
 
 
@@ -34,7 +34,7 @@ def scale(session: Session, name: Sequence[str], detach: bool, timeout: float) -
     typed = {app: f"{app}={number}" for app, number in numbers.items()}
 
     async def send(client: AsyncRequests, app: str) -> Any:
-        return await _scale(client, app, numbers[app])
+        return await _request_scale(client, app, numbers[app])
 
     _change_replicas_and_wait(session, list(numbers), send, detach=detach, timeout_s=timeout, typed=typed)
 
@@ -84,19 +84,19 @@ def _change_replicas_and_wait(
             except* ApiError as errors:
                 # Ignore a 404 after a stop: stopping a new migration rolls back its deploy, which deletes the app.
                 _, others = errors.split(lambda error: isinstance(error, ApiError) and error.status == 404)
-                if others is not None or send is not _stop:
+                if others is not None or send is not _request_stop:
                     raise
 
     run_for_each_name(session, names, work, before_output=(lambda: None) if detach else wait)
 
 
-def _add_name_arguments(command: Any) -> Any:
+def _add_name_and_all_options(command: Any) -> Any:
     """Add the `name` argument and the ``--all`` flag to a command."""
     text = "All apps of the namespace."
     return click.argument("name", nargs=-1)(click.option("--all", "every", is_flag=True, help=text)(command))
 
 
-def _choose_apps(session: Session, names: Sequence[str], every: bool) -> Sequence[str]:
+def _resolve_named_or_all_apps(session: Session, names: Sequence[str], every: bool) -> Sequence[str]:
     """Return `names`, or the names of all apps in the namespace with ``--all``.
 
     Raises click.UsageError unless exactly one of the two is given.
@@ -110,7 +110,7 @@ def _choose_apps(session: Session, names: Sequence[str], every: bool) -> Sequenc
 
 
 @click.command()
-@_add_name_arguments
+@_add_name_and_all_options
 @click.option(
     "--have-dump", is_flag=True, help="Also stop a database that writes outside its volume, losing that data."
 )
@@ -121,42 +121,54 @@ def stop(session: Session, name: Sequence[str], every: bool, have_dump: bool, de
     """Stop the containers of apps, until `app start`. Their settings are kept."""
     if have_dump and every:
         raise click.UsageError("--have-dump: expected the name of the database that you have dumped, not --all")
-    send = _stop_after_dump if have_dump else _stop
+    send = _request_stop_of_dumped_database if have_dump else _request_stop
     _change_replicas_and_wait(
-        session, _choose_apps(session, name, every), send, detach=detach, timeout_s=timeout, message="Stopped"
+        session,
+        _resolve_named_or_all_apps(session, name, every),
+        send,
+        detach=detach,
+        timeout_s=timeout,
+        message="Stopped",
     )
 
 
 @click.command()
-@_add_name_arguments
+@_add_name_and_all_options
 @_detach
 @_timeout
 @pass_session
 def start(session: Session, name: Sequence[str], every: bool, detach: bool, timeout: float) -> None:
     """Start stopped apps with their previous replica count. Also restarts exited and failed replicas."""
     _change_replicas_and_wait(
-        session, _choose_apps(session, name, every), _start, detach=detach, timeout_s=timeout, message="Started"
+        session,
+        _resolve_named_or_all_apps(session, name, every),
+        _request_start,
+        detach=detach,
+        timeout_s=timeout,
+        message="Started",
     )
 
 
-async def _stop(client: AsyncRequests, name: str) -> Any:
-    return await _post_if_supported(client, f"/apps/{path_part(name)}/stop") or await _scale(client, name, 0)
+async def _request_stop(client: AsyncRequests, name: str) -> Any:
+    return await _post_if_node_supports(client, f"/apps/{path_part(name)}/stop") or await _request_scale(
+        client, name, 0
+    )
 
 
-async def _stop_after_dump(client: AsyncRequests, name: str) -> Any:
+async def _request_stop_of_dumped_database(client: AsyncRequests, name: str) -> Any:
     return (await client.request("POST", f"/apps/{path_part(name)}/stop", params={"have_dump": True})).data
 
 
-async def _start(client: AsyncRequests, name: str) -> Any:
-    answer = await _post_if_supported(client, f"/apps/{path_part(name)}/start")
-    return answer or await _scale(client, name, await _fetch_replicas_before_stop(client, name))
+async def _request_start(client: AsyncRequests, name: str) -> Any:
+    answer = await _post_if_node_supports(client, f"/apps/{path_part(name)}/start")
+    return answer or await _request_scale(client, name, await _fetch_replicas_before_stop(client, name))
 
 
-async def _scale(client: AsyncRequests, name: str, replicas: int) -> Any:
+async def _request_scale(client: AsyncRequests, name: str, replicas: int) -> Any:
     return await client.post("/scale", {"name": name, "replicas": replicas})
 
 
-async def _post_if_supported(client: AsyncRequests, path: str) -> Any:
+async def _post_if_node_supports(client: AsyncRequests, path: str) -> Any:
     """POST to `path` and return the response, or None if the node's version does not have this operation."""
     from hivemind.client import ApiError
 
@@ -185,7 +197,7 @@ async def _fetch_replicas_before_stop(client: AsyncRequests, name: str) -> int:
 
 
 @click.command()
-@_add_name_arguments
+@_add_name_and_all_options
 @pass_session
 def restart(session: Session, name: Sequence[str], every: bool) -> None:
     """Replace the replicas of apps one by one."""
@@ -195,7 +207,7 @@ def restart(session: Session, name: Sequence[str], every: bool) -> None:
     async def work(client: AsyncRequests, name: str) -> Any:
         path = f"/apps/{path_part(name)}"
         answer = await run_with_namespace_guard(client, path, lambda: client.post("/restart", {"name": name}))
-        text = f"Its replicas are replaced one by one: `hivemind wait {session.qualify(name)}` waits for them"
+        text = f"Its replicas are replaced one by one: `hivemind wait {session.format_name_for_command(name)}` waits for them"
         return answer if session.output != "table" else {**answer, "message": text}
 
-    run_for_each_name(session, _choose_apps(session, name, every), work)
+    run_for_each_name(session, _resolve_named_or_all_apps(session, name, every), work)

@@ -11,9 +11,9 @@ import click
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.logs import parse_time_option
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_note
-from hivemind.terminal.table import escape_controls
+from hivemind.terminal.notes_and_exit_codes import print_note
+from hivemind.terminal.printing import print_in_output_format
+from hivemind.terminal.table import escape_control_characters
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -53,14 +53,14 @@ def requests(
         for problem in answer["problems"]:
             print_note(f"The requests on {problem['node_id']} are missing: {problem['message']}")
         if not follow and session.output != "table":
-            show(session.output, answer["requests"], {})
+            print_in_output_format(session.output, answer["requests"], {})
             return
-        shown = _print_new_requests(session, answer["requests"], set())
+        shown = _print_new_access_log_entries(session, answer["requests"], set())
         while follow:
             await trio.sleep(_PAUSE_S)
             since_s, began_s = began_s - _OVERLAP_S, time.time()
             answer = await client.get(path, limit=_MAX_REQUESTS, since=f"{since_s:.3f}", **query)
-            shown = _print_new_requests(session, answer["requests"], shown)
+            shown = _print_new_access_log_entries(session, answer["requests"], shown)
 
     try:
         session.run(print_all)
@@ -68,7 +68,7 @@ def requests(
         click.echo()
 
 
-def _print_new_requests(session: Session, requests: list[dict[str, Any]], shown: set[str]) -> set[str]:
+def _print_new_access_log_entries(session: Session, requests: list[dict[str, Any]], shown: set[str]) -> set[str]:
     """Print the access log entries that are not in `shown`, the set of entries already printed.
 
     Returns the set to pass as `shown` for the next poll.
@@ -76,11 +76,13 @@ def _print_new_requests(session: Session, requests: list[dict[str, Any]], shown:
     lines = [json.dumps(request) for request in requests]
     for line, request in zip(lines, requests, strict=True):
         if line not in shown:
-            click.echo(escape_controls(_format_request(request)) if session.output == "table" else line)
+            click.echo(
+                escape_control_characters(_format_access_log_entry(request)) if session.output == "table" else line
+            )
     return set(lines)
 
 
-def _format_request(request: dict[str, Any]) -> str:
+def _format_access_log_entry(request: dict[str, Any]) -> str:
     answered = f"{request['status']} {request['size']}B {request['duration'] * 1000:.0f}ms"
     end = request["container_id"] or "no container"
     asked = f"{request['method']} {request['domain']}{request['path']}"

@@ -11,7 +11,7 @@ import click
 from hivemind.cli.commands.apps.deploy import deploy, deploy_app
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.specs.app_spec import make_deploy_body
-from hivemind.terminal.remarks import print_note
+from hivemind.terminal.notes_and_exit_codes import print_note
 
 _UNSUPPORTED_FLAG_HINTS = {
     "--annotation": "--label KEY=VALUE sets a label",
@@ -88,17 +88,21 @@ def run(
     args = args[1:] if args[:1] == ("--",) else args
     if not (interactive or terminal or remove) or options["detach"]:
         if remove:
-            argument = session.qualify(name or _derive_name_from_image(image))
+            argument = session.format_name_for_command(name or _derive_name_from_image(image))
             print_note(f"note: with --detach, the app runs until `hivemind rm {argument}`, despite --rm")
         deploy_app(session, file=None, image=image, args=args, name=name or _derive_name_from_image(image), **options)
         return
-    from hivemind.cli.commands.apps.run_once import make_unique_name, run_once
+    from hivemind.cli.commands.apps.run_once import make_unique_name, run_one_off_container
 
     del options["detach"], options["timeout"]
     body = make_deploy_body(
         None, image=image, args=args, name=name or make_unique_name(_derive_name_from_image(image)), **options
     )
-    sys.exit(run_once(session.in_namespace_of_spec(body), body, interactive=interactive or terminal, terminal=terminal))
+    sys.exit(
+        run_one_off_container(
+            session.with_namespace_of_spec(body), body, interactive=interactive or terminal, terminal=terminal
+        )
+    )
 
 
 _own = {"file", *(each.name for each in run.params)}

@@ -15,7 +15,7 @@ from hivemind.cli.connection.session import Session
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.interruptible import list_termination_signals
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -34,7 +34,7 @@ def make_unique_name(name: str) -> str:
     return f"{name[:40]}-{secrets.token_hex(3)}"
 
 
-def run_once(session: Session, body: dict[str, Any], *, interactive: bool, terminal: bool) -> int:
+def run_one_off_container(session: Session, body: dict[str, Any], *, interactive: bool, terminal: bool) -> int:
     """Deploy the app in `body`, wait for its command to exit, delete the app, and return the exit code.
 
     With `interactive`, the command is attached to standard input, and with `terminal` also to the terminal. An
@@ -55,12 +55,12 @@ def run_once(session: Session, body: dict[str, Any], *, interactive: bool, termi
             # Pin the namespace. Once the app is deleted, its bare name could resolve to an app in another namespace.
             app = session.ask(lambda client: client.get(f"/apps/{path_part(name)}"))
             session = replace(session, namespace=app.get("namespace"))
-        container = session.run(lambda client: _wait_for_start(client, name))
+        container = session.run(lambda client: _wait_for_container_start(client, name))
         if interactive:
             from hivemind.cli.commands.containers.exec_terminal import run
 
             return run(session, container, command, interactive=True, terminal=terminal)
-        return _follow(session, container)
+        return _print_logs_until_exit(session, container)
     finally:
         _delete(session, name)
 
@@ -83,7 +83,7 @@ def _treat_signals_as_interrupt() -> None:
             signal.signal(each, lambda *_: signal.raise_signal(signal.SIGINT))
 
 
-async def _wait_for_start(client: Client, name: str) -> str:
+async def _wait_for_container_start(client: Client, name: str) -> str:
     """Wait until the app's container is running or has exited, and return its ID. Prints the reasons for waiting."""
     from hivemind.progress.polling import poll_on_events
 
@@ -107,11 +107,11 @@ async def _wait_for_start(client: Client, name: str) -> str:
     return str(container["id"])
 
 
-def _follow(session: Session, container: str) -> int:
+def _print_logs_until_exit(session: Session, container: str) -> int:
     """Print the container's output until it exits, and return its exit code."""
-    from hivemind.cli.templates.logs import print_logs
+    from hivemind.cli.templates.logs import print_resource_log
 
-    if not print_logs(session, "containers", container, follow=True):
+    if not print_resource_log(session, "containers", container, follow=True):
         return ExitCode.INTERRUPTED
 
     async def ended(client: Client) -> dict[str, Any]:

@@ -11,18 +11,23 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.specs.app_spec import drop_defaults, make_deploy_body, read_file_spec
+from hivemind.cli.inputs.duration_type import DurationType
+from hivemind.cli.specs.app_spec import drop_defaults, make_deploy_body, read_named_app_spec
 from hivemind.cli.specs.container_args import ContainerArgsCommand
+from hivemind.cli.specs.manual_change_warning import find_owning_stack, warn_of_manual_change
 from hivemind.cli.specs.spec_options import add_spec_options
-from hivemind.cli.specs.stack_members import find_owning_stack, warn_of_manual_change
 from hivemind.cli.specs.strategy_options import add_strategy_options, make_strategy_body
 from hivemind.cli.specs.unset import unset_fields, unset_option
 from hivemind.client import ClientError
 from hivemind.client.address import path_part
-from hivemind.deploying.older_nodes import send_with_optional_param
-from hivemind.terminal.printing import format_yaml, print_sentence_or_fields, print_warnings, show
-from hivemind.terminal.remarks import print_note
+from hivemind.deploying.older_node_fallbacks import send_with_optional_param
+from hivemind.terminal.notes_and_exit_codes import print_note
+from hivemind.terminal.printing import (
+    extract_and_print_warnings,
+    format_yaml,
+    print_in_output_format,
+    print_sentence_or_fields,
+)
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -40,7 +45,7 @@ _COLUMNS = {
 _SHOWN_DIGITS = 12
 _detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the deployment to finish.")
 _timeout = click.option(
-    "--timeout", type=Seconds(), default=900.0, show_default=True, help="Time to wait for the deployment."
+    "--timeout", type=DurationType(), default=900.0, show_default=True, help="Time to wait for the deployment."
 )
 
 
@@ -64,7 +69,9 @@ def _fetch_revision(session: Session, name: str, number: int) -> dict[str, Any]:
     for revision in _fetch_revisions(session, name):
         if revision["number"] == number:
             return revision
-    raise click.UsageError(f"app {name!r} has no revision {number}; see `hivemind app history {session.qualify(name)}`")
+    raise click.UsageError(
+        f"app {name!r} has no revision {number}; see `hivemind app history {session.format_name_for_command(name)}`"
+    )
 
 
 @click.command(cls=ContainerArgsCommand)
@@ -102,14 +109,14 @@ def update(
     unset_fields(base, unset, AppSpec, file=file)
     body = make_deploy_body(file, base=base, name=name, **options)
     if add:
-        body |= _merge_lists(base, body)
+        body |= _merge_changed_list_fields(base, body)
     if strategy is not None:
         body["update_strategy"] = strategy
     warn_of_manual_change(body)
-    roll_out(session.in_namespace_of_spec(body), body, detach, timeout, pulls=options["image"] is not None)
+    update_app_and_wait(session.with_namespace_of_spec(body), body, detach, timeout, pulls=options["image"] is not None)
 
 
-def _merge_lists(before: Mapping[str, Any], body: Mapping[str, Any]) -> dict[str, Any]:
+def _merge_changed_list_fields(before: Mapping[str, Any], body: Mapping[str, Any]) -> dict[str, Any]:
     """Merge the items of each list field that differs between the specs `before` and `body`. Return the merged
     fields.
     """
@@ -120,7 +127,9 @@ def _merge_lists(before: Mapping[str, Any], body: Mapping[str, Any]) -> dict[str
     }
 
 
-def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: float, *, pulls: bool = False) -> None:
+def update_app_and_wait(
+    session: Session, body: dict[str, Any], detach: bool, timeout_s: float, *, pulls: bool = False
+) -> None:
     """Update the app to the spec `body`. Prints "unchanged" if the app already had this spec."""
     path = f"/apps/{path_part(body['name'])}"
     before = _fetch_current_revision(session, body["name"])
@@ -128,11 +137,11 @@ def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: fl
     def put(**params: str) -> Any:
         return session.ask(lambda client: client.request("PUT", path, body=body, params=params)).data
 
-    answer = print_warnings(session.output, send_with_optional_param(put, "pull") if pulls else put())
+    answer = extract_and_print_warnings(session.output, send_with_optional_param(put, "pull") if pulls else put())
     outcome = "being updated"
     if not detach:
         from hivemind.progress.deployment_progress import wait_for_deployment
-        from hivemind.progress.replication import wait_for_replication
+        from hivemind.progress.replication_progress import wait_for_replication
 
         message = wait_for_deployment(session, answer["deployment_id"], timeout_s)
         if body.get("database") and not before[0]["spec"].get("database"):
@@ -150,7 +159,9 @@ def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: fl
 def history(session: Session, name: str) -> None:
     """List an app's revisions, newest first."""
     rows = _fetch_revisions(session, name)
-    show(session.output, [_add_short_digest(row) for row in rows] if session.output == "table" else rows, _COLUMNS)
+    print_in_output_format(
+        session.output, [_add_short_digest(row) for row in rows] if session.output == "table" else rows, _COLUMNS
+    )
 
 
 def _add_short_digest(revision: dict[str, Any]) -> dict[str, Any]:
@@ -173,18 +184,18 @@ def diff(session: Session, name: str, old: int | None, new: int | None, file: Pa
     if file is not None:
         if old is not None:
             raise click.UsageError("--file is compared with the current revision: expected no numbers")
-        print_spec_diff(fetch_current_spec(session, name), "app", read_file_spec(file, name), str(file))
+        print_spec_diff(fetch_current_spec(session, name), "app", read_named_app_spec(file, name), str(file))
         return
     revisions = _fetch_revisions(session, name)
     if old is None and len(revisions) == 1:
         raise click.UsageError(f"app {name!r} has only one revision; --file compares it with a file")
     newest = revisions[0]["number"] if new is None else new
     before = newest - 1 if old is None else old
-    specs = [_get_spec_with_versions(_fetch_revision(session, name, number)) for number in (before, newest)]
+    specs = [_get_spec_with_mounted_versions(_fetch_revision(session, name, number)) for number in (before, newest)]
     print_spec_diff(specs[0], f"revision {before}", specs[1], f"revision {newest}")
 
 
-def _get_spec_with_versions(revision: Mapping[str, Any]) -> dict[str, Any]:
+def _get_spec_with_mounted_versions(revision: Mapping[str, Any]) -> dict[str, Any]:
     """Return the spec of a revision, with the versions of config files and secrets that its replicas get."""
     versions = {key: revision[key] for key in ("config_versions", "secret_versions") if revision.get(key)}
     return {**drop_defaults(revision["spec"]), **versions}
@@ -230,12 +241,12 @@ def edit(session: Session, name: str, detach: bool, timeout: float) -> None:
         if file.read_text(encoding="utf-8") == before:
             click.echo("unchanged")
         else:
-            body = read_file_spec(file, name)
+            body = read_named_app_spec(file, name)
             warn_of_manual_change(body)
-            roll_out(session.in_namespace_of_spec(body), body, detach, timeout)
+            update_app_and_wait(session.with_namespace_of_spec(body), body, detach, timeout)
     except (click.ClickException, ClientError):
         if file.read_text(encoding="utf-8") != before:
-            again = f"`hivemind app update {session.qualify(name)} --file {file}`"
+            again = f"`hivemind app update {session.format_name_for_command(name)} --file {file}`"
             print_note(f"The changes are kept: {again} retries them")
             raise
         file.unlink()
@@ -266,7 +277,7 @@ def roll_back_app(session: Session, name: str, to: int | None, *, detach: bool, 
             return await client.post(f"{path}/rollback", {"to": to})
         return await client.post(f"/deployments/{current}/rollback")
 
-    answer = print_warnings(session.output, session.ask(work))
+    answer = extract_and_print_warnings(session.output, session.ask(work))
     if not detach and (started := answer.get("deployment_id")):
         from hivemind.progress.deployment_progress import wait_for_deployment
 

@@ -16,9 +16,9 @@ from hivemind.cli.commands.volumes.losses import may_ask
 from hivemind.cli.commands.volumes.requests import post_with_long_timeout
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import explain_interrupt, print_note
-from hivemind.terminal.table import escape_controls
+from hivemind.terminal.notes_and_exit_codes import exit_with_note_on_ctrl_c, print_note
+from hivemind.terminal.printing import print_in_output_format
+from hivemind.terminal.table import escape_control_characters
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -26,27 +26,29 @@ if TYPE_CHECKING:
 _COLUMNS = {"STACK": "name", "RESULT": "status", "POINT": "point", "LAST PASSED": "last_passed_at"}
 
 
-def roll_back_with_data(
+def roll_back_stack_with_data(
     session: Session, stack: str, body: Mapping[str, Any], *, dry_run: bool, detach: bool, yes: bool
 ) -> None:
     path, asks = f"/stacks/{path_part(stack)}/rollback-data", dry_run or may_ask(yes=yes)
     if asks:
         plan = session.ask(lambda client: post_with_long_timeout(client, path, {**body, "dry_run": True}))
-        if not restore.approve(
+        if not restore.confirm_restore_plan(
             session, plan, f"{restore.describe_restore_plan(plan)} {_describe_discarded_writes(plan)}", dry_run=dry_run
         ):
             return
     started = session.ask(lambda client: post_with_long_timeout(client, path, dict(body)))
     if not asks:
-        print_note(escape_controls(_describe_discarded_writes(started)))
+        print_note(escape_control_characters(_describe_discarded_writes(started)))
     summary = f"Rolled back stack {stack} with its data to {restore.describe_restore_source(started)}."
-    restore.follow(session, started, detach=detach, summary=summary)
+    restore.follow_restore(session, started, detach=detach, summary=summary)
 
 
 def _describe_discarded_writes(row: Mapping[str, Any]) -> str:
     names = ", ".join(each["name"] for each in row["volumes"])
     return (
-        f"Writes to {names} since {restore.format_time(row['data_at'])} are discarded." if names else "No data changes."
+        f"Writes to {names} since {restore.format_utc_timestamp(row['data_at'])} are discarded."
+        if names
+        else "No data changes."
     )
 
 
@@ -72,12 +74,12 @@ def clone(
     row = session.ask(lambda client: post_with_long_timeout(client, f"/stacks/{path_part(stack)}/clone", body))
     what = f"stack {stack} as {name}, from {restore.describe_restore_source(row)}."
     if dry_run:
-        restore.approve(session, row, f"This clones {what}", dry_run=True)
+        restore.confirm_restore_plan(session, row, f"This clones {what}", dry_run=True)
         return
     advice = (
         f"Connect with `hivemind port-forward {name}/SERVICE PORT`. `hivemind stack rm {name} --volumes` deletes it."
     )
-    restore.follow(session, row, detach=detach, summary=f"Cloned {what} {advice}")
+    restore.follow_restore(session, row, detach=detach, summary=f"Cloned {what} {advice}")
 
 
 @click.command()
@@ -92,14 +94,16 @@ def verify(session: Session, stacks: Sequence[str], point: str | None, detach: b
     """
     queued = session.ask(lambda client: client.post("/backups/verify", {"stacks": list(stacks), "point": point}))
     if detach:
-        show(session.output, queued)
+        print_in_output_format(session.output, queued)
         return
-    with explain_interrupt("The tests continue. `hivemind backup status` shows their results."):
+    with exit_with_note_on_ctrl_c("The tests continue. `hivemind backup status` shows their results."):
         results = session.run(lambda client: _wait_for_restore_tests(client, queued["stacks"]))
-    show(session.output, results, _COLUMNS)
+    print_in_output_format(session.output, results, _COLUMNS)
     for each in results:
         if each["message"]:
-            print_note(escape_controls(f"{each['name']}: {each['status'].replace('_', ' ')}, {each['message']}"))
+            print_note(
+                escape_control_characters(f"{each['name']}: {each['status'].replace('_', ' ')}, {each['message']}")
+            )
     if unproven := [each["name"] for each in results if each["status"] not in ("passed", "data_verified")]:
         raise click.ClickException(f"not verified: {', '.join(unproven)}")
 

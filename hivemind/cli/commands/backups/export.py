@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.backups.options import S3_SCHEME, location_options, parse_location, point_option
+from hivemind.cli.commands.backups.options import S3_SCHEME, location_options, parse_backup_location, point_option
 from hivemind.cli.inputs.secret_options import secret_file_option
 from hivemind.secret_files import list_passphrase_candidates
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import ExitCode, print_note, warn
-from hivemind.terminal.terminal_text import ByteOutput
+from hivemind.terminal.control_escaping import EscapingByteWriter
+from hivemind.terminal.notes_and_exit_codes import ExitCode, print_note, warn
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
-    from hivemind.recovery.export.point import ExportablePoint
+    from hivemind.recovery.export.exportable_point import ExportablePoint
     from runtime.volumes.backups.location import Location
 
 _COLUMNS = {"NAME": "name", "KIND": "kind", "TIME": "time", "BYTES": "bytes", "ENCRYPTED": "encrypted"}
@@ -64,8 +64,8 @@ def export(
     from hivemind.cli.commands.admin.files import exit_on_file_errors
     from hivemind.interruptible import run_interruptible
     from hivemind.recovery.export import point_selection
-    from hivemind.recovery.export.location import Passphrase
-    from hivemind.recovery.export.point import ExportError
+    from hivemind.recovery.export.exportable_point import ExportError
+    from hivemind.recovery.export.unlocking import PassphraseCandidates
     from runtime.backups.repository.errors import SALVAGED
 
     if (destination is not None) + lists_files + verify > 1:
@@ -74,9 +74,9 @@ def export(
         raise click.UsageError("--file needs --to, which may be - for standard output")
     if salvage and destination is None:
         raise click.UsageError("--salvage needs --to")
-    source = _parse_location(location, s3)
+    source = _parse_location_or_backup_file(location, s3)
 
-    async def work(passphrase: Passphrase) -> bool:
+    async def work(passphrase: PassphraseCandidates) -> bool:
         if isinstance(source, Path):
             points, problems = [await point_selection.open_file_as_point(source, passphrase)], list[str]()
         else:
@@ -88,28 +88,32 @@ def export(
         if destination is None and not lists_files:
             # The list has each stack's default recovery point first.
             for newest in {each.summary.name: each for each in reversed(points)}.values():
-                await _warn_of_missing_points(newest, math.inf)
-            shown = point_selection.select_points(points, point)
-            is_good = await _show_points(shown, output, verify=verify)
+                await _warn_of_missing_recovery_points(newest, math.inf)
+            shown = point_selection.filter_points(points, point)
+            is_good = await _show_and_verify_recovery_points(shown, output, verify=verify)
             # A backup that --point selects is complete without the WAL.
             with_wal = (each for each in shown if point is None or each.summary.first_s is not None)
             gaps = dict.fromkeys(gap for each in with_wal for gap in each.wal_gaps)
             for gap in gaps:
                 warn(gap.message)
             return is_good and not (verify and (problems or any(gap.fails_verification for gap in gaps)))
-        chosen = point_selection.choose_point(points, point)
+        chosen = point_selection.choose_single_point(points, point)
         for gap in chosen.wal_gaps:
             if gap.until_s > (chosen.summary.first_s or chosen.summary.at_s):
                 warn(gap.message)
         if (limit_s := parse_selector_cutoff(point)) is not None:
             if chosen.describe_alternatives and (alternatives := chosen.describe_alternatives()):
                 warn(alternatives)
-            await _warn_of_missing_points(chosen, limit_s)
+            await _warn_of_missing_recovery_points(chosen, limit_s)
         if passphrases is not None and not chosen.summary.encrypted:
             warn(f"{chosen.summary.point} is not encrypted, so anybody with access to {location} could have written it")
         chosen.salvages = salvage
         try:
-            await (chosen.list_files(_print_path) if destination is None else _extract(chosen, member, destination))
+            await (
+                chosen.list_files(_print_path)
+                if destination is None
+                else _extract_recovery_point(chosen, member, destination)
+            )
         finally:
             _print_damaged_files(chosen)
         if chosen.damaged_files:
@@ -118,34 +122,34 @@ def export(
 
     with exit_on_file_errors():
         try:
-            if not run_interruptible(work, Passphrase(passphrases or ())):
+            if not run_interruptible(work, PassphraseCandidates(passphrases or ())):
                 sys.exit(ExitCode.GENERAL)
         except ExportError as error:
             raise click.ClickException(str(error)) from error
 
 
-async def _warn_of_missing_points(point: ExportablePoint, limit_s: float) -> None:
+async def _warn_of_missing_recovery_points(point: ExportablePoint, limit_s: float) -> None:
     for warning in await point.warn_of_absent(limit_s) if point.warn_of_absent else ():
         warn(warning)
 
 
-def _parse_location(text: str, options: dict[str, Any]) -> Location | Path:
+def _parse_location_or_backup_file(text: str, options: dict[str, Any]) -> Location | Path:
     """Parse the LOCATION argument. Return a `Path` if it names a single backup file. Raises click.UsageError."""
-    given, path = parse_location(text, options), Path(text)
+    given, path = parse_backup_location(text, options), Path(text)
     if text.startswith(S3_SCHEME):
         return given.open()
     if path.is_dir():
         # Resolve symlinks, because the real name of a schedule's folder identifies its contents.
-        return parse_location(str(path.resolve()), options).open()
+        return parse_backup_location(str(path.resolve()), options).open()
     if not path.is_file():
         raise click.UsageError(f"LOCATION: expected a directory, a file or {S3_SCHEME}BUCKET/PREFIX, got {text!r}")
     return path.resolve()
 
 
-async def _show_points(points: Sequence[ExportablePoint], output: str, *, verify: bool) -> bool:
+async def _show_and_verify_recovery_points(points: Sequence[ExportablePoint], output: str, *, verify: bool) -> bool:
     """Print a row for each recovery point. Return False if any fails its verification."""
     from consensus.encoding.timestamp import format_utc
-    from hivemind.recovery.export.point import ExportError
+    from hivemind.recovery.export.exportable_point import ExportError
 
     rows: list[dict[str, Any]] = []
     for point in points:
@@ -169,7 +173,9 @@ async def _show_points(points: Sequence[ExportablePoint], output: str, *, verify
                 row |= {"status": "failed", "error": str(error)}
         rows.append(row)
     columns = _COLUMNS | ({"SINCE": "since"} if any(row["since"] for row in rows) else {})
-    show(output, rows, columns | ({"STATUS": "status"} if verify else {}) | {"POINT": "point"}, wide=True)
+    print_in_output_format(
+        output, rows, columns | ({"STATUS": "status"} if verify else {}) | {"POINT": "point"}, wide=True
+    )
     return not any(row.get("error") for row in rows)
 
 
@@ -187,19 +193,19 @@ def _print_damaged_files(point: ExportablePoint) -> None:
         print_note(f"damaged: {_escape_file_name(path)}")
 
 
-async def _extract(point: ExportablePoint, member: str | None, destination: str) -> None:
-    from hivemind.recovery.export.outputs import create_file, set_metadata
+async def _extract_recovery_point(point: ExportablePoint, member: str | None, destination: str) -> None:
+    from hivemind.recovery.export.output_files import apply_saved_file_metadata, create_new_file_atomically
 
     remarks = []
     if destination == "-":
-        write = ByteOutput(sys.stdout).write
-        await (point.copy_all(write) if member is None else point.copy_file(member, write))
+        write = EscapingByteWriter(sys.stdout).write
+        await (point.stream_whole_backup(write) if member is None else point.stream_file(member, write))
     elif member is None:
         remarks = [*filter(None, [point.newer_commits]), *await point.extract(Path(destination))]
     else:
-        with create_file(Path(destination)) as write_file:
-            facts = await point.copy_file(member, write_file)
+        with create_new_file_atomically(Path(destination)) as write_file:
+            facts = await point.stream_file(member, write_file)
         if facts is not None:
-            set_metadata(Path(destination), facts)
+            apply_saved_file_metadata(Path(destination), facts)
     for remark in (f"Exported {point.summary.point}.", *remarks):
         print_note(remark)

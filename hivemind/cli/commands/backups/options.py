@@ -12,7 +12,7 @@ import click
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.secret_options import secret_file_option
 from hivemind.secret_files import read_secret_file
-from hivemind.terminal.remarks import print_note
+from hivemind.terminal.notes_and_exit_codes import print_note
 
 if TYPE_CHECKING:
     from consensus.model.backup import Target
@@ -42,7 +42,7 @@ location_options = combine_options(
 )
 
 
-class LocationArgument(NamedTuple):
+class BackupLocationArgument(NamedTuple):
     target: Target
     secret_key: str | None = None
 
@@ -61,7 +61,7 @@ class LocationArgument(NamedTuple):
         return open_location(self.target, self.secret_key)
 
 
-def parse_location(text: str, options: Mapping[str, Any]) -> LocationArgument:
+def parse_backup_location(text: str, options: Mapping[str, Any]) -> BackupLocationArgument:
     """Parse a LOCATION argument, which is a directory or an S3 URL.
 
     `options` has the values of `location_options`. A directory does not have to exist on this machine. Raises
@@ -69,7 +69,7 @@ def parse_location(text: str, options: Mapping[str, Any]) -> LocationArgument:
     """
     import msgspec
 
-    from consensus.model.backup import DirectoryTarget, S3Place, S3Target
+    from consensus.model.backup import DirectoryTarget, S3Location, S3Target
 
     given = {key[3:]: value for key, value in options.items() if key.startswith("s3_") and value is not None}
     if not text.startswith(S3_SCHEME):
@@ -78,7 +78,7 @@ def parse_location(text: str, options: Mapping[str, Any]) -> LocationArgument:
             expected = f"{bucket} with --s3-…" if given else f"a directory or {bucket}"
             raise click.UsageError(f"LOCATION: expected {expected}, got {text!r}")
         # Leave absolute POSIX paths alone. On Windows, `abspath` would add a drive letter to a node's path.
-        return LocationArgument(DirectoryTarget(path=text if text.startswith("/") else os.path.abspath(text)))
+        return BackupLocationArgument(DirectoryTarget(path=text if text.startswith("/") else os.path.abspath(text)))
     secret_key = given.pop("secret_key", None)
     if (secret_key is None) != ("access_key_id" not in given):
         raise click.UsageError("expected both --s3-access-key-id and --s3-secret-key-file, or neither")
@@ -87,9 +87,9 @@ def parse_location(text: str, options: Mapping[str, Any]) -> LocationArgument:
         target = msgspec.convert({"bucket": bucket, "prefix": prefix, **given}, S3Target)
     except (msgspec.ValidationError, UnicodeError) as error:
         raise click.UsageError(f"LOCATION or --s3-…: {error}") from error
-    for field, problem in S3Place.problems(target):
+    for field, problem in S3Location.problems(target):
         raise click.UsageError(f"{'--s3-endpoint' if field == 'endpoint' else 'LOCATION'}: {problem}")
-    return LocationArgument(target, secret_key)
+    return BackupLocationArgument(target, secret_key)
 
 
 def passphrase_option(
@@ -99,19 +99,19 @@ def passphrase_option(
     return secret_file_option("--passphrase-file", "passphrase", read_secret_file, required=required, help=help)
 
 
-def _parse_point(context: click.Context, parameter: click.Parameter, text: str | None) -> str | None:
+def _parse_recovery_point_option(context: click.Context, parameter: click.Parameter, text: str | None) -> str | None:
     """Parse ``--point``: return an ID unchanged, and convert a time to UTC.
 
     A time without a zone is in this machine's time zone.
     """
     if text is None:
         return None
-    from consensus.model.recovery_point import parse_point_time
+    from consensus.model.recovery_point import parse_selector_as_time
 
     if not (text := text.strip()):
         raise click.BadParameter("expected a recovery point's ID or a time, got nothing")
     try:
-        if (time := parse_point_time(text)) is None:
+        if (time := parse_selector_as_time(text)) is None:
             return text
         utc = time.astimezone(UTC).isoformat(timespec="seconds").replace("+00:00", "Z")
     except (ValueError, OverflowError, OSError) as error:
@@ -123,6 +123,6 @@ def _parse_point(context: click.Context, parameter: click.Parameter, text: str |
 point_option = click.option(
     "--point",
     metavar="ID|TIME",
-    callback=_parse_point,
+    callback=_parse_recovery_point_option,
     help='Recovery point: its ID, or the newest at or before a time such as "2026-03-01 14:00" (default: the newest).',
 )

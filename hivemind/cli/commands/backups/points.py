@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.commands.backups.status import CHECK_COLUMNS, describe_unprotected_data, flatten_repository_check
-from hivemind.cli.commands.volumes.losses import add_yes_option, confirm
+from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_if_interactive
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import warn
+from hivemind.terminal.notes_and_exit_codes import warn
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -23,11 +23,11 @@ _POINTS = {"STACK": "stack", "POINT": "id", "CREATED": "created_at", "COMPLETE":
 
 
 def _show_rows_with_sizes(session: Session, rows: Sequence[Mapping[str, Any]], columns: dict[str, str]) -> None:
-    from consensus.model.quantity import format_size
+    from consensus.model.sizes_and_durations import format_size
 
     if session.output == "table":
         rows = [{**row, "size": format_size(row["bytes"]), "added": format_size(row["added_bytes"])} for row in rows]
-    show(session.output, rows, columns)
+    print_in_output_format(session.output, rows, columns)
 
 
 @click.command()
@@ -41,7 +41,7 @@ def run(session: Session, stack: Sequence[str], detach: bool) -> None:
     names = list(stack) or ([session.namespace] if session.namespace else [])
     requested = session.ask(lambda client: client.post("/backups/run", {"stacks": names}))
     if detach:
-        show(session.output, requested)
+        print_in_output_format(session.output, requested)
         return
     results, errors = session.run(lambda client: wait_for_backups(client, requested["numbers"], requested["state"]))
     _show_rows_with_sizes(session, results, _RESULTS)
@@ -86,11 +86,11 @@ def list_points(session: Session, stack: str | None) -> None:
 @pass_session
 def remove_points(session: Session, stack: str, point: Sequence[str], yes: bool) -> None:
     """Permanently delete recovery points of STACK."""
-    confirm(f"Delete {', '.join(point)} of stack {stack}? This cannot be undone.", yes=yes)
+    confirm_if_interactive(f"Delete {', '.join(point)} of stack {stack}? This cannot be undone.", yes=yes)
 
     async def work(client: AsyncRequests) -> None:
         for each in point:
-            show(session.output, await client.delete(_make_point_path(stack, each)))
+            print_in_output_format(session.output, await client.delete(_make_recovery_point_api_path(stack, each)))
 
     session.ask(work)
 
@@ -101,7 +101,9 @@ def remove_points(session: Session, stack: str, point: Sequence[str], yes: bool)
 @pass_session
 def pin(session: Session, stack: str, point: str) -> None:
     """Keep a recovery point of STACK until it is unpinned."""
-    show(session.output, session.ask(lambda client: client.post(f"{_make_point_path(stack, point)}/pin")))
+    print_in_output_format(
+        session.output, session.ask(lambda client: client.post(f"{_make_recovery_point_api_path(stack, point)}/pin"))
+    )
 
 
 @click.command()
@@ -110,8 +112,10 @@ def pin(session: Session, stack: str, point: str) -> None:
 @pass_session
 def unpin(session: Session, stack: str, point: str) -> None:
     """Let a pinned recovery point of STACK expire again."""
-    show(session.output, session.ask(lambda client: client.post(f"{_make_point_path(stack, point)}/unpin")))
+    print_in_output_format(
+        session.output, session.ask(lambda client: client.post(f"{_make_recovery_point_api_path(stack, point)}/unpin"))
+    )
 
 
-def _make_point_path(stack: str, point: str) -> str:
+def _make_recovery_point_api_path(stack: str, point: str) -> str:
     return f"/backups/stacks/{path_part(stack)}/points/{path_part(point)}"

@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.backups.options import location_options, parse_location, passphrase_option
-from hivemind.cli.commands.backups.status import describe_policy, fetch_policy
-from hivemind.cli.commands.volumes.losses import add_yes_option, confirm
+from hivemind.cli.commands.backups.options import location_options, parse_backup_location, passphrase_option
+from hivemind.cli.commands.backups.status import describe_backup_policy, fetch_backup_policy
+from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_if_interactive
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.specs.app_spec import pick_given_options
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import warn
+from hivemind.terminal.notes_and_exit_codes import warn
+from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -28,8 +28,8 @@ user sees the node's error.
 _PERIODS = ("last", "daily", "weekly", "monthly")
 
 
-def _parse_budget(context: click.Context, parameter: click.Parameter, text: str | None) -> int | None:
-    from consensus.model.quantity import memory_bytes
+def _parse_download_budget(context: click.Context, parameter: click.Parameter, text: str | None) -> int | None:
+    from consensus.model.sizes_and_durations import memory_bytes
 
     try:
         return None if text is None else memory_bytes(text)
@@ -45,7 +45,7 @@ _policy_options = combine_options(
             "--verify-budget",
             "verify_budget_bytes",
             metavar="SIZE",
-            callback=_parse_budget,
+            callback=_parse_download_budget,
             help="Monthly downloads of scheduled restore tests; 0 for no limit (initially: 50Gi).",
         ),
         click.option("--time-zone", help="Time zone of all schedules, such as Europe/Berlin (initially: UTC)."),
@@ -58,12 +58,12 @@ _policy_options = combine_options(
 )
 
 
-async def _make_policy_change(client: AsyncRequests, options: dict[str, Any]) -> dict[str, Any]:
+async def _make_policy_update_body(client: AsyncRequests, options: dict[str, Any]) -> dict[str, Any]:
     change = pick_given_options(
         options, ("schedule", "time_zone", "verify_schedule", "verify_budget_bytes", "keep_hours")
     )
     if keep := pick_given_options(options, _PERIODS, prefix="keep_"):
-        change["keep"] = (await fetch_policy(client) or {}).get("keep", {}) | keep
+        change["keep"] = (await fetch_backup_policy(client) or {}).get("keep", {}) | keep
     return change
 
 
@@ -79,10 +79,10 @@ def init(session: Session, location: str, passphrase: str, **options: Any) -> No
     LOCATION is s3://BUCKET/PREFIX, or a directory shared by all nodes. An existing repository is reused. Run it again
     to change the location or credentials. With an S3 key that cannot delete, run `backup prune` elsewhere.
     """
-    body = {"target": parse_location(location, options).body, "passphrase": passphrase}
+    body = {"target": parse_backup_location(location, options).body, "passphrase": passphrase}
 
     async def work(client: AsyncRequests) -> Any:
-        change = await _make_policy_change(client, options)
+        change = await _make_policy_update_body(client, options)
         return (await client.request("PUT", _PATH, body=body | change, timeout_s=_INIT_TIMEOUT_S)).data
 
     policy = _show_policy(session, session.ask(work))
@@ -91,8 +91,8 @@ def init(session: Session, location: str, passphrase: str, **options: Any) -> No
 
 
 def _show_policy(session: Session, response: dict[str, Any]) -> Any:
-    policy = print_warnings(session.output, response)
-    show(session.output, describe_policy(policy) if session.output == "table" else policy)
+    policy = extract_and_print_warnings(session.output, response)
+    print_in_output_format(session.output, describe_backup_policy(policy) if session.output == "table" else policy)
     return policy
 
 
@@ -153,7 +153,7 @@ def set_settings(
         raise click.UsageError("--time-zone, --verify-… and --keep-… are cluster-wide: expected no STACK")
 
     async def change_policy(client: AsyncRequests) -> Any:
-        return await client.patch(_PATH, await _make_policy_change(client, options))
+        return await client.patch(_PATH, await _make_policy_update_body(client, options))
 
     async def change_stack(client: AsyncRequests) -> Any:
         path = f"/backups/stacks/{path_part(stack or '')}"
@@ -176,7 +176,7 @@ def set_settings(
     if stack is None:
         _show_policy(session, session.ask(change_policy))
     else:
-        show(session.output, session.ask(change_stack))
+        print_in_output_format(session.output, session.ask(change_stack))
 
 
 def _update_included_paths(present: Sequence[str], added: Sequence[str], removed: Sequence[str]) -> list[str]:
@@ -194,7 +194,9 @@ def _update_included_paths(present: Sequence[str], added: Sequence[str], removed
 @pass_session
 def change_passphrase(session: Session, passphrase: str) -> None:
     """Change the repository's passphrase, for all recovery points."""
-    show(session.output, session.ask(lambda client: client.post("/backups/passphrase", {"passphrase": passphrase})))
+    print_in_output_format(
+        session.output, session.ask(lambda client: client.post("/backups/passphrase", {"passphrase": passphrase}))
+    )
 
 
 @click.command()
@@ -202,5 +204,5 @@ def change_passphrase(session: Session, passphrase: str) -> None:
 @pass_session
 def disable(session: Session, yes: bool) -> None:
     """Stop all backups. The repository is kept, and `backup init` resumes them."""
-    confirm("Stop the backups of all stacks?", yes=yes)
-    show(session.output, session.ask(lambda client: client.delete(_PATH)))
+    confirm_if_interactive("Stop the backups of all stacks?", yes=yes)
+    print_in_output_format(session.output, session.ask(lambda client: client.delete(_PATH)))

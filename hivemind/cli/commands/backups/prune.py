@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.backups.options import location_options, parse_location, passphrase_option
+from hivemind.cli.commands.backups.options import location_options, parse_backup_location, passphrase_option
 from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_note
-from hivemind.terminal.terminal_text import escape_controls
+from hivemind.terminal.control_escaping import escape_control_sequences
+from hivemind.terminal.notes_and_exit_codes import print_note
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
-    from hivemind.recovery.pruning import PruneResult
+    from hivemind.recovery.repository_pruning import PruneResult
 
 
 @click.command()
@@ -33,13 +33,13 @@ def prune(location: str, passphrase: str, delete: Sequence[str], dry_run: bool, 
     """
     from msgspec import to_builtins
 
-    from consensus.model.quantity import format_size
+    from consensus.model.sizes_and_durations import format_size
     from hivemind.interruptible import run_interruptible
-    from hivemind.recovery.pruning import prune_repository
+    from hivemind.recovery.repository_pruning import prune_repository
     from runtime.backups.repository.repository import Repository
     from runtime.volumes.backups.store import StoreError
 
-    given = parse_location(location, s3)
+    given = parse_backup_location(location, s3)
     results: list[PruneResult] = []
 
     async def work() -> None:
@@ -59,15 +59,15 @@ def prune(location: str, passphrase: str, delete: Sequence[str], dry_run: bool, 
         rows = [row | {"deleted": len(row["deleted"]), "freed": format_size(row["freed_bytes"])} for row in rows]
     if rows or not errors:
         deleted = {"WOULD DELETE": "deleted"} if dry_run else {"DELETED": "deleted", "FREED": "freed"}
-        show(
+        print_in_output_format(
             output,
             rows,
             {"STACK": "stack", "KEPT": "kept", **deleted} | ({"CLUSTER": "cluster"} if has_several else {}),
         )
     for each in results:
-        text = escape_controls(f"{each.stack}: {each.message}" if each.stack else each.message)
+        text = escape_control_sequences(f"{each.stack}: {each.message}" if each.stack else each.message)
         if has_several:
-            text = f"cluster {escape_controls(each.cluster)}: {text}"
+            text = f"cluster {escape_control_sequences(each.cluster)}: {text}"
         if each.has_failed:
             errors.append(text)
         elif each.message:

@@ -7,14 +7,19 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.backups.options import location_options, parse_location, passphrase_option, point_option
-from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, may_ask
+from hivemind.cli.commands.backups.options import (
+    location_options,
+    parse_backup_location,
+    passphrase_option,
+    point_option,
+)
+from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_if_interactive, may_ask
 from hivemind.cli.commands.volumes.requests import post_with_long_timeout
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import explain_interrupt, print_note, warn
-from hivemind.terminal.table import escape_controls
+from hivemind.terminal.notes_and_exit_codes import exit_with_note_on_ctrl_c, print_note, warn
+from hivemind.terminal.printing import print_in_output_format
+from hivemind.terminal.table import escape_control_characters
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -78,7 +83,7 @@ def restore(
         raise click.UsageError("expected --host-path PATH with --only-host-paths")
     body |= ({"pull": True} if pull else {}) | ({"images": dict(map(_parse_image_override, images))} if images else {})
     if location is not None and passphrase is not None:
-        body["repository"] = {"target": parse_location(location, s3).body, "passphrase": passphrase}
+        body["repository"] = {"target": parse_backup_location(location, s3).body, "passphrase": passphrase}
     elif location is not None:
         raise click.UsageError("expected --passphrase-file with --from")
     elif passphrase is not None or any(value is not None for value in s3.values()):
@@ -86,13 +91,13 @@ def restore(
     path = _make_restores_path(stack)
     if dry_run or may_ask(yes=yes):
         plan = session.ask(lambda client: post_with_long_timeout(client, path, {**body, "dry_run": True}))
-        if not approve(session, plan, describe_restore_plan(plan), dry_run=dry_run):
+        if not confirm_restore_plan(session, plan, describe_restore_plan(plan), dry_run=dry_run):
             return
         if not any(each["latest_commits"] for each in plan["volumes"]):
             # Pin the point that the user approved, because a backup of the damaged data may have finished during the
             # prompt.
             body["point"] = plan["point"]
-    follow(session, session.ask(lambda client: post_with_long_timeout(client, path, body)), detach=detach)
+    follow_restore(session, session.ask(lambda client: post_with_long_timeout(client, path, body)), detach=detach)
 
 
 @click.command()
@@ -116,11 +121,13 @@ def undo(session: Session, stack: str, number: int | None, dry_run: bool, detach
             "cancel": f"This cancels restore {plan['number']} of stack {stack}.",
             "release": f"This lets stack {stack} start although its data is incomplete.",
         }
-        if not approve(session, plan, texts.get(plan["action"]) or describe_restore_plan(plan), dry_run=dry_run):
+        if not confirm_restore_plan(
+            session, plan, texts.get(plan["action"]) or describe_restore_plan(plan), dry_run=dry_run
+        ):
             return
     row = session.ask(lambda client: client.post(path, body))
     if row["action"] == "restore":
-        follow(session, row, detach=detach)
+        follow_restore(session, row, detach=detach)
     elif row["action"] == "cancel":
         _show_restore_result(session, row, f"Restore {row['number']} of stack {stack} was {row['message']}.")
     else:
@@ -132,7 +139,9 @@ def undo(session: Session, stack: str, number: int | None, dry_run: bool, detach
 @pass_session
 def list_restores(session: Session, stack: str) -> None:
     """List a stack's recent restores, with their progress or result."""
-    show(session.output, session.ask(lambda client: client.get(_make_restores_path(stack)))["restores"], _COLUMNS)
+    print_in_output_format(
+        session.output, session.ask(lambda client: client.get(_make_restores_path(stack)))["restores"], _COLUMNS
+    )
 
 
 async def wait_for_restore(client: Client, started: Mapping[str, Any]) -> dict[str, Any]:
@@ -146,7 +155,9 @@ async def wait_for_restore(client: Client, started: Mapping[str, Any]) -> dict[s
     _print_warnings(row)
     if row["status"] != "succeeded":
         outcome = "failed:" if row["status"] == "failed" else "was"
-        raise click.ClickException(escape_controls(f"the restore of {row['stack']} {outcome} {row['message']}"))
+        raise click.ClickException(
+            escape_control_characters(f"the restore of {row['stack']} {outcome} {row['message']}")
+        )
     return row
 
 
@@ -161,7 +172,7 @@ def _make_restores_path(stack: str) -> str:
     return f"/stacks/{path_part(stack)}/restores"
 
 
-def approve(session: Session, plan: Mapping[str, Any], text: str, *, dry_run: bool) -> bool:
+def confirm_restore_plan(session: Session, plan: Mapping[str, Any], text: str, *, dry_run: bool) -> bool:
     """Show a restore plan and ask for confirmation. Return False for a dry run, and True if the user confirms.
 
     Raises click.Abort if the user declines.
@@ -170,41 +181,41 @@ def approve(session: Session, plan: Mapping[str, Any], text: str, *, dry_run: bo
     if dry_run:
         _show_restore_result(session, plan, text)
         return False
-    print_note(escape_controls(text))
-    confirm("Continue?", yes=False)
+    print_note(escape_control_characters(text))
+    confirm_if_interactive("Continue?", yes=False)
     return True
 
 
-def follow(session: Session, started: Mapping[str, Any], *, detach: bool, summary: str = "") -> None:
+def follow_restore(session: Session, started: Mapping[str, Any], *, detach: bool, summary: str = "") -> None:
     stack = started["stack"]
     hint = f"`hivemind backup restores {stack}` shows its progress, and `hivemind backup undo {stack}` cancels it."
     if detach:
         _print_warnings(started)
         _show_restore_result(session, started, f"Restore {started['number']} has started. {hint}")
         return
-    with explain_interrupt(f"The restore continues. {hint}"):
+    with exit_with_note_on_ctrl_c(f"The restore continues. {hint}"):
         row = session.run(lambda client: wait_for_restore(client, started))
     # Imported lazily, because it is slow to import.
-    from hivemind.progress.replication import wait_for_replication
+    from hivemind.progress.replication_progress import wait_for_replication
 
-    wait_for_replication(session.in_namespace(stack), [each["name"] for each in row["volumes"]])
-    lines = [summary or f"Restored {_describe_target(row)} to {describe_restore_source(row)}."]
+    wait_for_replication(session.with_namespace(stack), [each["name"] for each in row["volumes"]])
+    lines = [summary or f"Restored {_describe_restore_target(row)} to {describe_restore_source(row)}."]
     for each in (each for each in row["volumes"] if each["latest_commits"]):
         lines.append(
-            f"The database in volume {each['name']} has all commits up to {format_time(each['data_at'])}, so it is"
+            f"The database in volume {each['name']} has all commits up to {format_utc_timestamp(each['data_at'])}, so it is"
             f" newer than the files and the code. `--point {row['point']}` restores all of them to the same instant."
         )
     if row["undo_until"]:
-        lines.append(f"`hivemind backup undo {stack}` reverses this until {format_time(row['undo_until'])}.")
+        lines.append(f"`hivemind backup undo {stack}` reverses this until {format_utc_timestamp(row['undo_until'])}.")
     _show_restore_result(session, row, *lines)
 
 
-def _describe_target(row: Mapping[str, Any]) -> str:
+def _describe_restore_target(row: Mapping[str, Any]) -> str:
     return f"{'the host paths of ' if row.get('only_host_paths') else ''}stack {row['stack']}"
 
 
 def describe_restore_plan(plan: Mapping[str, Any]) -> str:
-    text = f"This restores {_describe_target(plan)} to {describe_restore_source(plan)}."
+    text = f"This restores {_describe_restore_target(plan)} to {describe_restore_source(plan)}."
     if paths := [f"{each['path']} on node {each['node']}" for each in plan.get("host_paths", ())]:
         text += f" It replaces {', '.join(paths)}."
     if volumes := [each["name"] + " (with all archived commits)" * each["latest_commits"] for each in plan["volumes"]]:
@@ -218,21 +229,21 @@ def describe_restore_plan(plan: Mapping[str, Any]) -> str:
 
 
 def describe_restore_source(row: Mapping[str, Any]) -> str:
-    time = format_time(row["data_at"])
+    time = format_utc_timestamp(row["data_at"])
     return f"recovery point {row['point']} ({time})" if row["point"] else f"its state at {time}"
 
 
-def format_time(time: str) -> str:
+def format_utc_timestamp(time: str) -> str:
     return f"{time[:19].replace('T', ' ')} UTC"
 
 
 def _print_warnings(row: Mapping[str, Any]) -> None:
     for warning in row["warnings"]:
-        warn(escape_controls(warning))
+        warn(escape_control_characters(warning))
 
 
 def _show_restore_result(session: Session, row: Mapping[str, Any], *lines: str) -> None:
     if session.output == "table":
-        click.echo("\n".join(map(escape_controls, lines)))
+        click.echo("\n".join(map(escape_control_characters, lines)))
     else:
-        show(session.output, row)
+        print_in_output_format(session.output, row)

@@ -11,9 +11,9 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client import ApiError, ClientError
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_note, warn
-from hivemind.terminal.terminal_text import escape_controls
+from hivemind.terminal.control_escaping import escape_control_sequences
+from hivemind.terminal.notes_and_exit_codes import print_note, warn
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -32,7 +32,7 @@ _MAX_LISTED_STACKS = 10
 _MAX_LISTED_NAMES = 10
 
 
-async def fetch_policy(client: AsyncRequests) -> dict[str, Any] | None:
+async def fetch_backup_policy(client: AsyncRequests) -> dict[str, Any] | None:
     """Return the cluster's backup policy, or None if there is none or the user can see only some namespaces."""
     try:
         policy: dict[str, Any] = await client.get("/backups/policy")
@@ -43,20 +43,20 @@ async def fetch_policy(client: AsyncRequests) -> dict[str, Any] | None:
     return policy
 
 
-def describe_policy(policy: Mapping[str, Any]) -> dict[str, Any]:
+def describe_backup_policy(policy: Mapping[str, Any]) -> dict[str, Any]:
     recent = f", and all of the last {hours} hours" if (hours := policy.get("keep_hours")) else ""
     return {
         "location": policy["location"],
         "schedule": f"{policy['schedule']} ({policy['time_zone']})",
         "verify_schedule": policy["verify_schedule"],
-        **({"verify_downloads": _describe_downloads(policy)} if policy.get("verify_cycle_days") else {}),
+        **({"verify_downloads": _describe_restore_test_downloads(policy)} if policy.get("verify_cycle_days") else {}),
         "retention": ", ".join(f"{count} {period}" for period, count in policy["keep"].items()) + recent,
         **({"pruning": "by `hivemind backup prune` on another machine"} if policy.get("append_only") else {}),
     }
 
 
-def _describe_downloads(policy: Mapping[str, Any]) -> str:
-    from consensus.model.quantity import format_size
+def _describe_restore_test_downloads(policy: Mapping[str, Any]) -> str:
+    from consensus.model.sizes_and_durations import format_size
 
     budget, used, days = (policy[f"verify_{name}"] for name in ("budget_bytes", "monthly_bytes", "cycle_days"))
     text = f"a budget of {format_size(budget)} a month" if budget else "no monthly budget"
@@ -70,23 +70,28 @@ def _describe_downloads(policy: Mapping[str, Any]) -> str:
 @pass_session
 def status(session: Session, stack: str | None, check: bool) -> None:
     """Show each stack's last good backup, the last check of its recovery points, and any data without a backup."""
-    policy = session.ask(fetch_policy)
-    if not (stacks := _fetch_stacks(session, stack, check=check)) and stack is not None:
+    policy = session.ask(fetch_backup_policy)
+    if not (stacks := _fetch_stack_backup_statuses(session, stack, check=check)) and stack is not None:
         stacks = [session.ask(lambda client: client.get(f"/backups/stacks/{path_part(stack)}"))]
     if session.output != "table":
-        show(session.output, {"policy": policy, "stacks": stacks})
+        print_in_output_format(session.output, {"policy": policy, "stacks": stacks})
         return
     if policy is not None:
-        show("table", describe_policy(policy) | {"state_stored_at": policy["state_stored_at"]})
+        print_in_output_format("table", describe_backup_policy(policy) | {"state_stored_at": policy["state_stored_at"]})
     rows = list(map(_make_status_row, stacks))
-    show("table", rows, _COLUMNS | ({"HOST PATHS": "included"} if any(each["included"] for each in rows) else {}))
+    print_in_output_format(
+        "table", rows, _COLUMNS | ({"HOST PATHS": "included"} if any(each["included"] for each in rows) else {})
+    )
     remarks = [f"{e['name']}: {e['message']}" for e in stacks if e["message"] and e["status"] != "unprotected"]
     remarks += (f"{e['name']}: {text}" for e in rows for text in e["problems"])
     remarks += (f"{e['name']}: restore test: {text}" for e in stacks if (text := e["restore_test"]["message"]))
     if policy is not None and policy["state_error"]:
         remarks.append(f"the last upload of the cluster state failed: {policy['state_error']}")
-    for remark in (*remarks, *_describe_all_unprotected_data([_merge_uncovered_data(each) for each in stacks])):
-        print_note(escape_controls(remark))
+    for remark in (
+        *remarks,
+        *_describe_all_unprotected_data([_add_missing_data_to_unprotected(each) for each in stacks]),
+    ):
+        print_note(escape_control_sequences(remark))
 
 
 def flatten_repository_check(item: Mapping[str, Any]) -> dict[str, Any]:
@@ -98,7 +103,7 @@ def flatten_repository_check(item: Mapping[str, Any]) -> dict[str, Any]:
     return {**item, "check_status": check["status"], "checked_at": check["checked_at"], "problems": check["problems"]}
 
 
-def _fetch_stacks(session: Session, stack: str | None, *, check: bool) -> list[dict[str, Any]]:
+def _fetch_stack_backup_statuses(session: Session, stack: str | None, *, check: bool) -> list[dict[str, Any]]:
     def print_warnings(page: Mapping[str, Any]) -> None:
         for text in page.get("warnings", ()):
             warn(text)
@@ -138,7 +143,7 @@ def print_backup_summary(session: Session) -> None:
         if error.status not in (401, 403, 404):
             raise
         return
-    stacks = [_merge_uncovered_data(flatten_repository_check(each), lists_excluded=False) for each in stacks]
+    stacks = [_add_missing_data_to_unprotected(flatten_repository_check(each), lists_excluded=False) for each in stacks]
     stacks = [each for each in stacks if each["unprotected"] or each["status"] != "unprotected"]
     stacks.sort(
         key=lambda each: (
@@ -149,9 +154,9 @@ def print_backup_summary(session: Session) -> None:
         )
     )
     if any(each["status"] != "unprotected" for each in stacks):
-        show("table", stacks[:_MAX_LISTED_STACKS], _SUMMARY)
+        print_in_output_format("table", stacks[:_MAX_LISTED_STACKS], _SUMMARY)
     for remark in _describe_all_unprotected_data(stacks[:_MAX_LISTED_STACKS]):
-        print_note(escape_controls(remark))
+        print_note(escape_control_sequences(remark))
     if stacks[_MAX_LISTED_STACKS:]:
         print_note(f"and {len(stacks) - _MAX_LISTED_STACKS} more stacks: `hivemind backup status`")
 
@@ -169,10 +174,10 @@ def warn_of_unprotected_data(session: Session, stack: str) -> None:
         return
     if gaps := [each for each in item["unprotected"] if not each["pending"]]:
         for remark in _describe_all_unprotected_data([{**item, "unprotected": gaps}]):
-            print_note(escape_controls(remark))
+            print_note(escape_control_sequences(remark))
 
 
-def _merge_uncovered_data(stack: Mapping[str, Any], *, lists_excluded: bool = True) -> dict[str, Any]:
+def _add_missing_data_to_unprotected(stack: Mapping[str, Any], *, lists_excluded: bool = True) -> dict[str, Any]:
     """Return a stack's backup status, with the data missing from its last recovery point added to `unprotected`."""
     gaps = (each for each in stack.get("uncovered", ()) if lists_excluded or each["reason"] != "excluded")
     return {**stack, "unprotected": list({each["name"]: each for each in (*gaps, *stack["unprotected"])}.values())}

@@ -10,11 +10,11 @@ import click
 from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.list_view import Row, as_list_command
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_request, run_for_each_name
+from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, add_request, run_for_each_name
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_note
+from hivemind.terminal.notes_and_exit_codes import print_note
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {
     "NAME": "name",
@@ -38,7 +38,7 @@ _TYPES = {
 }
 
 
-def _format_sizes(row: Row) -> Row:
+def _format_instance_type_sizes(row: Row) -> Row:
     """Format an instance type's sizes in the units that providers use. Some types have no local disk."""
     memory, disk = row["memory_bytes"] / 2**30, row["disk_bytes"] / 10**9
     sizes = {"memory_bytes": f"{memory:g}GiB", "disk_bytes": f"{disk:g}GB" if disk else None}
@@ -91,7 +91,7 @@ def _fetch_provider_rows(session: Session, path: str, key: str, lack: str) -> Se
     return rows
 
 
-def parse_pairs(values: Sequence[str], option: str) -> dict[str, str]:
+def parse_key_value_pairs(values: Sequence[str], option: str) -> dict[str, str]:
     """Parse the KEY=VALUE arguments of an option into a dict. Raises UsageError."""
     found = {}
     for value in values:
@@ -141,12 +141,12 @@ def create(
         "image": image,
         "network": network,
         "ssh_keys": ssh_keys,
-        "tags": parse_pairs(tags, "--tag"),
-        "labels": parse_pairs(labels, "--label"),
+        "tags": parse_key_value_pairs(tags, "--tag"),
+        "labels": parse_key_value_pairs(labels, "--label"),
         "join": join,
         "dry_run": dry_run,
     }
-    show(session.output, session.ask(lambda client: client.post("/cloud/instances", body)))
+    print_in_output_format(session.output, session.ask(lambda client: client.post("/cloud/instances", body)))
 
 
 add_request(cloud, "info", "GET", "/cloud/instances/{name}", "Show a machine created by the cluster.")
@@ -168,7 +168,7 @@ def delete(session: Session, names: Sequence[str], force: bool) -> None:
 def _add_provider_list_command(command: str, key: str, columns: dict[str, str], text: str) -> None:
     @cloud.command(command, help=text)
     @click.argument("provider")
-    @as_list_command(columns, readable=_format_sizes if key == "types" else lambda row: row)
+    @as_list_command(columns, readable=_format_instance_type_sizes if key == "types" else lambda row: row)
     def offers(session: Session, provider: str) -> Sequence[Row]:
         return _fetch_provider_rows(
             session, f"/cloud/providers/{path_part(provider)}/{command}", key, "does not publish its prices"

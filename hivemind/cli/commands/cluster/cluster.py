@@ -13,10 +13,10 @@ from hivemind.cli.commands.cluster.join_token import token
 from hivemind.cli.commands.cluster.keys import keys
 from hivemind.cli.commands.cluster.upgrade import upgrade
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.verbs import add_request
+from hivemind.cli.templates.request_commands import add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.terminal.printing import print_warnings
+from hivemind.terminal.printing import extract_and_print_warnings
 
 
 @click.group()
@@ -81,7 +81,7 @@ def leave(session: Session, yes: bool) -> None:
     if not yes:
         question = f"Drain node {node_id} at {address}, remove it from cluster {info['id']} and delete its state?"
         click.confirm(question, abort=True)
-    print_warnings("table", session.ask(lambda client: client.post(f"/nodes/{path_part(node_id)}/leave")))
+    extract_and_print_warnings("table", session.ask(lambda client: client.post(f"/nodes/{path_part(node_id)}/leave")))
     click.echo(f"Node {node_id} at {address} is draining and will leave the cluster")
 
 
@@ -103,7 +103,7 @@ def _find_leaving_node(session: Session, asked: str) -> tuple[str, str]:
         return here[0], addresses[here[0]]
     hosts = {urlsplit(server if "://" in server else f"//{server}").hostname for server in session.servers}
     is_local = asked in here or hosts <= {"localhost", *own}
-    if not is_local and (here or any(map(os.path.exists, _list_data_dirs()))):
+    if not is_local and (here or any(map(os.path.exists, _list_default_data_dirs()))):
         raise click.UsageError(
             "this machine has or had a node, and no single member of the cluster has its address. Name the node that"
             f" leaves: `--server {session.servers[0]}` is node {asked}"
@@ -111,7 +111,7 @@ def _find_leaving_node(session: Session, asked: str) -> tuple[str, str]:
     return asked, addresses[asked]
 
 
-def _list_data_dirs() -> list[Path]:
+def _list_default_data_dirs() -> list[Path]:
     """Return the default data directories of the systemd service and of this user's daemon.
 
     These directories still exist after a node has left the cluster.

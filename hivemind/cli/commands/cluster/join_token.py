@@ -8,9 +8,9 @@ import click
 
 from hivemind.cli.commands.cluster.install_source import find_install_source
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.templates.verbs import add_list_command, add_request
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_note
+from hivemind.cli.templates.request_commands import add_list_command, add_request
+from hivemind.terminal.notes_and_exit_codes import print_note
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {
     "ID": "id",
@@ -92,7 +92,7 @@ def create(session: Session, ttl: str | None, uses: int | None, description: str
         click.echo(answer["token"])
         _print_install_hint(session, answer["token"])
     else:
-        show(session.output, answer)
+        print_in_output_format(session.output, answer)
 
 
 add_list_command(token, "/cluster/join-tokens", "join_tokens", _COLUMNS, "List the join tokens made with `create`.")

@@ -6,9 +6,9 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.list_view import Row, as_list_command
-from hivemind.cli.templates.verbs import add_request
+from hivemind.cli.templates.request_commands import add_request
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {"KEY": "fingerprint", "IN USE": "in_use", "USED BY": "used_by", "HELD BY": "held_by"}
 
@@ -37,7 +37,7 @@ def ls(session: Session) -> list[Row]:
 @pass_session
 def install(session: Session, key: str | None) -> None:
     """Make all members accept KEY (32 bytes in base64; default: a new random key)."""
-    show(session.output, session.ask(lambda client: client.post("/cluster/keys", {"key": key})))
+    print_in_output_format(session.output, session.ask(lambda client: client.post("/cluster/keys", {"key": key})))
 
 
 add_request(keys, "use", "POST", "/cluster/keys/{fingerprint}/use", "Make all members encrypt with this key.")

@@ -11,13 +11,13 @@ import click
 from hivemind.cli.commands.cluster.node_add import add
 from hivemind.cli.commands.cluster.node_reboot import reboot
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.inputs.duration_type import DurationType
 from hivemind.cli.templates.list_view import Row
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list_command, add_request, run_for_each_name
+from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, add_list_command, add_request, run_for_each_name
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_note
+from hivemind.terminal.notes_and_exit_codes import print_note
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -76,7 +76,7 @@ add_request(node, "health", "GET", "/health/node/{node_id}", "Show a node's curr
 @click.argument("node_id", **MULTIPLE_NAMES)
 @click.option("--drain/--no-drain", default=False, help="Also move its containers to other nodes.")
 @click.option("--wait", is_flag=True, help="With --drain: wait until no container is left, and report blockers.")
-@click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Time to wait.")
+@click.option("--timeout", type=DurationType(), default=900.0, show_default=True, help="Time to wait.")
 @pass_session
 def maintenance(session: Session, node_id: Sequence[str], drain: bool, wait: bool, timeout: float) -> None:
     """Cordon nodes: schedule no new containers on them, until `node activate`."""
@@ -86,7 +86,7 @@ def maintenance(session: Session, node_id: Sequence[str], drain: bool, wait: boo
 @node.command()
 @click.argument("node_id", **MULTIPLE_NAMES)
 @click.option("--wait", is_flag=True, help="Wait until the apps serve on other nodes, and report blockers.")
-@click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Time to wait.")
+@click.option("--timeout", type=DurationType(), default=900.0, show_default=True, help="Time to wait.")
 @pass_session
 def drain(session: Session, node_id: Sequence[str], wait: bool, timeout: float) -> None:
     """Cordon nodes and move all their containers to other nodes.
@@ -113,7 +113,7 @@ def _put_into_maintenance(
         answer = await client.post(f"/nodes/{path_part(node_id)}/maintenance", {"enable": True, "drain": drain})
         changed.append(node_id)
         if drain and not wait:
-            await _warn_of_pinned_containers(client, node_id)
+            await _warn_of_volume_bound_containers(client, node_id)
         return answer
 
     def wait_for_all() -> None:
@@ -125,7 +125,7 @@ def _put_into_maintenance(
     run_for_each_name(session, node_ids, work, before_output=wait_for_all)
 
 
-async def _warn_of_pinned_containers(client: AsyncRequests, node_id: str) -> None:
+async def _warn_of_volume_bound_containers(client: AsyncRequests, node_id: str) -> None:
     """Warn about containers that will stay on a draining node because of their volumes."""
     try:
         drain = (await client.get(f"/nodes/{path_part(node_id)}"))["drain"]
@@ -190,7 +190,7 @@ def taint(session: Session, node_id: str, changes: tuple[str, ...]) -> None:
 
 
 def _patch_labels_and_taints(session: Session, node_id: str, body: dict[str, Any]) -> None:
-    show(session.output, session.ask(lambda client: client.patch(f"/nodes/{node_id}/labels", body)))
+    print_in_output_format(session.output, session.ask(lambda client: client.patch(f"/nodes/{node_id}/labels", body)))
 
 
 @node.command("rm")
@@ -219,7 +219,7 @@ def rm(session: Session, node_id: Sequence[str], force: bool, rotate_keys: bool)
         # before its removal.
         raise click.UsageError("--rotate-keys takes one node: remove the others first, without it")
     path = f"/nodes/{path_part(node_id[0])}/lock-out"
-    show(session.output, session.ask(lambda client: client.post(path, {"force": force})))
+    print_in_output_format(session.output, session.ask(lambda client: client.post(path, {"force": force})))
 
 
 @node.command()

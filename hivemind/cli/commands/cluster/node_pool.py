@@ -7,14 +7,14 @@ from typing import Any
 
 import click
 
-from hivemind.cli.commands.cluster.cloud import parse_pairs
+from hivemind.cli.commands.cluster.cloud import parse_key_value_pairs
 from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
-from hivemind.cli.templates.verbs import add_list_command, add_request
+from hivemind.cli.templates.request_commands import add_list_command, add_request
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {
     "NAME": "name",
@@ -53,11 +53,11 @@ _FIELDS = (
 _add_field_options = combine_options(_FIELDS)
 
 
-def _collect_fields(file: Path | None, options: dict[str, Any]) -> dict[str, Any]:
+def _merge_file_and_option_fields(file: Path | None, options: dict[str, Any]) -> dict[str, Any]:
     """Merge the fields from the file and from the options. The options take precedence."""
     body: dict[str, Any] = {} if file is None else read_body(file)
     for name in ("tags", "labels"):
-        options[name] = parse_pairs(options[name], f"--{name.removesuffix('s')}")
+        options[name] = parse_key_value_pairs(options[name], f"--{name.removesuffix('s')}")
     return {**body, **{name: value for name, value in options.items() if value not in (None, (), {})}}
 
 
@@ -78,11 +78,11 @@ def create(session: Session, name: str, file: Path | None, **options: Any) -> No
 
     `--max`, `--provider` and `--type` are required, as flags or in the file.
     """
-    body = {**_collect_fields(file, options), "name": name}
+    body = {**_merge_file_and_option_fields(file, options), "name": name}
     missing = [flag for flag, field in _REQUIRED.items() if field not in body]
     if missing:
         raise click.UsageError(f"missing: {', '.join(missing)}")
-    show(session.output, session.ask(lambda client: client.post("/cloud/pools", body)))
+    print_in_output_format(session.output, session.ask(lambda client: client.post("/cloud/pools", body)))
 
 
 _REQUIRED = {"--max": "max", "--provider": "provider", "--type": "instance_type"}
@@ -97,12 +97,12 @@ add_request(pool, "info", "GET", "/cloud/pools/{name}", "Show a node pool.")
 def update(session: Session, name: str, file: Path | None, **options: Any) -> None:
     """Update the given fields of a node pool. Also clears failed machines, so the pool retries immediately."""
     path = f"/cloud/pools/{path_part(name)}"
-    changes = _collect_fields(file, options)
+    changes = _merge_file_and_option_fields(file, options)
 
     async def change(client: Any) -> Any:
         return await client.put(path, {**(await client.get(path)), **changes})
 
-    show(session.output, session.ask(change))
+    print_in_output_format(session.output, session.ask(change))
 
 
 add_request(

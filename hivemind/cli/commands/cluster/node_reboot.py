@@ -9,9 +9,9 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.seconds import Seconds
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import ExitCode, print_note
+from hivemind.cli.inputs.duration_type import DurationType
+from hivemind.terminal.notes_and_exit_codes import ExitCode, print_note
+from hivemind.terminal.printing import print_in_output_format
 
 _PATH = "/cluster/reboot"
 
@@ -22,7 +22,7 @@ _PATH = "/cluster/reboot"
 @click.option("--accept-gap", is_flag=True, help="Reboot even if it interrupts apps, floating addresses or the quorum.")
 @click.option("--dry-run", is_flag=True, help="Only show the order and all blockers.")
 @click.option("--detach", "-d", is_flag=True, help="Return once the reboot has started.")
-@click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Time limit for each stage.")
+@click.option("--timeout", type=DurationType(), default=900.0, show_default=True, help="Time limit for each stage.")
 @click.option("--status", is_flag=True, help="Follow the current reboot, or show the result of the last one.")
 @click.option("--cancel", is_flag=True, help="Cancel the current reboot, or resolve the alert of a failed one.")
 @pass_session
@@ -47,7 +47,7 @@ def reboot(
     if (status or cancel) and (accept_gap or dry_run):
         raise click.UsageError("--accept-gap and --dry-run need nodes or --all")
     if cancel:
-        _cancel(session)
+        _cancel_reboot(session)
         return
     if not status:
         body = {
@@ -64,9 +64,9 @@ def reboot(
         for gap in plan["gaps"]:
             print_note(f"warning: {gap}")
 
-    from hivemind.cli.waits.reboot_progress import follow_reboot, report_reboot
+    from hivemind.cli.waits.reboot_progress import follow_reboot, report_reboot_status
 
-    report_reboot(session, follow_reboot(session, until_end=not detach))
+    report_reboot_status(session, follow_reboot(session, until_end=not detach))
 
 
 def _show_reboot_plan(session: Session, plan: Any, *, accept_gap: bool) -> None:
@@ -77,16 +77,16 @@ def _show_reboot_plan(session: Session, plan: Any, *, accept_gap: bool) -> None:
             for reason in reasons:
                 click.echo(f"{kind}: {reason}")
     else:
-        show(session.output, plan)
+        print_in_output_format(session.output, plan)
     if plan["problems"] or (plan["gaps"] and not accept_gap):
         sys.exit(ExitCode.CONFLICT)
 
 
-def _cancel(session: Session) -> None:
+def _cancel_reboot(session: Session) -> None:
     answer = session.ask(lambda client: client.post(f"{_PATH}/cancel"))
     run = answer["reboot"]
     if session.output != "table":
-        show(session.output, answer)
+        print_in_output_format(session.output, answer)
     elif run["cancelling"]:
         click.echo(f"The reboot ends when {run['node_id']} is back; a second --cancel leaves it drained")
     elif run["status"] == "failed":

@@ -9,8 +9,8 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client import ApiError
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import ExitCode, warn
+from hivemind.terminal.notes_and_exit_codes import ExitCode, warn
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -63,27 +63,29 @@ def upgrade(
         _print_upgrade_report(session, session.ask(lambda client: client.get(_PATH, source=source)))
         return
     if dry_run:
-        _print_upgrade_report(session, session.ask(lambda client: _start(client, source, dry_run=True)))
+        _print_upgrade_report(session, session.ask(lambda client: _start_upgrade(client, source, dry_run=True)))
         return
     found = session.ask(
         lambda client: client.post(f"{_PATH}/cancel") if cancel else _get_or_start_upgrade(client, source)
     )
     follows = found["status"] == "running" and not detach
     if follows:
-        _print_heading(found, err=session.output != "table")
-        found = _follow(session, found)
+        _print_upgrade_heading(found, err=session.output != "table")
+        found = _follow_upgrade_progress(session, found)
     if ssh is not None and found["status"] == "incomplete":
         from hivemind.cli.commands.cluster.upgrade_by_ssh import upgrade_by_ssh
 
         if upgrade_by_ssh(session, found["source"], ssh, sudo=sudo):
             # Start another upgrade, which waits for the last node's trial period and finds any remaining nodes.
-            found = _follow(session, session.ask(lambda client: _start(client, found["source"])))
+            found = _follow_upgrade_progress(
+                session, session.ask(lambda client: _start_upgrade(client, found["source"]))
+            )
     _print_upgrade_report(session, found, has_heading=not follows)
     if found["status"] not in ("running", "completed") and not (cancel and found["status"] == "cancelled"):
         sys.exit(ExitCode.GENERAL)
 
 
-async def _start(client: AsyncRequests, source: str | None, *, dry_run: bool = False) -> dict[str, Any]:
+async def _start_upgrade(client: AsyncRequests, source: str | None, *, dry_run: bool = False) -> dict[str, Any]:
     try:
         return dict(await client.post(_PATH, {"source": source, "dry_run": dry_run}))
     except ApiError as error:
@@ -103,10 +105,10 @@ async def _get_or_start_upgrade(client: AsyncRequests, source: str | None) -> di
     else:
         if last["status"] == "running" and source in (None, last["source"]):
             return last
-    return await _start(client, source)
+    return await _start_upgrade(client, source)
 
 
-def _follow(session: Session, running: dict[str, Any]) -> dict[str, Any]:
+def _follow_upgrade_progress(session: Session, running: dict[str, Any]) -> dict[str, Any]:
     # Imported lazily, because trio and the progress bar are slow to import.
     from hivemind.cli.waits.upgrade_progress import follow_upgrade
 
@@ -121,7 +123,7 @@ def _describe_version(item: dict[str, Any]) -> str:
     return f"{item['version']} ({item['digest'][:12]})" if item["digest"] else str(item["version"])
 
 
-def _print_heading(upgrade: dict[str, Any], *, err: bool = False) -> None:
+def _print_upgrade_heading(upgrade: dict[str, Any], *, err: bool = False) -> None:
     click.echo(f"Upgrade to {_describe_version(upgrade)} from node {upgrade['source']}", err=err)
     if upgrade["backup"]:
         click.echo(f"Backup of the state: {upgrade['backup']} on {upgrade['source']}", err=err)
@@ -131,11 +133,13 @@ def _print_heading(upgrade: dict[str, Any], *, err: bool = False) -> None:
 
 def _print_upgrade_report(session: Session, upgrade: dict[str, Any], *, has_heading: bool = True) -> None:
     if session.output != "table":
-        show(session.output, upgrade)
+        print_in_output_format(session.output, upgrade)
         return
     if has_heading:
-        _print_heading(upgrade)
-    show("table", [{**node, "program": _describe_version(node)} for node in upgrade["nodes"]], _COLUMNS)
+        _print_upgrade_heading(upgrade)
+    print_in_output_format(
+        "table", [{**node, "program": _describe_version(node)} for node in upgrade["nodes"]], _COLUMNS
+    )
     for node in upgrade["nodes"]:
         if node["message"]:
             click.echo(f"\n{node['node_id']}: {node['message']}")

@@ -33,17 +33,17 @@ def upgrade_by_ssh(session: Session, source: str, user: str, *, sudo: bool) -> b
     done: set[str] = set()
     while True:
         # Plan again for each node, which rechecks the cluster and puts the current leader last.
-        nodes = session.run(lambda client: _wait_for_plan(client, source))["nodes"]
+        nodes = session.run(lambda client: _wait_for_accepted_upgrade_plan(client, source))["nodes"]
         left = [node for node in nodes if node["status"] == "manual" and node["method"] in ("", "script")]
         if failed := done & {node["node_id"] for node in left}:
             raise click.ClickException(f"node {failed.pop()} does not run the new version after its install script")
         if not left:
             return bool(done)
-        _run_installer(session, left[0], user, sudo=sudo)
+        _run_install_script_over_ssh(session, left[0], user, sudo=sudo)
         done.add(left[0]["node_id"])
 
 
-async def _wait_for_plan(client: Client, source: str) -> dict[str, Any]:
+async def _wait_for_accepted_upgrade_plan(client: Client, source: str) -> dict[str, Any]:
     """Retry an upgrade dry run until the cluster is healthy enough to accept it, and return the plan.
 
     Raises ClientError.
@@ -59,7 +59,7 @@ async def _wait_for_plan(client: Client, source: str) -> dict[str, Any]:
         await trio.sleep(_PAUSE_S)
 
 
-def _run_installer(session: Session, node: dict[str, Any], user: str, *, sudo: bool) -> None:
+def _run_install_script_over_ssh(session: Session, node: dict[str, Any], user: str, *, sudo: bool) -> None:
     address = session.ask(lambda client: client.get(f"/nodes/{path_part(node['node_id'])}"))["address"]
     click.echo(f"{node['node_id']}: running the install script as {user}@{address}", err=True)
     command = ["ssh", "-l", user, "--", address, "sudo -n sh -s" if sudo else "sh -s"]

@@ -11,11 +11,11 @@ import click
 
 from hivemind.cli.commands.config.keyed_data import add_key_value_options, create_object_per_key, read_key_value_flags
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.data_source import DATA_FILE, encode_data_field, read_file
-from hivemind.cli.specs.short_forms import parse_key_value
-from hivemind.cli.templates.verbs import add_list_command, add_request, add_versions_command
+from hivemind.cli.inputs.secret_and_config_input import DATA_FILE, encode_data_field, read_file
+from hivemind.cli.specs.short_syntax import parse_key_value
+from hivemind.cli.templates.request_commands import add_list_command, add_request, add_versions_command
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {"NAME": "name", "VERSION": "version", "UPDATED": "updated_at", "DESCRIPTION": "description"}
 _PATH = "/config-files"
@@ -73,7 +73,7 @@ def create(
         create_object_per_key(session, _PATH, name, bodies)
         return
     body = {"name": name, **_make_config_file_body(file, **options)}
-    show(session.output, session.ask(lambda client: client.post(_PATH, body)))
+    print_in_output_format(session.output, session.ask(lambda client: client.post(_PATH, body)))
 
 
 @config_file.command()
@@ -96,7 +96,7 @@ def update(session: Session, name: str, file: Path | None, approve: int | None, 
     body = _make_config_file_body(file, **options) | ({} if approve is None else {"approve": approve})
     if not body:
         raise click.UsageError("expected FILE, --description, --label or --approve")
-    show(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
+    print_in_output_format(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
 
 
 @config_file.command()

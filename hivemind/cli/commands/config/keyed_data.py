@@ -16,10 +16,10 @@ import click
 
 from consensus.model.namespace import NAME_PATTERN
 from hivemind.cli.connection.session import Session
-from hivemind.cli.inputs.data_source import read_file
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.cli.specs.short_forms import parse_key_value
-from hivemind.terminal.printing import show
+from hivemind.cli.inputs.secret_and_config_input import read_file
+from hivemind.cli.specs.short_syntax import parse_key_value
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -92,14 +92,14 @@ def _list_files(text: str) -> Iterator[tuple[str, Path]]:
 def read_env_variables(file: Path, *, expand: bool | None = None) -> dict[str, str]:
     """Return the variables of a `.env` file. Raises click.UsageError.
 
-    `expand` says whether to expand `$NAME` references in values; see `parse_imported_variables`.
+    `expand` says whether to expand `$NAME` references in values; see `parse_env_file_for_import`.
     """
-    from api.formats.compose.loader.env_file import parse_imported_variables
+    from api.formats.compose.loader.env_file import parse_env_file_for_import
     from api.formats.compose.loader.errors import ComposeError
     from hivemind.cli.inputs.spec_file import decode_text
 
     try:
-        return parse_imported_variables(decode_text(read_file(file), file, fault="cannot be read"), expand=expand)
+        return parse_env_file_for_import(decode_text(read_file(file), file, fault="cannot be read"), expand=expand)
     except ComposeError as error:
         raise click.UsageError(f"{file}, {error}") from error
 
@@ -109,7 +109,7 @@ def create_object_per_key(session: Session, path: str, name: str, bodies: Mappin
 
     `path` is the API path to POST to. Raises click.UsageError if a key cannot be part of a name.
     """
-    rows = [{"name": _make_name_for_key(name, key, bodies), "key": key} for key in bodies]
+    rows = [{"name": _make_object_name_for_key(name, key, bodies), "key": key} for key in bodies]
     labelled = [
         {
             **body,
@@ -128,7 +128,7 @@ def create_object_per_key(session: Session, path: str, name: str, bodies: Mappin
         return rows
 
     answer = session.ask(create)
-    show(session.output, answer, _COLUMNS if answer is rows else None)
+    print_in_output_format(session.output, answer, _COLUMNS if answer is rows else None)
 
 
 def _make_kubernetes_key_labels(name: str, key: str) -> dict[str, str]:
@@ -136,7 +136,7 @@ def _make_kubernetes_key_labels(name: str, key: str) -> dict[str, str]:
     return {"kubernetes.object": name, "kubernetes.key": key}
 
 
-def _make_name_for_key(name: str, key: str, keys: Mapping[str, Any]) -> str:
+def _make_object_name_for_key(name: str, key: str, keys: Mapping[str, Any]) -> str:
     own = name if len(keys) == 1 else f"{name}.{key.lower()}"
     if re.fullmatch(NAME_PATTERN, own.rpartition("/")[2]) is None:
         raise click.UsageError(f"{own!r} is not a name: expected up to 63 characters of a-z, 0-9, . _ and -")

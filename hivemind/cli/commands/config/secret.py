@@ -17,11 +17,11 @@ from hivemind.cli.commands.config.keyed_data import (
     read_key_value_flags,
 )
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.data_source import DATA_FILE, encode_data_field, read_secret
-from hivemind.cli.specs.short_forms import parse_key_value
-from hivemind.cli.templates.verbs import add_list_command, add_request, add_versions_command
+from hivemind.cli.inputs.secret_and_config_input import DATA_FILE, encode_data_field, read_secret_value
+from hivemind.cli.specs.short_syntax import parse_key_value
+from hivemind.cli.templates.request_commands import add_list_command, add_request, add_versions_command
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import format_yaml, show
+from hivemind.terminal.printing import format_yaml, print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -104,12 +104,14 @@ def create(
     if literals or files or env_files:
         if file is not None:
             raise click.UsageError("expected either FILE or --from-literal, --from-file and --from-env-file")
-        values = read_key_value_flags(literals, files, env_files, read=partial(read_secret, keep_newline=keep_newline))
+        values = read_key_value_flags(
+            literals, files, env_files, read=partial(read_secret_value, keep_newline=keep_newline)
+        )
         bodies = {key: {**body, **encode_data_field("value", value)} for key, value in values.items()}
         create_object_per_key(session, f"{_PATH}/create", name, bodies)
         return
-    body |= encode_data_field("value", read_secret(file, keep_newline=keep_newline))
-    show(session.output, session.ask(lambda client: client.post(f"{_PATH}/create", body)))
+    body |= encode_data_field("value", read_secret_value(file, keep_newline=keep_newline))
+    print_in_output_format(session.output, session.ask(lambda client: client.post(f"{_PATH}/create", body)))
 
 
 @secret.command()
@@ -134,8 +136,8 @@ def update(session: Session, name: str, file: Path | None, keep_newline: bool, *
     """
     body = _make_metadata_fields(**options)
     if file is not None or not body:
-        body |= encode_data_field("value", read_secret(file, keep_newline=keep_newline))
-    show(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
+        body |= encode_data_field("value", read_secret_value(file, keep_newline=keep_newline))
+    print_in_output_format(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
 
 
 @secret.command()
@@ -150,7 +152,7 @@ def keygen(session: Session, name: str) -> None:
     if session.output == "table":
         click.echo(answer["public_key"])
     else:
-        show(session.output, answer)
+        print_in_output_format(session.output, answer)
 
 
 add_versions_command(secret, _PATH, "List a secret's versions, newest first.")
@@ -168,19 +170,24 @@ def import_env(session: Session, file: Path, prefix: str, expand: bool | None) -
     The variable DB_PASSWORD becomes the secret `db_password`. Variables without a value are skipped.
     """
     variables = read_env_variables(file, expand=expand)
-    names = _map_secret_names(variables, prefix)
+    names = _map_secret_names_to_variables(variables, prefix)
 
     async def store(client: AsyncRequests) -> list[dict[str, Any]]:
-        return [await _store(client, name, variable, variables[variable]) for name, variable in names.items()]
+        return [
+            await _create_or_update_secret(client, name, variable, variables[variable])
+            for name, variable in names.items()
+        ]
 
     rows = session.ask(store)
-    show(session.output, rows, {"SECRET": "name", "VARIABLE": "variable", "VERSION": "version", "RESULT": "result"})
+    print_in_output_format(
+        session.output, rows, {"SECRET": "name", "VARIABLE": "variable", "VERSION": "version", "RESULT": "result"}
+    )
     if session.output == "table" and rows:
         click.echo("To use them as variables, add to the spec of an app or job:\n")
         click.echo(format_yaml({"secrets": [{"name": row["name"], "env": row["variable"]} for row in rows]}), nl=False)
 
 
-def _map_secret_names(variables: dict[str, str], prefix: str) -> dict[str, str]:
+def _map_secret_names_to_variables(variables: dict[str, str], prefix: str) -> dict[str, str]:
     """Return a mapping from the name of each secret to create to the variable that it comes from.
 
     Raises click.UsageError for invalid or duplicate names, before anything is stored.
@@ -201,7 +208,7 @@ def _map_secret_names(variables: dict[str, str], prefix: str) -> dict[str, str]:
     return names
 
 
-async def _store(client: AsyncRequests, name: str, variable: str, value: str) -> dict[str, Any]:
+async def _create_or_update_secret(client: AsyncRequests, name: str, variable: str, value: str) -> dict[str, Any]:
     from hivemind.client import ApiError
 
     try:

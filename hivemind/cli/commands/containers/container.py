@@ -7,18 +7,18 @@ from typing import Any
 
 import click
 
-from hivemind.cli.connection.name_completion import make_completer
+from hivemind.cli.connection.name_completion import make_resource_name_completer
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.lazy_commands import LazyCommands
 from hivemind.cli.templates.list_view import Row, as_list_command
-from hivemind.cli.templates.logs import LogSource, add_log_options, container_option, print_all_logs
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_request
+from hivemind.cli.templates.logs import LogSource, add_log_options, container_option, print_merged_logs
+from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, add_request
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.progress.diagnosis import list_failing_app_notes
-from hivemind.terminal.printing import show
-from hivemind.terminal.readable import format_ports
+from hivemind.terminal.human_formats import with_formatted_ports
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {
     "ID": "id",
@@ -50,10 +50,10 @@ def _list_table_footnotes(rows: Sequence[Row]) -> Iterator[str]:
 
 
 @container.command("ls")
-@click.option("--app", help="Only containers of this app.", shell_complete=make_completer("app"))
-@click.option("--node", help="Only containers on this node.", shell_complete=make_completer("node"))
+@click.option("--app", help="Only containers of this app.", shell_complete=make_resource_name_completer("app"))
+@click.option("--node", help="Only containers on this node.", shell_complete=make_resource_name_completer("node"))
 @click.option("--status", help="Only containers with this status, such as running.")
-@as_list_command(_COLUMNS, readable=format_ports, notes=_list_table_footnotes)
+@as_list_command(_COLUMNS, readable=with_formatted_ports, notes=_list_table_footnotes)
 def ls(session: Session, app: str | None, node: str | None, status: str | None) -> Sequence[Row]:
     """List containers.
 
@@ -63,7 +63,7 @@ def ls(session: Session, app: str | None, node: str | None, status: str | None) 
     flags = click.get_current_context().params
     is_narrowed = app or status or flags["filters"] or flags["field_selector"] or flags["selectors"]
     if session.output == "table" and not (flags["all"] or flags["quiet"] or flags["template"] or is_narrowed):
-        rows = _omit_earlier_attempts(session, rows)
+        rows = _omit_earlier_job_attempts(session, rows)
     if flags["selectors"] or flags["show_labels"] or any(text.startswith("label") for text in flags["filters"]):
         # Containers have the labels of their apps.
         labels = {
@@ -74,7 +74,7 @@ def ls(session: Session, app: str | None, node: str | None, status: str | None) 
     return rows
 
 
-def _omit_earlier_attempts(session: Session, rows: list[Row]) -> list[Row]:
+def _omit_earlier_job_attempts(session: Session, rows: list[Row]) -> list[Row]:
     """Return `rows` with only the newest finished container of each job."""
     finished: dict[tuple[str | None, str], list[Row]] = {}
     for row in rows:
@@ -101,7 +101,7 @@ add_request(container, "info", "GET", "/containers/{container_id}", "Show a cont
 @add_log_options
 def logs(session: Session, container_id: Sequence[str], **options: Any) -> None:
     """Show container logs. With several containers, each line is prefixed with the name."""
-    print_all_logs(session, [LogSource(("containers", each), each) for each in container_id], **options)
+    print_merged_logs(session, [LogSource(("containers", each), each) for each in container_id], **options)
 
 
 @container.command()
@@ -111,7 +111,7 @@ def logs(session: Session, container_id: Sequence[str], **options: Any) -> None:
 def stats(session: Session, container_id: str, container: str | None) -> None:
     """Show a container's resource usage, in percent of one core and in bytes."""
     path = f"/containers/{path_part(container_id)}/stats"
-    show(session.output, session.ask(lambda client: client.get(path, container=container)))
+    print_in_output_format(session.output, session.ask(lambda client: client.get(path, container=container)))
 
 
 @container.command()
@@ -121,4 +121,4 @@ def stats(session: Session, container_id: str, container: str | None) -> None:
 def health(session: Session, container_id: str, container: str | None) -> None:
     """Show a container's latest health check results."""
     path = f"/health/container/{path_part(container_id)}"
-    show(session.output, session.ask(lambda client: client.get(path, container=container)))
+    print_in_output_format(session.output, session.ask(lambda client: client.get(path, container=container)))

@@ -73,9 +73,9 @@ def cp(
         if isinstance(start, _ContainerPath) and isinstance(end, _ContainerPath):
             await _copy_between_containers(client, start, end, options)
         elif isinstance(start, _ContainerPath):
-            await _copy_out(client, start, str(end), options)
+            await _copy_from_container(client, start, str(end), options)
         elif isinstance(end, _ContainerPath):
-            await _copy_in(client, str(start), end, options)
+            await _copy_to_container(client, str(start), end, options)
         else:
             raise click.UsageError("expected a container's path, such as web-1:/data, as SOURCE or TARGET")
 
@@ -105,7 +105,7 @@ def _describe_error(error: Exception) -> str:
 
 
 @asynccontextmanager
-async def _open_archive(
+async def _open_container_tar_stream(
     client: Client, place: _ContainerPath, options: _CopyOptions
 ) -> AsyncIterator[tuple[Any, tarfile.TarInfo]]:
     """Open a streaming tar archive of a container's file or directory. Yield the archive and its first member.
@@ -114,13 +114,13 @@ async def _open_archive(
     """
     import trio
 
-    from runtime.volumes.thread_streams import ThreadReader
+    from runtime.volumes.thread_streams import BlockingChunkReader
 
     path = place.path.removesuffix("/.").rstrip("/") or "/"
     if options.follow:
-        path = (await _follow_links(client, _ContainerPath(place.container, path), options))[0]
+        path = (await _resolve_container_symlinks(client, _ContainerPath(place.container, path), options))[0]
     async with client.read_files(place.container, path, container=options.container) as pieces:
-        reader = cast(Any, ThreadReader(aiter(pieces), gathers=True))
+        reader = cast(Any, BlockingChunkReader(aiter(pieces), gathers=True))
 
         def begin() -> tuple[tarfile.TarFile, tarfile.TarInfo | None]:
             archive = tarfile.open(fileobj=reader, mode="r|")  # noqa: SIM115
@@ -132,7 +132,7 @@ async def _open_archive(
         yield archive, root
 
 
-async def _follow_links(
+async def _resolve_container_symlinks(
     client: Client, place: _ContainerPath, options: _CopyOptions
 ) -> tuple[str, tarfile.TarInfo | None]:
     """Resolve symbolic links in a container path. Return the final path and its tar entry.
@@ -145,7 +145,7 @@ async def _follow_links(
     plain = _CopyOptions(False, False, options.container)
     for _ in range(_MAX_SYMLINKS):
         try:
-            async with _open_archive(client, _ContainerPath(place.container, path), plain) as (_, root):
+            async with _open_container_tar_stream(client, _ContainerPath(place.container, path), plain) as (_, root):
                 entry: tarfile.TarInfo = root
         except ApiError as error:
             if error.status != 404 or _NO_FILE not in str(error):
@@ -157,7 +157,7 @@ async def _follow_links(
     raise click.ClickException(f"{place.container}:{place.path}: too many levels of symbolic links")
 
 
-async def _copy_out(client: Client, source: _ContainerPath, target: str, options: _CopyOptions) -> None:
+async def _copy_from_container(client: Client, source: _ContainerPath, target: str, options: _CopyOptions) -> None:
     import trio
 
     from hivemind.cli.commands.containers import tar_stream
@@ -170,7 +170,7 @@ async def _copy_out(client: Client, source: _ContainerPath, target: str, options
                 await trio.to_thread.run_sync(sys.stdout.buffer.write, piece)
         sys.stdout.buffer.flush()
         return
-    async with _open_archive(client, source, options) as (archive, root):
+    async with _open_container_tar_stream(client, source, options) as (archive, root):
         folder, name = _resolve_local_target(source.path, target, root.isdir())
         unpack = lambda: tar_stream.unpack(archive, root, name, folder, owners=options.owners)  # noqa: E731
         try:
@@ -198,22 +198,24 @@ def _check_non_directory_target(target: str, exists: bool, is_directory: bool) -
         raise click.ClickException(f"{target}: no such directory")
 
 
-async def _copy_in(client: Client, source: str, target: _ContainerPath, options: _CopyOptions) -> None:
+async def _copy_to_container(client: Client, source: str, target: _ContainerPath, options: _CopyOptions) -> None:
     from hivemind.cli.commands.containers import tar_stream
 
     if source == "-":
         pieces = iter(lambda: sys.stdin.buffer.read(tar_stream.CHUNK_BYTES), b"")
-        folder, _ = await _follow_links(client, target, options)
-        await _upload(client, target.container, folder, pieces, options)
+        folder, _ = await _resolve_container_symlinks(client, target, options)
+        await _upload_tar_to_container(client, target.container, folder, pieces, options)
         return
     follow = options.follow or source.endswith(("/", "/."))
     is_directory, name = _resolve_local_source(source, follow)
     folder, name = await _resolve_remote_target(client, name, target, is_directory, options)
     pieces = tar_stream.pack(Path(source), name, follow=follow, owners=options.owners)
-    await _upload(client, target.container, folder, pieces, options)
+    await _upload_tar_to_container(client, target.container, folder, pieces, options)
 
 
-async def _upload(client: Client, container: str, folder: str, pieces: Iterator[bytes], options: _CopyOptions) -> None:
+async def _upload_tar_to_container(
+    client: Client, container: str, folder: str, pieces: Iterator[bytes], options: _CopyOptions
+) -> None:
     from hivemind.cli.commands.containers import tar_stream
     from runtime.volumes.thread_streams import produce_in_thread, rechunk
 
@@ -247,12 +249,12 @@ async def _copy_between_containers(
 ) -> None:
     from hivemind.cli.commands.containers import tar_stream
 
-    async with _open_archive(client, source, options) as (archive, root):
+    async with _open_container_tar_stream(client, source, options) as (archive, root):
         folder, name = await _resolve_remote_target(
             client, _choose_copy_name(source.path, source.path), target, root.isdir(), options
         )
-        pieces = tar_stream.repack(archive, root, name)
-        await _upload(client, target.container, folder, pieces, options)
+        pieces = tar_stream.repack_with_renamed_root(archive, root, name)
+        await _upload_tar_to_container(client, target.container, folder, pieces, options)
 
 
 async def _resolve_remote_target(
@@ -262,7 +264,7 @@ async def _resolve_remote_target(
 
     Raises ApiError or click.ClickException.
     """
-    path, entry = await _follow_links(client, target, options)
+    path, entry = await _resolve_container_symlinks(client, target, options)
     if entry is not None and entry.isdir():
         return path, name
     _check_non_directory_target(f"{target.container}:{target.path}", entry is not None, is_directory)

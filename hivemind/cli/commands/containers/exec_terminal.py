@@ -34,10 +34,10 @@ def run(
     `settings` are passed to `open_exec`. Raises ClientError.
     """
     with configure_terminal(raw=terminal):
-        return run_interruptible(_run, session, container_id, command, interactive, terminal, settings)
+        return run_interruptible(_run_attached, session, container_id, command, interactive, terminal, settings)
 
 
-async def _run(
+async def _run_attached(
     session: Session,
     container_id: str,
     command: Sequence[str],
@@ -71,7 +71,7 @@ async def _run(
             nursery.start_soon(_forward_input, running, terminal)
         else:
             nursery.start_soon(running.send_eof)
-        code = await _print_output(running)
+        code = await _print_output_until_exit(running)
         nursery.cancel_scope.cancel()
     return code
 
@@ -93,7 +93,7 @@ async def _forward_input(running: ExecSession, terminal: bool) -> None:
     await running.send_eof()
 
 
-async def _print_output(running: ExecSession) -> int:
+async def _print_output_until_exit(running: ExecSession) -> int:
     """Print the command's output until it exits, and return its exit code.
 
     Raises ServerUnreachable if the exit code is unknown.
@@ -105,10 +105,10 @@ async def _print_output(running: ExecSession) -> int:
             if message.exit_code is None:
                 raise ServerUnreachable("the command has ended, but its exit code is unknown")
             return message.exit_code
-        await trio.to_thread.run_sync(_write, fds[message.channel], message.data)
+        await trio.to_thread.run_sync(_write_all, fds[message.channel], message.data)
 
 
-def _write(fd: int, data: bytes) -> None:
+def _write_all(fd: int, data: bytes) -> None:
     rest = memoryview(data)
     while rest:
         rest = rest[os.write(fd, rest) :]

@@ -51,7 +51,7 @@ def port_forward(session: Session, name: str, ports: Sequence[str], addresses: S
     hivemind port-forward web :80              any free port
     """
 
-    forwarded = [_parse_port(text) for text in ports]
+    forwarded = [_parse_port_mapping(text) for text in ports]
     session.run(lambda client: _require_container(client, name))
     listening = [address for text in addresses for address in text.split(",")]
     try:
@@ -60,7 +60,7 @@ def port_forward(session: Session, name: str, ports: Sequence[str], addresses: S
         click.echo()
 
 
-def _parse_port(text: str) -> _PortMapping:
+def _parse_port_mapping(text: str) -> _PortMapping:
     """Parse a `[LOCAL:]PORT` argument. Raises click.UsageError."""
     local, colon, remote = text.rpartition(":")
     try:
@@ -115,7 +115,7 @@ async def _forward_connection(session: Session, name: str, port: int, local: tri
                     await remote.send(bytes(data))
                 await remote.send_eof()
 
-            nursery.start_soon(_run_until_broken, send)
+            nursery.start_soon(_run_ignoring_broken_connection, send)
             while not isinstance(message := await remote.receive(), Ended):
                 await local.send_all(message.data)
             nursery.cancel_scope.cancel()
@@ -127,7 +127,7 @@ async def _forward_connection(session: Session, name: str, port: int, local: tri
             raise
 
 
-async def _run_until_broken(work: Callable[[], Awaitable[None]]) -> None:
+async def _run_ignoring_broken_connection(work: Callable[[], Awaitable[None]]) -> None:
     """Run `work`, ignoring a broken connection. The local program may reset its connection at any time."""
     import trio
 

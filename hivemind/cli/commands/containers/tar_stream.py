@@ -16,8 +16,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any
 
-from runtime.folders import list_folder
-from runtime.portable_files import translate_mode
+from runtime.directory_listing import list_folder
+from runtime.portable_files import to_portable_file_mode
 
 CHUNK_BYTES = 256 * 1024
 _END = b"\0" * (2 * tarfile.BLOCKSIZE)
@@ -47,7 +47,7 @@ def _pack_tree(maker: tarfile.TarFile, path: Path, name: str, owners: bool) -> I
             member = maker.gettarinfo(arcname=name, fileobj=file)
             yield _encode_header(_normalise_member(member, owners))
             if member.isreg():
-                yield from _read_body(file, member.size, str(path))
+                yield from _read_padded_file_contents(file, member.size, str(path))
         return
     found: tarfile.TarInfo | None = maker.gettarinfo(path, name)
     if found is None:
@@ -65,7 +65,7 @@ def _normalise_member(member: tarfile.TarInfo, owners: bool) -> tarfile.TarInfo:
 
     User and group names are dropped, because they may refer to different IDs there.
     """
-    member.mode, member.linkname = translate_mode(member.mode), member.linkname.replace(os.sep, "/")
+    member.mode, member.linkname = to_portable_file_mode(member.mode), member.linkname.replace(os.sep, "/")
     member.uname = member.gname = ""
     if not owners:
         member.uid = member.gid = 0
@@ -76,7 +76,7 @@ def _encode_header(member: tarfile.TarInfo) -> bytes:
     return member.tobuf(tarfile.PAX_FORMAT)
 
 
-def _read_body(file: IO[bytes], size: int, name: str) -> Iterator[bytes]:
+def _read_padded_file_contents(file: IO[bytes], size: int, name: str) -> Iterator[bytes]:
     left = size
     while left:
         if not (data := file.read(min(CHUNK_BYTES, left))):
@@ -97,19 +97,19 @@ def rename_root(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str) -> I
     member: tarfile.TarInfo | None = root
     while member is not None:
         linkname = new(member.linkname) if member.islnk() else member.linkname
-        changed = _replace_fields(member, name=new(member.name), linkname=linkname)
+        changed = _copy_member_with_fields(member, name=new(member.name), linkname=linkname)
         # Keep only extended attributes, because other PAX headers would override the new name.
         changed.pax_headers = {key: value for key, value in member.pax_headers.items() if key.startswith("SCHILY.")}
         yield changed
         member = archive.next()
 
 
-def repack(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str) -> Iterator[bytes]:
+def repack_with_renamed_root(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str) -> Iterator[bytes]:
     """Yield a copy of the archive in chunks, with its root renamed to `name`."""
     for member in rename_root(archive, root, name):
         yield _encode_header(member)
         if member.isreg() and (file := archive.extractfile(member)) is not None:
-            yield from _read_body(file, member.size, member.name)
+            yield from _read_padded_file_contents(file, member.size, member.name)
     yield _END
 
 
@@ -119,23 +119,23 @@ def unpack(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str, target: P
     Raises Unsafe before writing anything outside `target`/`name`. Also raises OSError and tarfile.TarError.
     """
     top = os.path.realpath(target)
-    # Equivalent to the "fully_trusted" filter, which Debian 12's Python does not have. `_check_member` validates the
-    # members.
+    # Equivalent to the "fully_trusted" filter, which Debian 12's Python does not have. `_require_safe_member` validates
+    # the members.
     archive.extraction_filter = lambda member, _: member
     directories = []
     for member in rename_root(archive, root, name):
         if member.name == ".":
             continue
-        _check_member(member, top)
+        _require_safe_member(member, top)
         if sys.platform != "win32" and not owners:
-            member = _replace_fields(member, uid=os.getuid(), gid=os.getgid(), uname="", gname="")
+            member = _copy_member_with_fields(member, uid=os.getuid(), gid=os.getgid(), uname="", gname="")
         if member.isdir():
             # Keep the directory writable until its files are extracted, and set its real mode afterwards.
             directories.append(member)
-            member = _replace_fields(member, mode=0o700)
+            member = _copy_member_with_fields(member, mode=0o700)
         place = os.path.join(top, member.name)
         if not member.isdir() and (os.path.islink(place) or os.path.isfile(place)):
-            _replace(archive, member, top)
+            _extract_over_existing_file(archive, member, top)
             continue
         if os.path.islink(place):
             os.unlink(place)
@@ -145,17 +145,17 @@ def unpack(archive: tarfile.TarFile, root: tarfile.TarInfo, name: str, target: P
         os.utime(os.path.join(top, member.name), (member.mtime, member.mtime))
 
 
-def _replace(archive: tarfile.TarFile, member: tarfile.TarInfo, top: str) -> None:
+def _extract_over_existing_file(archive: tarfile.TarFile, member: tarfile.TarInfo, top: str) -> None:
     """Atomically replace an existing file, once all of `member` has been extracted."""
     beside = posixpath.join(posixpath.dirname(member.name), f".hivemind-cp-{os.urandom(4).hex()}")
     try:
-        archive.extract(_replace_fields(member, name=beside), top, numeric_owner=True)
+        archive.extract(_copy_member_with_fields(member, name=beside), top, numeric_owner=True)
         os.replace(os.path.join(top, beside), os.path.join(top, member.name))
     finally:
         Path(top, beside).unlink(missing_ok=True)
 
 
-def _replace_fields(member: tarfile.TarInfo, **fields: Any) -> tarfile.TarInfo:
+def _copy_member_with_fields(member: tarfile.TarInfo, **fields: Any) -> tarfile.TarInfo:
     """Copy a member with some fields changed, like `TarInfo.replace`, which Debian 12's Python lacks."""
     changed = copy.copy(member)
     for name, value in fields.items():
@@ -163,7 +163,7 @@ def _replace_fields(member: tarfile.TarInfo, **fields: Any) -> tarfile.TarInfo:
     return changed
 
 
-def _check_member(member: tarfile.TarInfo, top: str) -> None:
+def _require_safe_member(member: tarfile.TarInfo, top: str) -> None:
     """Raise Unsafe if a member is a device or would be written outside `top`.
 
     A container may send a malicious archive, for example one that writes through a link that it sent earlier.

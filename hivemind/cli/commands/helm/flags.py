@@ -77,7 +77,7 @@ def _normalise_boolean_flag(text: str, switches: Iterable[str]) -> str | None:
     return None if off else name
 
 
-def add_helm_flags(command: F) -> F:
+def add_ignored_and_rejected_flags(command: F) -> F:
     """Add Helm's ignored and rejected flags to `command` as hidden options, unless it defines them itself."""
     own = {name for each in getattr(command, "__click_params__", ()) for name in each.opts}
 
@@ -124,7 +124,7 @@ _ALTERNATIVES = {
 }
 
 
-class HelmCommands(click.Group):
+class HelmCommandGroup(click.Group):
     """A command group that accepts Helm's command aliases, and suggests alternatives to unsupported commands."""
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:

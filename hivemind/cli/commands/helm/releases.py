@@ -14,27 +14,27 @@ import click
 from msgspec.structs import replace
 
 from hivemind.cli.commands.helm import repositories as helm_charts
-from hivemind.cli.commands.helm.flags import GoFlagsCommand, HelmCommands, add_helm_flags
+from hivemind.cli.commands.helm.flags import GoFlagsCommand, HelmCommandGroup, add_ignored_and_rejected_flags
 from hivemind.cli.commands.helm.sources import add_chart_source_options, add_values_options, collect_chart_values
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.inputs.duration_type import DurationType
 from hivemind.cli.templates.list_view import Row, as_list_command
-from hivemind.cli.templates.logs import print_logs
-from hivemind.deploying.charts import (
+from hivemind.cli.templates.logs import print_resource_log
+from hivemind.deploying.connection import fetch_all_rows
+from hivemind.deploying.helm_charts import (
     fetch_release,
     find_release,
-    make_chart_fields,
-    make_decrypted_field,
-    make_release_path,
-    send,
+    make_chart_request_fields,
+    make_decrypted_values_field,
+    make_release_api_path,
+    send_helm_request,
 )
-from hivemind.deploying.connection import fetch_all_rows
-from hivemind.deploying.sops import Keyring
-from hivemind.progress.changes import show_changes, wait_for_changes
+from hivemind.deploying.sops import SopsKeyring
+from hivemind.progress.deploy_changes import show_changes, wait_for_changed_apps_and_volumes
 from hivemind.progress.events import print_event
-from hivemind.progress.release_progress import wait_for_release_hooks
-from hivemind.terminal.printing import format_yaml, show
-from hivemind.terminal.remarks import ExitCode
+from hivemind.progress.helm_hook_progress import wait_for_release_hooks
+from hivemind.terminal.notes_and_exit_codes import ExitCode
+from hivemind.terminal.printing import format_yaml, print_in_output_format
 
 if TYPE_CHECKING:
     pass
@@ -59,7 +59,7 @@ _HISTORY = {
 }
 
 
-@click.group(cls=HelmCommands)
+@click.group(cls=HelmCommandGroup)
 def helm() -> None:
     """Install Helm charts.
 
@@ -73,7 +73,7 @@ def helm() -> None:
 for _command in helm_charts.COMMANDS:
     helm.add_command(_command)
 _timeout = click.option(
-    "--timeout", type=Seconds(), default="5m", show_default=True, help="Time to wait for each hook and each app."
+    "--timeout", type=DurationType(), default="5m", show_default=True, help="Time to wait for each hook and each app."
 )
 _no_hooks = click.option("--no-hooks", is_flag=True, help="Skip the chart's hooks.")
 _detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for hooks and replicas.")
@@ -81,7 +81,7 @@ _dry_run = click.option("--dry-run", is_flag=True, help="Show the changes withou
 _wait = click.option("--wait", is_flag=True, help="Run post-change hooks only when all apps are ready.")
 
 
-def _add_change_options(command: Callable[..., Any]) -> Callable[..., Any]:
+def _add_release_change_options(command: Callable[..., Any]) -> Callable[..., Any]:
     atomic = click.option(
         "--atomic",
         "--rollback-on-failure",
@@ -101,8 +101,8 @@ def _add_change_options(command: Callable[..., Any]) -> Callable[..., Any]:
 @helm.command(cls=GoFlagsCommand)
 @click.argument("names", metavar="[NAME] CHART", nargs=-1, required=True)
 @click.option("--generate-name", "-g", is_flag=True, help="Generate the release name.")
-@_add_change_options
-@add_helm_flags
+@_add_release_change_options
+@add_ignored_and_rejected_flags
 @pass_session
 def install(session: Session, names: Sequence[str], generate_name: bool, **options: Any) -> None:
     """Install CHART as release NAME. CHART is REPOSITORY/CHART, oci://…, an archive URL, a directory or a .tgz."""
@@ -111,12 +111,14 @@ def install(session: Session, names: Sequence[str], generate_name: bool, **optio
     chart = names[-1]
     stem = chart.rstrip("/").rpartition("/")[2].removesuffix(".tgz")
     name = names[0] if len(names) == 2 else f"{stem}-{int(time.time())}"
-    _install(session, name, chart, options)
+    _install_release(session, name, chart, options)
 
 
-def _install(session: Session, name: str, chart: str, options: dict[str, Any]) -> None:
+def _install_release(session: Session, name: str, chart: str, options: dict[str, Any]) -> None:
     body = {"name": name, "namespace": session.namespace or "default", **_make_release_body(chart, options)}
-    _wait_and_report_release(session, send(session, "POST", "/helm/releases", body, report=print_event), options)
+    _wait_and_report_release(
+        session, send_helm_request(session, "POST", "/helm/releases", body, report=print_event), options
+    )
 
 
 @helm.command(cls=GoFlagsCommand)
@@ -130,8 +132,8 @@ def _install(session: Session, name: str, chart: str, options: dict[str, Any]) -
     help="Merge the given values into the release's values.",
 )
 @click.option("--reset-values", is_flag=True, help="Reset the release's values, even if none are given.")
-@_add_change_options
-@add_helm_flags
+@_add_release_change_options
+@add_ignored_and_rejected_flags
 @pass_session
 def upgrade(
     session: Session,
@@ -144,7 +146,7 @@ def upgrade(
 ) -> None:
     """Upgrade release NAME to CHART. Without new values, the current ones are kept."""
     if or_install and find_release(session, name) is None:
-        _install(session, name, chart, options)
+        _install_release(session, name, chart, options)
         return
     body = {
         **_make_release_body(chart, options),
@@ -153,24 +155,26 @@ def upgrade(
     }
     _wait_and_report_release(
         session,
-        send(session, "PUT", make_release_path(name), body, report=print_event, namespace=session.namespace),
+        send_helm_request(
+            session, "PUT", make_release_api_path(name), body, report=print_event, namespace=session.namespace
+        ),
         options,
     )
 
 
 def _make_release_body(chart: str, options: dict[str, Any]) -> dict[str, Any]:
-    keyring = Keyring.from_environment()
+    keyring = SopsKeyring.from_environment()
     return {
-        **make_chart_fields(chart, options),
+        **make_chart_request_fields(chart, options),
         "values": collect_chart_values(options, keyring),
-        **make_decrypted_field(keyring),
+        **make_decrypted_values_field(keyring),
         "skip_schema_validation": options["skip_schema_validation"],
         "description": options["description"],
-        **_make_change_fields(options),
+        **_make_common_release_fields(options),
     }
 
 
-def _make_change_fields(options: dict[str, Any]) -> dict[str, Any]:
+def _make_common_release_fields(options: dict[str, Any]) -> dict[str, Any]:
     """Return the request fields that install, upgrade and rollback share.
 
     The request is always detached, because the CLI follows the hooks itself.
@@ -220,12 +224,14 @@ def ls(session: Session, chosen: str | None, pattern: str) -> Sequence[Row]:
 @_wait
 @_detach
 @_dry_run
-@add_helm_flags
+@add_ignored_and_rejected_flags
 @pass_session
 def rollback(session: Session, name: str, revision: int | None, **options: Any) -> None:
     """Roll a release back to an earlier revision (default: the previous one)."""
-    body = {"revision": revision or None, **_make_change_fields(options)}
-    answer = send(session, "POST", f"{make_release_path(name)}/rollback", body, namespace=session.namespace)
+    body = {"revision": revision or None, **_make_common_release_fields(options)}
+    answer = send_helm_request(
+        session, "POST", f"{make_release_api_path(name)}/rollback", body, namespace=session.namespace
+    )
     _wait_and_report_release(session, answer, options)
 
 
@@ -238,7 +244,7 @@ def rollback(session: Session, name: str, revision: int | None, **options: Any) 
 @click.option("--ignore-not-found", is_flag=True, help="Succeed if the release does not exist.")
 @click.option("--wait", is_flag=True, hidden=True)
 @click.option("--description", hidden=True)
-@add_helm_flags
+@add_ignored_and_rejected_flags
 @pass_session
 def uninstall(session: Session, names: Sequence[str], ignore_not_found: bool, **options: Any) -> None:
     """Delete releases. Their volumes are kept."""
@@ -252,10 +258,10 @@ def uninstall(session: Session, names: Sequence[str], ignore_not_found: bool, **
             continue
         timeout, no_hooks = f"{options['timeout']:g}s", options["no_hooks"] or None
         namespace = session.namespace
-        answer = send(
+        answer = send_helm_request(
             session,
             "DELETE",
-            make_release_path(name),
+            make_release_api_path(name),
             namespace=namespace,
             no_hooks=no_hooks,
             timeout=timeout,
@@ -265,13 +271,13 @@ def uninstall(session: Session, names: Sequence[str], ignore_not_found: bool, **
             wait_for_release_hooks(session, name)
             answer["message"] = "Release uninstalled successfully"
             if not options["no_hooks"]:
-                _exit_if_hook_failed(
+                _exit_if_post_delete_hook_failed(
                     session, [hook["name"].lower() for hook in hooks if "post-delete" in hook["events"]]
                 )
-        show(session.output, answer)
+        print_in_output_format(session.output, answer)
 
 
-def _exit_if_hook_failed(session: Session, jobs: Sequence[str]) -> None:
+def _exit_if_post_delete_hook_failed(session: Session, jobs: Sequence[str]) -> None:
     """Exit 1 if a post-delete hook has failed. A hook has failed if its job still exists after the uninstall."""
     for row in fetch_all_rows(session, "/jobs", "jobs") if jobs else ():
         if row["name"] in jobs and row["namespace"] == (session.namespace or "default"):
@@ -290,28 +296,30 @@ def _exit_if_hook_failed(session: Session, jobs: Sequence[str]) -> None:
 )
 @_timeout
 @click.option("--hide-notes", is_flag=True, hidden=True)
-@add_helm_flags
+@add_ignored_and_rejected_flags
 @pass_session
 def test(session: Session, name: str, logs: bool, filters: Sequence[str], timeout: float, hide_notes: bool) -> None:
     """Run a release's tests. Exits 1 if one fails."""
     release = fetch_release(session, name)
-    names = _choose_tests([hook["name"] for hook in release["hooks"] if "test" in hook["events"]], filters)
+    names = _filter_tests([hook["name"] for hook in release["hooks"] if "test" in hook["events"]], filters)
     body = {"names": names, "timeout": timeout, "detach": True}
-    send(session, "POST", f"{make_release_path(name)}/test", body, namespace=session.namespace)
+    send_helm_request(session, "POST", f"{make_release_api_path(name)}/test", body, namespace=session.namespace)
     release = wait_for_release_hooks(session, name, exits=False) or release
     ran = [hook for hook in release["hooks"] if hook["name"] in names]
-    show(session.output, ran, {"TEST": "name", "STATUS": "status", "STARTED": "started_at", "ENDED": "finished_at"})
+    print_in_output_format(
+        session.output, ran, {"TEST": "name", "STATUS": "status", "STARTED": "started_at", "ENDED": "finished_at"}
+    )
     for hook in ran if logs else ():
         if hook["run_id"] is not None:
             click.echo(f"\nLogs of {hook['name']}:")
             own = replace(session, namespace=release["namespace"])
-            print_logs(own, "jobs", hook["name"].lower(), "runs", hook["run_id"], follow=False)
+            print_resource_log(own, "jobs", hook["name"].lower(), "runs", hook["run_id"], follow=False)
     if release["message"]:
         click.echo(f"hivemind: {release['message']}", err=True)
         sys.exit(ExitCode.GENERAL)
 
 
-def _choose_tests(tests: Sequence[str], filters: Sequence[str]) -> list[str]:
+def _filter_tests(tests: Sequence[str], filters: Sequence[str]) -> list[str]:
     """Return the tests that ``--filter name=a,!name=b`` selects."""
     wanted, unwanted = set[str](), set[str]()
     for part in ",".join(filters).split(",") if filters else ():
@@ -335,7 +343,7 @@ def _choose_tests(tests: Sequence[str], filters: Sequence[str]) -> list[str]:
 @click.option("--dry-run", is_flag=True, hidden=True)
 @add_values_options
 @add_chart_source_options
-@add_helm_flags
+@add_ignored_and_rejected_flags
 @pass_session
 def template(
     session: Session,
@@ -379,9 +387,9 @@ def diff(session: Session, name: str, chart: str, **options: Any) -> None:
     """Show what upgrading release NAME to CHART would change. Secret values are hidden."""
     from api.formats.helm.masking import mask_secrets_in_document
 
-    keyring = Keyring.from_environment()
+    keyring = SopsKeyring.from_environment()
     releases = fetch_release(session, name), _render_template(session, name, chart, options, keyring)
-    decrypted = [each["value"] for each in make_decrypted_field(keyring).get("decrypted", ())]
+    decrypted = [each["value"] for each in make_decrypted_values_field(keyring).get("decrypted", ())]
     before, after = (
         _format_manifest(
             mask_secrets_in_document(_redact_secret_values(each), decrypted) for each in release["objects"]
@@ -394,15 +402,15 @@ def diff(session: Session, name: str, chart: str, **options: Any) -> None:
 @helm.command(cls=GoFlagsCommand)
 @click.argument("name")
 @click.option("--revision", type=int, help="Revision (default: the newest).")
-@add_helm_flags
+@add_ignored_and_rejected_flags
 @pass_session
 def status(session: Session, name: str, revision: int | None) -> None:
     """Show a release and its notes."""
     release = fetch_release(session, name, revision=revision)
     if session.output != "table":
-        show(session.output, release)
+        print_in_output_format(session.output, release)
         return
-    show(session.output, [release], _COLUMNS)
+    print_in_output_format(session.output, [release], _COLUMNS)
     for text in (release["message"], release["notes"]):
         if text:
             click.echo(f"\n{text}")
@@ -413,13 +421,15 @@ def status(session: Session, name: str, revision: int | None) -> None:
 @click.option(
     "--max", "most", type=click.IntRange(min=1), default=256, help="Maximum number of revisions, from the newest."
 )
-@add_helm_flags
+@add_ignored_and_rejected_flags
 @pass_session
 def history(session: Session, name: str, most: int) -> None:
     """List a release's revisions."""
     numbers = fetch_release(session, name)["revisions"][-most:]
     releases = [fetch_release(session, name, revision=number) for number in numbers]
-    show(session.output, [{field: each[field] for field in _HISTORY.values()} for each in releases], _HISTORY)
+    print_in_output_format(
+        session.output, [{field: each[field] for field in _HISTORY.values()} for each in releases], _HISTORY
+    )
 
 
 @helm.command(cls=GoFlagsCommand)
@@ -427,7 +437,7 @@ def history(session: Session, name: str, most: int) -> None:
 @click.argument("name")
 @click.option("--revision", type=int, help="Revision (default: the newest).")
 @click.option("--all", "-a", "computed", is_flag=True, hidden=True)
-@add_helm_flags
+@add_ignored_and_rejected_flags
 @pass_session
 def get(session: Session, what: str, name: str, revision: int | None, computed: bool) -> None:
     """Print a release's values, objects, hooks or notes."""
@@ -438,7 +448,7 @@ def get(session: Session, what: str, name: str, revision: int | None, computed: 
     hooks = _format_manifest(each for each in release["objects"] if _get_hook_events(each))
     metadata = {name: value for name, value in release.items() if isinstance(value, str | int) and name != "notes"}
     if what in ("values", "metadata"):
-        show(
+        print_in_output_format(
             "yaml" if session.output == "table" else session.output, release["values"] if what == "values" else metadata
         )
     elif what == "all":
@@ -455,16 +465,16 @@ def get(session: Session, what: str, name: str, revision: int | None, computed: 
 
 
 def _render_template(
-    session: Session, name: str, chart: str, options: dict[str, Any], keyring: Keyring | None = None
+    session: Session, name: str, chart: str, options: dict[str, Any], keyring: SopsKeyring | None = None
 ) -> dict[str, Any]:
     body = {
         "name": name,
         "namespace": session.namespace or "default",
-        **make_chart_fields(chart, options),
+        **make_chart_request_fields(chart, options),
         "values": collect_chart_values(options, keyring),
         "skip_schema_validation": options["skip_schema_validation"],
     }
-    return send(session, "POST", "/helm/templates", body, report=print_event)
+    return send_helm_request(session, "POST", "/helm/templates", body, report=print_event)
 
 
 def _format_manifest(objects: Iterable[dict[str, Any]]) -> str:
@@ -476,14 +486,14 @@ def _redact_secret_values(document: dict[str, Any]) -> dict[str, Any]:
     if document["kind"] != "Secret":
         return document
     hidden: dict[str, Any] = {
-        field: {key: _compute_checksum(str(value)) for key, value in (document.get(field) or {}).items()}
+        field: {key: _compute_secret_checksum(str(value)) for key, value in (document.get(field) or {}).items()}
         for field in ("data", "stringData")
         if field in document
     }
     return {**document, **hidden}
 
 
-def _compute_checksum(value: str) -> str:
+def _compute_secret_checksum(value: str) -> str:
     """Return the checksum of a secret value. For an installed release, the API has already computed it."""
     if value.startswith("<hidden> "):
         return value.removeprefix("<hidden> ")
@@ -503,30 +513,30 @@ def _wait_and_report_release(session: Session, answer: dict[str, Any], options: 
             if answer["status"].startswith("pending"):
                 release = wait_for_release_hooks(own, answer["name"]) or {}
                 answer = {**answer, "objects": release["apps"], "status": release["status"]}
-            wait_for_changes(own, answer["objects"], options["timeout"])
+            wait_for_changed_apps_and_volumes(own, answer["objects"], options["timeout"])
         except SystemExit:
             if options.get("atomic"):
-                _undo(own, answer)
+                _undo_failed_release(own, answer)
             raise
     if session.output != "table":
-        show(session.output, answer)
+        print_in_output_format(session.output, answer)
         return
     show_changes(session, answer)
     if answer["notes"] and not options.get("hide_notes"):
         click.echo(f"\n{answer['notes']}")
 
 
-def _undo(session: Session, answer: dict[str, Any]) -> None:
+def _undo_failed_release(session: Session, answer: dict[str, Any]) -> None:
     from hivemind.progress.deployment_progress import roll_back_deployment
 
     for change in answer["objects"]:
         if change.get("deployment_id"):
             roll_back_deployment(session, change["deployment_id"])
-    path, name = make_release_path(answer["name"]), answer["name"]
+    path, name = make_release_api_path(answer["name"]), answer["name"]
     if answer["revision"] == 1:
-        send(session, "DELETE", path, namespace=session.namespace, no_hooks=True)
+        send_helm_request(session, "DELETE", path, namespace=session.namespace, no_hooks=True)
         click.echo(f"release {name!r} was uninstalled", err=True)
         return
-    send(session, "POST", f"{path}/rollback", {"detach": True}, namespace=session.namespace)
+    send_helm_request(session, "POST", f"{path}/rollback", {"detach": True}, namespace=session.namespace)
     release = wait_for_release_hooks(session, name) or {"description": ""}
     click.echo(f"release {name!r} was rolled back to revision {release['description'].rpartition(' ')[2]}", err=True)

@@ -12,26 +12,26 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from api.formats.helm.charts.model import ChartError
-from consensus import durable
-from hivemind.cli.commands.helm.flags import GoFlagsCommand, HelmCommands, add_helm_flags
+from consensus import atomic_files
+from hivemind.cli.commands.helm.flags import GoFlagsCommand, HelmCommandGroup, add_ignored_and_rejected_flags
 from hivemind.cli.commands.helm.sources import add_chart_source_options, add_values_options, collect_chart_values
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.password_input import password_stdin_option, read_password_from_stdin
-from hivemind.cli.templates.verbs import add_list_command
+from hivemind.cli.templates.request_commands import add_list_command
 from hivemind.client.address import path_part
-from hivemind.deploying.charts import make_chart_fields, pack_chart, send
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.errors import InvalidInput
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import ExitCode
+from hivemind.deploying.helm_charts import make_chart_request_fields, pack_chart, send_helm_request
+from hivemind.terminal.notes_and_exit_codes import ExitCode
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
-    from api.formats.helm.charts.chart import Chart
+    from api.formats.helm.charts.chart_archive import Chart
 
 _FOUND = {"NAME": "name", "CHART VERSION": "version", "APP VERSION": "app_version", "DESCRIPTION": "description"}
 
 
-@click.group(cls=HelmCommands)
+@click.group(cls=HelmCommandGroup)
 def repo() -> None:
     """Manage chart repositories."""
 
@@ -46,7 +46,7 @@ add_list_command(repo, "/helm/repositories", "repositories", {"NAME": "name", "U
 @click.option("--password")
 @password_stdin_option
 @click.option("--timeout", hidden=True)
-@add_helm_flags
+@add_ignored_and_rejected_flags
 @pass_session
 def add(
     session: Session,
@@ -63,7 +63,7 @@ def add(
     if username is not None and password is None:
         password = click.prompt("Password", hide_input=True, err=True)
     body = {"name": name, "url": url, "username": username, "password": password}
-    show(session.output, send(session, "POST", "/helm/repositories", body))
+    print_in_output_format(session.output, send_helm_request(session, "POST", "/helm/repositories", body))
 
 
 @repo.command()
@@ -72,13 +72,15 @@ def add(
 def remove(session: Session, names: Sequence[str]) -> None:
     """Remove repositories. Their releases are kept."""
     for name in names:
-        show(session.output, send(session, "DELETE", f"/helm/repositories/{path_part(name)}"))
+        print_in_output_format(
+            session.output, send_helm_request(session, "DELETE", f"/helm/repositories/{path_part(name)}")
+        )
 
 
 @repo.command(cls=GoFlagsCommand)
 @click.argument("names", metavar="[NAME]", nargs=-1)
 @click.option("--timeout", hidden=True)
-@add_helm_flags
+@add_ignored_and_rejected_flags
 @pass_session
 def update(session: Session, names: Sequence[str], timeout: str | None) -> None:
     """Check that the repositories are reachable. There is no cache to update: each command reads them again."""
@@ -88,7 +90,7 @@ def update(session: Session, names: Sequence[str], timeout: str | None) -> None:
         raise click.UsageError(f"there is no repository {', '.join(unknown)}")
     failed = False
     for name in known if not names else [name for name in names if name in known]:
-        found = send(session, "GET", "/helm/charts", repository=name, keyword="no chart has this name")
+        found = send_helm_request(session, "GET", "/helm/charts", repository=name, keyword="no chart has this name")
         for warning in found["warnings"]:
             failed = True
             click.echo(f"hivemind: {warning}", err=True)
@@ -98,7 +100,7 @@ def update(session: Session, names: Sequence[str], timeout: str | None) -> None:
         sys.exit(ExitCode.GENERAL)
 
 
-@click.group(cls=HelmCommands)
+@click.group(cls=HelmCommandGroup)
 def search() -> None:
     """Search for charts."""
 
@@ -110,7 +112,7 @@ def search() -> None:
 @click.option("--devel", is_flag=True, help="Include pre-releases.")
 @click.option("--regexp", "-r", is_flag=True, help="Treat KEYWORD as a regular expression.")
 @click.option("--fail-on-no-result", is_flag=True, help="Exit 1 if no chart matches.")
-@add_helm_flags
+@add_ignored_and_rejected_flags
 @pass_session
 def search_repositories(session: Session, keyword: str, regexp: bool, fail_on_no_result: bool, **query: Any) -> None:
     """Search the added repositories for KEYWORD in chart names, descriptions and keywords."""
@@ -122,11 +124,11 @@ def search_repositories(session: Session, keyword: str, regexp: bool, fail_on_no
     if slash and not regexp:
         query["repository"], keyword = repository, rest
     query = {name: value for name, value in query.items() if value}
-    found = send(session, "GET", "/helm/charts", keyword="" if regexp else keyword, **query)
+    found = send_helm_request(session, "GET", "/helm/charts", keyword="" if regexp else keyword, **query)
     for warning in found["warnings"]:
         click.echo(f"warning: {warning}", err=True)
     charts = [each for each in found["charts"] if pattern.search(f"{each['name']} {each['description']}")]
-    show(session.output, charts, _FOUND)
+    print_in_output_format(session.output, charts, _FOUND)
     if fail_on_no_result and not charts:
         sys.exit(ExitCode.GENERAL)
 
@@ -140,15 +142,15 @@ def search_hub(keyword: Sequence[str]) -> None:
 
 def _fetch_chart_archive(session: Session, chart: str, options: dict[str, Any]) -> bytes:
     """Return the chart as a .tgz archive, from this machine or from its repository."""
-    body = make_chart_fields(chart, options)
+    body = make_chart_request_fields(chart, options)
     if "archive" in body:
         return base64.b64decode(body["archive"])
     body["namespace"] = session.namespace or "default"
-    return base64.b64decode(send(session, "POST", "/helm/charts/fetch", body)["archive"])
+    return base64.b64decode(send_helm_request(session, "POST", "/helm/charts/fetch", body)["archive"])
 
 
-def _open_chart(archive: bytes) -> Chart:
-    from api.formats.helm.charts.chart import read_archive
+def _parse_chart_archive(archive: bytes) -> Chart:
+    from api.formats.helm.charts.chart_archive import read_archive
 
     try:
         return read_archive(archive)
@@ -160,11 +162,11 @@ def _open_chart(archive: bytes) -> Chart:
 @click.argument("what", type=click.Choice(["all", "chart", "readme", "values", "crds"]))
 @click.argument("chart")
 @add_chart_source_options
-@add_helm_flags
+@add_ignored_and_rejected_flags
 @pass_session
 def show_chart(session: Session, what: str, chart: str, **options: Any) -> None:
     """Print Chart.yaml, the README or the default values of CHART."""
-    found = _open_chart(_fetch_chart_archive(session, chart, options))
+    found = _parse_chart_archive(_fetch_chart_archive(session, chart, options))
     texts = {
         "chart": found.read_text("Chart.yaml"),
         "values": found.read_text("values.yaml"),
@@ -181,47 +183,47 @@ def show_chart(session: Session, what: str, chart: str, **options: Any) -> None:
 @click.option("--untardir", default=".", help="Directory for --untar, relative to --destination.")
 @click.option("--destination", "-d", default=".", help="Directory for the chart.")
 @add_chart_source_options
-@add_helm_flags
+@add_ignored_and_rejected_flags
 @pass_session
 def pull(session: Session, charts: Sequence[str], untar: bool, untardir: str, destination: str, **options: Any) -> None:
     """Download CHART (REPOSITORY/CHART, oci://… or an archive URL)."""
     for chart in charts:
         archive = _fetch_chart_archive(session, chart, options)
-        found = _open_chart(archive)
+        found = _parse_chart_archive(archive)
         folder = Path(destination) / untardir if untar else Path(destination)
         try:
             folder.mkdir(parents=True, exist_ok=True)
             if untar:
-                _unpack(archive, folder / _check_file_name(found.name))
+                _extract_chart(archive, folder / _require_safe_file_name(found.name))
                 continue
-            path = _save(archive, folder)
+            path = _save_chart_archive(archive, folder)
         except OSError as error:
             raise click.UsageError(f"{error.filename or folder}: {error.strerror}") from None
         click.echo(str(path))
 
 
-def _save(archive: bytes, folder: Path) -> Path:
+def _save_chart_archive(archive: bytes, folder: Path) -> Path:
     """Write a chart to `folder` as NAME-VERSION.tgz, and return its path. Raises OSError or click.UsageError."""
-    chart = _open_chart(archive)
-    path = folder / _check_file_name(f"{chart.name}-{chart.version}.tgz")
-    with durable.open_replacement(path, 0o666) as file:
+    chart = _parse_chart_archive(archive)
+    path = folder / _require_safe_file_name(f"{chart.name}-{chart.version}.tgz")
+    with atomic_files.open_replacement(path, 0o666) as file:
         file.write(archive)
     return path
 
 
-def _check_file_name(text: str) -> str:
+def _require_safe_file_name(text: str) -> str:
     """Return a file name derived from Chart.yaml, or raise click.UsageError if it would escape the folder."""
     if "/" in text or "\0" in text or text in (".", ".."):
         raise click.UsageError(f"Chart.yaml: expected a name and a version without path separators, got {text!r}")
     return text
 
 
-def _unpack(archive: bytes, target: Path) -> None:
+def _extract_chart(archive: bytes, target: Path) -> None:
     """Extract a chart into the new folder `target`, ignoring the name of the archive's top-level folder.
 
     Raises OSError or click.UsageError.
     """
-    from api.formats.helm.charts.chart import extract_files
+    from api.formats.helm.charts.chart_archive import extract_files
 
     if target.exists():
         raise click.UsageError(f"{target} already exists")
@@ -238,7 +240,7 @@ def _unpack(archive: bytes, target: Path) -> None:
 @click.option("--quiet", is_flag=True, hidden=True)
 @click.option("--with-subcharts", is_flag=True, hidden=True)
 @add_values_options
-@add_helm_flags
+@add_ignored_and_rejected_flags
 @pass_session
 def lint(
     session: Session, paths: Sequence[str], strict: bool, quiet: bool, with_subcharts: bool, **options: Any
@@ -252,15 +254,15 @@ def lint(
         archive = pack_chart(Path(path))
         problems = []
         try:
-            chart = _open_chart(archive)
-            problems = list(chart.find_problems())
+            chart = _parse_chart_archive(archive)
+            problems = list(chart.lint())
             body: dict[str, Any] = {
                 "name": "test-release",
                 "chart": path,
                 "archive": base64.b64encode(archive).decode(),
             }
             body |= {"values": values, "skip_schema_validation": skips}
-            send(session, "POST", "/helm/templates", body)
+            send_helm_request(session, "POST", "/helm/templates", body)
         except (click.UsageError, InvalidInput) as error:
             problems.append(("ERROR", str(error)))
         except ApiError as error:
@@ -277,19 +279,19 @@ def lint(
 @click.command(cls=GoFlagsCommand)
 @click.argument("paths", metavar="PATH", nargs=-1, required=True)
 @click.option("--destination", "-d", default=".", help="Directory for the archive.")
-@add_helm_flags
+@add_ignored_and_rejected_flags
 def package(paths: Sequence[str], destination: str) -> None:
     """Package the chart directory PATH as a .tgz."""
     for path in paths:
         archive = pack_chart(Path(path))
         try:
-            target = _save(archive, Path(destination))
+            target = _save_chart_archive(archive, Path(destination))
         except OSError as error:
             raise click.UsageError(f"{destination}: {error.strerror}") from None
         click.echo(str(target))
 
 
-@click.group(cls=HelmCommands)
+@click.group(cls=HelmCommandGroup)
 def dependency() -> None:
     """Manage a chart's dependencies."""
 
@@ -301,26 +303,28 @@ def list_dependencies(path: str, output: str) -> None:
     """List the dependencies of the chart at PATH."""
     from api.formats.helm.charts.dependencies import list_missing_dependencies
 
-    chart = _open_chart(pack_chart(Path(path)))
+    chart = _parse_chart_archive(pack_chart(Path(path)))
     absent = {each["name"] for each in list_missing_dependencies(chart)}
     rows = [
         {**{name: each.get(name, "") for name in ("name", "version", "repository")}, "status": status}
         for each in chart.dependencies
         for status in ["missing" if each["name"] in absent else "ok"]
     ]
-    show(output, rows, {"NAME": "name", "VERSION": "version", "REPOSITORY": "repository", "STATUS": "status"})
+    print_in_output_format(
+        output, rows, {"NAME": "name", "VERSION": "version", "REPOSITORY": "repository", "STATUS": "status"}
+    )
 
 
 @dependency.command("update", cls=GoFlagsCommand)
 @click.argument("path", metavar="[PATH]", default=".")
-@add_helm_flags
+@add_ignored_and_rejected_flags
 @pass_session
 def update_dependencies(session: Session, path: str) -> None:
     """Download the missing dependencies of the chart at PATH to charts/."""
     from api.formats.helm.charts.dependencies import find_locked_version, list_missing_dependencies
 
     folder = Path(path)
-    chart = _open_chart(pack_chart(folder))
+    chart = _parse_chart_archive(pack_chart(folder))
     for each in list_missing_dependencies(chart):
         place, body = str(each.get("repository") or ""), {"version": find_locked_version(chart, each)}
         if place.startswith(("@", "alias:")):
@@ -331,9 +335,9 @@ def update_dependencies(session: Session, path: str) -> None:
             body |= {"chart": each["name"], "repo": place}
         else:
             raise click.UsageError(f"Chart.yaml: dependency {each['name']!r}: expected a repository")
-        archive = base64.b64decode(send(session, "POST", "/helm/charts/fetch", body)["archive"])
+        archive = base64.b64decode(send_helm_request(session, "POST", "/helm/charts/fetch", body)["archive"])
         (folder / "charts").mkdir(exist_ok=True)
-        click.echo(str(_save(archive, folder / "charts")))
+        click.echo(str(_save_chart_archive(archive, folder / "charts")))
 
 
 dependency.add_command(update_dependencies, "build")

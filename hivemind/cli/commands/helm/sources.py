@@ -8,13 +8,13 @@ from typing import Any
 
 import click
 
-from api.formats.helm.charts.assignments import AssignmentKind, apply_set_assignments
 from api.formats.helm.charts.model import overlay_values
+from api.formats.helm.charts.set_flags import AssignmentKind, apply_set_assignments
 from hivemind.cli.commands.helm.flags import F
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.deploying.charts import load_values
+from hivemind.deploying.helm_charts import load_values
 from hivemind.deploying.input_files import read
-from hivemind.deploying.sops import Keyring
+from hivemind.deploying.sops import SopsKeyring
 
 _SET_FLAGS: tuple[tuple[str, AssignmentKind, str], ...] = (
     ("json", "json", "Set a JSON value: a='[1,2]'."),
@@ -57,7 +57,7 @@ def add_values_options(command: F) -> F:
     return combine_options(options)(command)
 
 
-def collect_chart_values(options: dict[str, Any], keyring: Keyring | None = None) -> dict[str, Any]:
+def collect_chart_values(options: dict[str, Any], keyring: SopsKeyring | None = None) -> dict[str, Any]:
     """Merge the chart values from `--values` files and `--set` flags. Raises click.UsageError."""
     values: dict[str, Any] = {}
     for file in _split_file_names(options["files"]):
@@ -65,7 +65,7 @@ def collect_chart_values(options: dict[str, Any], keyring: Keyring | None = None
     for end, kind, _ in _SET_FLAGS:
         for text in options[f"sets_{kind}"]:
             try:
-                apply_set_assignments(values, text, kind, read=_read_content)
+                apply_set_assignments(values, text, kind, read=_read_text_file)
             except ValueError as error:
                 raise click.UsageError(f"--set{'-' if end else ''}{end}: {error}") from None
     return values
@@ -76,7 +76,7 @@ def _split_file_names(files: Sequence[str]) -> list[str]:
     return [part for file in files for part in ([file] if Path(file).exists() else file.split(","))]
 
 
-def _read_content(file: str) -> str:
+def _read_text_file(file: str) -> str:
     try:
         return read(Path(file)).decode()
     except (OSError, UnicodeDecodeError) as error:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
     pass
@@ -91,4 +91,4 @@ def build(
     if quiet:
         click.echo(digest)
     else:
-        show(session.output, {"image": ", ".join(tags), "digest": digest})
+        print_in_output_format(session.output, {"image": ", ".join(tags), "digest": digest})

@@ -12,9 +12,9 @@ from hivemind.cli.commands.images.push import push
 from hivemind.cli.commands.images.scan import scan
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.list_view import Row, as_list_command
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, run_for_each_name
+from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, run_for_each_name
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -60,7 +60,7 @@ image.add_command(scan)
 
 @image.command()
 @_all_or_one
-@as_list_command(_COLUMNS, readable=lambda row: _format_row(row))
+@as_list_command(_COLUMNS, readable=lambda row: _format_image_row(row))
 def ls(session: Session, node: str | None) -> Sequence[Row]:
     """List images."""
     rows = fetch_all_rows(session, "/images", "images", node=_to_node_filter(node))
@@ -92,7 +92,7 @@ def _list_registry_only_images(session: Session, rows: Sequence[Row]) -> list[Ro
 
 
 @image.command()
-@as_list_command(_HELD, readable=lambda row: _format_row({**row, "names": [row["name"]]}))
+@as_list_command(_HELD, readable=lambda row: _format_image_row({**row, "names": [row["name"]]}))
 def held(session: Session) -> Sequence[Row]:
     """List the images stored in the cluster: those built on a node or pushed."""
     return fetch_all_rows(session, "/images/held", "images")
@@ -117,7 +117,7 @@ def _to_node_filter(node: str | None) -> str | None:
     return None if node == "all" else node
 
 
-def _format_row(row: dict[str, Any]) -> dict[str, Any]:
+def _format_image_row(row: dict[str, Any]) -> dict[str, Any]:
     """Format a row for a table, with the names joined into one column and the sizes in MiB."""
     names = row["names"] or row.get("digests") or [row["id"][:_ID_WIDTH]]
     sizes: dict[str, Any] = {name: f"{row[name] / _MEBIBYTE:.1f}MiB" for name in ("size", "freed") if name in row}
@@ -195,7 +195,7 @@ def prune(session: Session, node: str | None, everything: bool, dry_run: bool) -
         body["node"] = node
     answer = session.ask(lambda client: client.post("/images/prune", body))
     if session.output == "table" and answer["removed"]:
-        show(session.output, [_format_row(row) for row in answer["removed"]], _REMOVED)
+        print_in_output_format(session.output, [_format_image_row(row) for row in answer["removed"]], _REMOVED)
         click.echo(f"{answer['freed'] / _MEBIBYTE:.1f} MiB {'would be freed' if dry_run else 'freed'}")
     _report_node_results(session, answer)
 
@@ -207,6 +207,6 @@ def _report_node_results(session: Session, answer: dict[str, Any]) -> None:
         for problem in answer["problems"]:
             click.echo(f"{problem['node_id']}: {problem['message']}", err=True)
     else:
-        show(session.output, answer)
+        print_in_output_format(session.output, answer)
     if answer["problems"]:
         raise SystemExit(1)

@@ -29,7 +29,7 @@ _RESPONSE_TIMEOUT_S = 120.0
 _LAYER_ENDS = ("Pushed", "Layer already exists")
 
 
-class LocalEngine:
+class LocalDockerClient:
     """A client for the Docker engine at `url`, which defaults to DOCKER_HOST and then to Docker's socket.
 
     All methods raise EngineError. So does the constructor, for an unsupported URL.
@@ -64,7 +64,7 @@ class LocalEngine:
             if before:
                 self._tag(before, name)
             elif has_another:
-                self._request_json("DELETE", f"/images/{_quote_name(name)}")
+                self._request_json("DELETE", f"/images/{_url_quote_image_name(name)}")
 
     def push(self, name: str, login: RegistryLogin, show: Callable[[str], object]) -> str:
         """Push an image and return its digest, or "" if the engine is Podman.
@@ -74,7 +74,7 @@ class LocalEngine:
         auth = {"username": login.username, "password": login.password, "serveraddress": login.place}
         headers = {"X-Registry-Auth": base64.urlsafe_b64encode(json.dumps(auth).encode()).decode()}
         # This parameter is for Podman. Docker ignores it, and uses HTTP for loopback registries automatically.
-        path = f"/images/{_quote_name(name)}/push?tlsVerify=false"
+        path = f"/images/{_url_quote_image_name(name)}/push?tlsVerify=false"
         digest = ""
         try:
             for line in self._request_lines("POST", path, headers):
@@ -91,7 +91,7 @@ class LocalEngine:
         return digest
 
     def _inspect_image(self, name: str) -> dict[str, Any]:
-        found: dict[str, Any] = self._request_json("GET", f"/images/{_quote_name(name)}/json")
+        found: dict[str, Any] = self._request_json("GET", f"/images/{_url_quote_image_name(name)}/json")
         return found
 
     def _find_image_id(self, name: str) -> str:
@@ -115,7 +115,9 @@ class LocalEngine:
 
     def _tag(self, image_id: str, name: str) -> None:
         repository, _, tag = name.rpartition(":")
-        self._request_json("POST", f"/images/{_quote_name(image_id)}/tag?{urlencode({'repo': repository, 'tag': tag})}")
+        self._request_json(
+            "POST", f"/images/{_url_quote_image_name(image_id)}/tag?{urlencode({'repo': repository, 'tag': tag})}"
+        )
 
     def _request_json(self, method: str, path: str) -> Any:
         body = b"\n".join(self._request_lines(method, path, {}, timeout_s=_RESPONSE_TIMEOUT_S))
@@ -145,7 +147,7 @@ class LocalEngine:
             raise EngineUnavailable(f"the response from {self.url} was cut off: {error}") from error
 
 
-def _quote_name(name: str) -> str:
+def _url_quote_image_name(name: str) -> str:
     return quote(name, safe="/:@")
 
 

@@ -20,8 +20,8 @@ from consensus.model.namespace import DEFAULT
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client import Basic
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_note
+from hivemind.terminal.notes_and_exit_codes import print_note
+from hivemind.terminal.printing import print_in_output_format
 from runtime.registry.messages import LOOPBACK_HEADER, TOKEN_USER
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ def push(session: Session, image: str, name: str | None) -> None:
     try:
         # Podman does not report the digest that it pushed.
         digest = (
-            _push(session, session.credentials, image, name or image)
+            _push_through_engine(session, session.credentials, image, name or image)
             or _find_cluster_image_digest(session, name or image)
             or ""
         )
@@ -69,7 +69,7 @@ def push(session: Session, image: str, name: str | None) -> None:
     except EngineError as error:
         hint = _REMOTE_ENGINE_HINT if isinstance(error, ImagePullFailed) and "connection refused" in str(error) else ""
         raise click.ClickException(f"{error}{hint}") from None
-    show(session.output, {"image": tagged(name or image), "digest": digest})
+    print_in_output_format(session.output, {"image": tagged(name or image), "digest": digest})
 
 
 def _find_cluster_image_digest(session: Session, image: str) -> str | None:
@@ -81,12 +81,12 @@ def _find_cluster_image_digest(session: Session, image: str) -> str | None:
     return held.get((namespace, tagged(image)))
 
 
-def _push(session: Session, credentials: Credentials, image: str, name: str) -> str:
+def _push_through_engine(session: Session, credentials: Credentials, image: str, name: str) -> str:
     """Push the local `image` to the cluster as `name`, and return its digest. Raises EngineError."""
-    from hivemind.cli.commands.images.local_engine import LocalEngine
-    from runtime.registry.paths import to_engine_name
+    from hivemind.cli.commands.images.local_engine import LocalDockerClient
+    from runtime.registry.repository_paths import to_engine_name
 
-    engine = LocalEngine()
+    engine = LocalDockerClient()
     image_id = engine.fetch_image_id(image)
     with _open_registry(session, credentials) as login:
         passing = to_engine_name(login.place, session.namespace or DEFAULT, name)
@@ -101,14 +101,14 @@ def _open_registry(session: Session, credentials: Credentials) -> Iterator[Regis
 
     link = session.link
     server = session.ask(_find_responding_server, anonymous=True) if len(link.servers) > 1 else link.servers[0]
-    address = _find_local_registry(server, credentials, link.ca)
+    address = _find_loopback_registry_address(server, credentials, link.ca)
     if address:
         given = credentials if isinstance(credentials, Basic) else Basic(TOKEN_USER, credentials.token)
         yield RegistryLogin(place=address, username=given.username, password=given.password, source="")
         return
-    from hivemind.cli.commands.images.registry_bridge import open_bridge
+    from hivemind.cli.commands.images.registry_bridge import open_registry_proxy
 
-    with open_bridge(server, credentials, link.ca) as address:
+    with open_registry_proxy(server, credentials, link.ca) as address:
         yield RegistryLogin(place=address, username="", password="", source="")
 
 
@@ -118,7 +118,7 @@ async def _find_responding_server(client: AsyncRequests) -> str:
     return client.server
 
 
-def _find_local_registry(server: str, credentials: Credentials, ca: str | None) -> str:
+def _find_loopback_registry_address(server: str, credentials: Credentials, ca: str | None) -> str:
     """Return the address of the server's loopback registry, or "" unless the server runs on this machine."""
     from hivemind.client.plain import is_plain
     from hivemind.client.trust import trusted

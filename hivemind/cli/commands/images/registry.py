@@ -13,7 +13,7 @@ from hivemind.cli.inputs.password_input import password_stdin_option, read_passw
 from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -48,7 +48,7 @@ def login(session: Session, host: str, username: str | None, password_stdin: boo
     username = username or default_username(place)
     if not is_registry_prefix(place):
         raise click.UsageError(f"HOST: expected a registry such as ghcr.io, got {host!r}")
-    password = _get_password(from_stdin=password_stdin)
+    password = _read_or_prompt_password(from_stdin=password_stdin)
 
     async def store(client: AsyncRequests) -> Any:
         if check:
@@ -61,10 +61,12 @@ def login(session: Session, host: str, username: str | None, password_stdin: boo
         return await client.post(f"{_PATH}/create", {"name": name, "type": "registry", **body})
 
     stored = session.ask(store)
-    show(session.output, {"host": place, "username": username, "secret": stored["name"], "message": "Login stored"})
+    print_in_output_format(
+        session.output, {"host": place, "username": username, "secret": stored["name"], "message": "Login stored"}
+    )
 
 
-def _get_password(*, from_stdin: bool) -> str:
+def _read_or_prompt_password(*, from_stdin: bool) -> str:
     if not from_stdin:
         if not sys.stdin.isatty():
             raise click.UsageError("expected --password-stdin, because standard input is not a terminal")
@@ -116,4 +118,4 @@ def logout(session: Session, host: str) -> None:
             raise click.ClickException(f"namespace {session.namespace or 'default'!r} has no credentials for {place}")
         return await client.delete(f"{_PATH}/{path_part(name)}")
 
-    show(session.output, session.ask(delete))
+    print_in_output_format(session.output, session.ask(delete))

@@ -28,20 +28,22 @@ _FORWARDED_RESPONSE_HEADERS = frozenset(
 
 
 @contextmanager
-def open_bridge(server: str, credentials: Credentials, ca: str | None) -> Iterator[str]:
+def open_registry_proxy(server: str, credentials: Credentials, ca: str | None) -> Iterator[str]:
     """Run the registry proxy in a thread for the duration of the block, and yield its address.
 
     `ca` is the pinned CA certificate of the cluster, as for `Client`.
     """
     with start_blocking_portal("trio") as portal:
-        running, address = portal.start_task(_serve, server, credentials, ca)
+        running, address = portal.start_task(_serve_registry_proxy, server, credentials, ca)
         try:
             yield str(address)
         finally:
             running.cancel()
 
 
-async def _serve(server: str, credentials: Credentials, ca: str | None, *, task_status: trio.TaskStatus[str]) -> None:
+async def _serve_registry_proxy(
+    server: str, credentials: Credentials, ca: str | None, *, task_status: trio.TaskStatus[str]
+) -> None:
     try:
         listeners = await trio.open_tcp_listeners(_PORT, host="127.0.0.1")
     except OSError:
@@ -53,7 +55,9 @@ async def _serve(server: str, credentials: Credentials, ca: str | None, *, task_
         timeout=httpx2.Timeout(None, connect=5.0),
     ) as cluster:
         task_status.started(f"127.0.0.1:{listeners[0].socket.getsockname()[1]}")
-        await trio.serve_listeners(partial(serve_connection, handler=partial(_forward, cluster)), listeners)
+        await trio.serve_listeners(
+            partial(serve_connection, handler=partial(_forward_request_to_cluster, cluster)), listeners
+        )
 
 
 async def _coalesce_chunks(body: AsyncIterator[Bytes]) -> AsyncIterator[bytes]:
@@ -71,7 +75,7 @@ async def _coalesce_chunks(body: AsyncIterator[Bytes]) -> AsyncIterator[bytes]:
         yield bytes(buffer)
 
 
-async def _forward(cluster: httpx2.AsyncClient, request: RegistryRequest) -> RegistryResponse:
+async def _forward_request_to_cluster(cluster: httpx2.AsyncClient, request: RegistryRequest) -> RegistryResponse:
     """Forward a request from the engine to the cluster, and return the response."""
     headers = {name: value for name, value in request.headers.items() if name in _FORWARDED_REQUEST_HEADERS}
     content = _coalesce_chunks(request.body) if request.method in ("POST", "PUT", "PATCH") else None

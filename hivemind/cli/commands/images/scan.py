@@ -7,8 +7,8 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
+from hivemind.terminal.printing import print_in_output_format
 
 SEVERITIES = ("unknown", "low", "medium", "high", "critical")
 _COLUMNS = {
@@ -53,7 +53,7 @@ def scan(session: Session, image: str, severity: str | None, ignore_unfixed: boo
     if session.output == "table":
         _print_scan_result(answer, shown)
     else:
-        show(session.output, {**answer, "vulnerabilities": shown})
+        print_in_output_format(session.output, {**answer, "vulnerabilities": shown})
     own_rule = severity is not None or ignore_unfixed
     if shown if own_rule else not answer["compliant"]:
         raise SystemExit(ExitCode.VULNERABLE)
@@ -61,7 +61,7 @@ def scan(session: Session, image: str, severity: str | None, ignore_unfixed: boo
 
 def _print_scan_result(answer: dict[str, Any], shown: list[dict[str, Any]]) -> None:
     if shown:
-        show("table", shown, _COLUMNS)
+        print_in_output_format("table", shown, _COLUMNS)
     counts = ", ".join(f"{number} {name}" for name, number in answer["severities"].items() if number)
     about = f" ({answer['system']})" if answer["system"] else ""
     click.echo(f"{answer['image']}{about}: {counts or 'no known vulnerabilities'}")

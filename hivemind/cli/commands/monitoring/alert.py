@@ -10,16 +10,16 @@ import click
 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import make_valid_name
-from consensus.model.quantity import duration_s
+from consensus.model.sizes_and_durations import duration_s
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.list_view import Row, as_list_command
-from hivemind.cli.templates.verbs import add_request
+from hivemind.cli.templates.request_commands import add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.progress.diagnosis import describe_alert
-from hivemind.progress.root_cause import describe_alert_group, group_alerts
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import ExitCode
+from hivemind.progress.diagnosis import describe_alert_with_advice
+from hivemind.progress.root_cause import describe_alert_group, group_alerts_by_root_cause
+from hivemind.terminal.notes_and_exit_codes import ExitCode
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -40,16 +40,16 @@ def alert() -> None:
     """Manage alerts."""
 
 
-def _add_next_step(row: Row) -> Row:
-    return {**row, "message": describe_alert(row)}
+def _add_advice_to_message(row: Row) -> Row:
+    return {**row, "message": describe_alert_with_advice(row)}
 
 
-def _make_row(row: Row) -> Row:
-    return {**row, "message": row.get("grouped_message") or describe_alert(row)}
+def _format_alert_row(row: Row) -> Row:
+    return {**row, "message": row.get("grouped_message") or describe_alert_with_advice(row)}
 
 
 @alert.command("ls")
-@as_list_command(_COLUMNS, readable=_make_row, qualified=True)
+@as_list_command(_COLUMNS, readable=_format_alert_row, qualified=True)
 def ls(session: Session) -> list[Row]:
     """List active alerts, newest first."""
     alerts, params = fetch_all_rows(session, "/alerts", "alerts"), click.get_current_context().params
@@ -58,13 +58,13 @@ def ls(session: Session) -> list[Row]:
     if session.output != "table" or any(params[name] for name in ("quiet", "template", "filters", "sort_by")):
         return list(alerts)
     rows: list[Row] = []
-    for first, *others in group_alerts(alerts):
+    for first, *others in group_alerts_by_root_cause(alerts):
         rows.append({**first, "grouped_message": describe_alert_group([first, *others]) if others else ""})
         rows += ({**each, "grouped_message": f"same cause as {first['id']}"} for each in others)
     return rows
 
 
-add_request(alert, "info", "GET", "/alerts/{alert_id}", "Show an alert.", readable=_add_next_step)
+add_request(alert, "info", "GET", "/alerts/{alert_id}", "Show an alert.", readable=_add_advice_to_message)
 add_request(alert, "ack", "POST", "/alerts/{alert_id}/acknowledge", "Acknowledge an alert.")
 
 
@@ -93,10 +93,10 @@ def silence(session: Session, alert_id: str, until: str, reason: str) -> None:
         "until": until,
         "reason": reason,
     }
-    show(session.output, session.ask(lambda client: _create_silence(client, name, body)))
+    print_in_output_format(session.output, session.ask(lambda client: _create_or_update_silence(client, name, body)))
 
 
-async def _create_silence(client: AsyncRequests, name: str, body: Mapping[str, Any]) -> Any:
+async def _create_or_update_silence(client: AsyncRequests, name: str, body: Mapping[str, Any]) -> Any:
     from hivemind.client import ApiError
 
     try:
@@ -113,6 +113,6 @@ async def _create_silence(client: AsyncRequests, name: str, body: Mapping[str, A
 def test(session: Session, receiver: str) -> None:
     """Send a test notification to an alert receiver, and show whether it was accepted."""
     answer = session.ask(lambda client: client.post(f"/alert-receivers/{path_part(receiver)}/test"))
-    show(session.output, answer)
+    print_in_output_format(session.output, answer)
     if not answer["taken"]:
         raise SystemExit(ExitCode.GENERAL)

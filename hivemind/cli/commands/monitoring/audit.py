@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {
     "TIME": "timestamp",
@@ -31,4 +31,6 @@ _COLUMNS = {
 def audit(session: Session, user: str | None, outcome: str | None, limit: int) -> None:
     """Show the audit log, newest first: who did what, from where, and the outcome."""
     query = {"user": user, "outcome": outcome, "limit": limit}
-    show(session.output, session.ask(lambda client: client.get("/audit", **query))["records"], _COLUMNS)
+    print_in_output_format(
+        session.output, session.ask(lambda client: client.get("/audit", **query))["records"], _COLUMNS
+    )

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.terminal.printing import format_yaml, show
-from hivemind.terminal.table import escape_controls
+from hivemind.terminal.printing import format_yaml, print_in_output_format
+from hivemind.terminal.table import escape_control_characters
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 _EVENT_ID = re.compile(r"\w+\.\d+\.\d+")
 
 
-def _check_sort_order(context: click.Context, parameter: click.Parameter, value: str | None) -> None:
+def _require_sort_by_time(context: click.Context, parameter: click.Parameter, value: str | None) -> None:
     """Accept kubectl's --sort-by flag if it asks for time order, in which events are always listed."""
     if value is not None and not value.lower().rstrip("}").endswith(("timestamp", "time")):
         raise click.BadParameter(f"expected .metadata.creationTimestamp, as events are sorted by time; got {value!r}")
@@ -34,14 +34,14 @@ def _check_sort_order(context: click.Context, parameter: click.Parameter, value:
 @click.option("--since", help="Only events after this event ID, or since a time such as 10m (ago).")
 @click.option("--until", help="Only events until a time, such as 5m (ago).")
 @click.option("--all-namespaces", "-A", is_flag=True, hidden=True, expose_value=False)
-@click.option("--sort-by", hidden=True, expose_value=False, callback=_check_sort_order)
+@click.option("--sort-by", hidden=True, expose_value=False, callback=_require_sort_by_time)
 @pass_session
 def events(
     session: Session, follow: bool, types: str | None, resources: str | None, since: str | None, until: str | None
 ) -> None:
     """Show past events, or stream new ones with --follow."""
     is_id = since is not None and _EVENT_ID.fullmatch(since) is not None
-    first, last = None if is_id else _parse_time(since), _parse_time(until)
+    first, last = None if is_id else _parse_time_to_rfc3339(since), _parse_time_to_rfc3339(until)
     since = since if is_id else None
 
     async def past(client: AsyncRequests) -> str | None:
@@ -55,7 +55,7 @@ def events(
             if (first is None or at >= first) and (last is None or at <= last)
         ]
         if "=" in session.output and not follow:
-            show(session.output, found)
+            print_in_output_format(session.output, found)
         else:
             for event in found:
                 _print_event(session.output, event)
@@ -78,16 +78,16 @@ def events(
         click.echo()
 
 
-def _parse_time(text: str | None) -> str | None:
+def _parse_time_to_rfc3339(text: str | None) -> str | None:
     """Convert a time in any form that `logs` accepts to RFC 3339 in UTC. Raises click.UsageError."""
     if text is None:
         return None
-    from api.http.times import parse_time
+    from api.http.timestamp_parsing import parse_time
     from consensus.encoding.timestamp import format_utc
-    from consensus.model.quantity import duration_s
-    from hivemind.cli.templates.logs import report_assumed_zone
+    from consensus.model.sizes_and_durations import duration_s
+    from hivemind.cli.templates.logs import note_if_time_zone_assumed
 
-    report_assumed_zone(text)
+    note_if_time_zone_assumed(text)
     try:
         return format_utc(time.time() - duration_s(text) if text[-1:] in tuple("smhd") else parse_time(text))
     except ValueError as error:
@@ -106,7 +106,7 @@ def _print_event(output: str, event: dict[str, Any]) -> None:
         click.echo(json.dumps(event))
         return
     if "=" in output:
-        show(output, event)
+        print_in_output_format(output, event)
         return
     data = event["data"]
     about = " ".join(
@@ -115,4 +115,6 @@ def _print_event(output: str, event: dict[str, Any]) -> None:
         if key not in ("timestamp", "container_id") and value not in (None, "")
     )
     # Collapse whitespace and escape control characters, because messages may span lines and contain a program's output.
-    click.echo(f"{data.get('timestamp', '-')}  {event['type']:<26} {escape_controls(' '.join(about.split()))}")
+    click.echo(
+        f"{data.get('timestamp', '-')}  {event['type']:<26} {escape_control_characters(' '.join(about.split()))}"
+    )

@@ -7,8 +7,8 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {
     "NODE": "node_id",
@@ -31,9 +31,9 @@ def status(session: Session) -> None:
     """Show the status of each node's exports."""
     answer = session.ask(lambda client: client.get("/observability"))
     if session.output != "table":
-        show(session.output, answer)
+        print_in_output_format(session.output, answer)
         return
-    show(session.output, answer["nodes"], _COLUMNS)
+    print_in_output_format(session.output, answer["nodes"], _COLUMNS)
     for problem in answer["problems"]:
         click.echo(f"hivemind: node {problem['node_id']} did not respond: {problem['message']}", err=True)
 
@@ -46,7 +46,9 @@ def status(session: Session) -> None:
 def metrics(session: Session, **options: Any) -> None:
     """Serve each node's Prometheus metrics on a separate port, without authentication."""
     body = {name: list(value) if isinstance(value, tuple) else value for name, value in options.items() if value}
-    show(session.output, session.ask(lambda client: client.post("/observability/metrics/configure", body)))
+    print_in_output_format(
+        session.output, session.ask(lambda client: client.post("/observability/metrics/configure", body))
+    )
 
 
 @observability.command("tracing")
@@ -58,7 +60,9 @@ def metrics(session: Session, **options: Any) -> None:
 def tracing(session: Session, **options: Any) -> None:
     """Send traces of requests, and of the containers that they start, to Jaeger or an OTLP receiver."""
     body = {name: value for name, value in options.items() if value is not None}
-    show(session.output, session.ask(lambda client: client.post("/observability/tracing/configure", body)))
+    print_in_output_format(
+        session.output, session.ask(lambda client: client.post("/observability/tracing/configure", body))
+    )
 
 
 @observability.command("logging")
@@ -71,7 +75,9 @@ def tracing(session: Session, **options: Any) -> None:
 def logging(session: Session, **options: str | None) -> None:
     """Send all container and daemon logs to Elasticsearch, Loki, an OTLP receiver or syslog."""
     body = {name: value for name, value in options.items() if value is not None}
-    show(session.output, session.ask(lambda client: client.post("/observability/logging/configure", body)))
+    print_in_output_format(
+        session.output, session.ask(lambda client: client.post("/observability/logging/configure", body))
+    )
 
 
 @observability.command("test")
@@ -80,7 +86,7 @@ def logging(session: Session, **options: str | None) -> None:
 def test(session: Session, export: str) -> None:
     """Send a test item, and show whether the target accepted it."""
     answer = session.ask(lambda client: client.post(f"/observability/{export}/test"))
-    show(session.output, answer)
+    print_in_output_format(session.output, answer)
     if not answer["taken"]:
         raise SystemExit(ExitCode.GENERAL)
 
@@ -90,4 +96,4 @@ def test(session: Session, export: str) -> None:
 @pass_session
 def off(session: Session, export: str) -> None:
     """Disable the export of metrics, tracing or logging."""
-    show(session.output, session.ask(lambda client: client.delete(f"/observability/{export}")))
+    print_in_output_format(session.output, session.ask(lambda client: client.delete(f"/observability/{export}")))

@@ -12,12 +12,12 @@ import click
 
 from hivemind.cli.connection.app_selector import fetch_labelled_apps
 from hivemind.cli.connection.session import Session, pass_session_with_name_output
-from hivemind.cli.output.replication import format_volume
+from hivemind.cli.output.replication import format_volume_details
 from hivemind.cli.templates.list_view import ListView, Row, as_list_command
-from hivemind.cli.templates.logs import LogSource, add_log_options, print_all_logs
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, run_for_each_name
+from hivemind.cli.templates.logs import LogSource, add_log_options, print_merged_logs
+from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, run_for_each_name
 from hivemind.client.address import path_part
-from hivemind.terminal.readable import format_size
+from hivemind.terminal.human_formats import format_size
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -76,7 +76,7 @@ def logs(session: Session, name: Sequence[str], selector: str | None, all_contai
             else [each for one in sources for each in await _add_sidecar_log_sources(client, one)]
         )
 
-    print_all_logs(session, session.ask(found), **options)
+    print_merged_logs(session, session.ask(found), **options)
 
 
 async def _find_log_source(client: AsyncRequests, name: str, *, previous: bool) -> LogSource:
@@ -91,7 +91,7 @@ async def _find_log_source(client: AsyncRequests, name: str, *, previous: bool) 
             raise
         kind = "container" if is_id else "app"
     if kind == "job":
-        from hivemind.progress.run_progress import get_newest_run_id
+        from hivemind.progress.job_run_progress import get_newest_run_id
 
         return LogSource(("jobs", name, "runs", get_newest_run_id(found)))
     return LogSource((f"{kind}s", name), name if kind == "container" else "")
@@ -125,7 +125,7 @@ def inspect(session: Session, name: Sequence[str], template: str | None, kind: s
     async def work(client: AsyncRequests, name: str) -> Any:
         noun, details = await _find_resource_by_name(client, name, (kind,) if kind else tuple(_KINDS))
         is_read = noun == "volume" and template is None and session.output == "table"
-        return format_volume(details) if is_read else details
+        return format_volume_details(details) if is_read else details
 
     if template is None:
         run_for_each_name(session, name, work)
@@ -155,21 +155,21 @@ async def _find_resource_by_name(client: AsyncRequests, name: str, kinds: Sequen
 
 @click.command(short_help="Show the resource usage of containers.")
 @click.argument("name", nargs=-1)
-@as_list_command(_USAGE, readable=lambda row: _format_row(row))
+@as_list_command(_USAGE, readable=lambda row: _format_stats_row(row))
 def stats(session: Session, name: Sequence[str]) -> list[Row]:
     """Show the resource usage of all containers, or of the given apps and containers.
 
     CPU usage is in percent of one core. `hivemind container stats` shows one container in detail.
     """
-    found = session.ask(lambda client: _fetch_metrics(client, session.namespace))
+    found = session.ask(lambda client: _fetch_containers_with_metrics(client, session.namespace))
     if any(row["metrics"] is None for row in found):
         remembered = session.ask(_fetch_metrics_from_history)
         found = [{**row, "metrics": row["metrics"] or remembered.get(row["id"])} for row in found]
     rows = [row for row in found if row["metrics"] is not None]
-    return [row for row in rows if not name or not _names(row).isdisjoint(name)]
+    return [row for row in rows if not name or not _list_container_aliases(row).isdisjoint(name)]
 
 
-async def _fetch_metrics(client: AsyncRequests, namespace: str | None) -> list[Row]:
+async def _fetch_containers_with_metrics(client: AsyncRequests, namespace: str | None) -> list[Row]:
     """Return all containers with their metrics."""
     found: list[Row] = []
     while True:
@@ -207,14 +207,14 @@ async def _fetch_metrics_from_history(client: AsyncRequests) -> dict[str, dict[s
     return metrics
 
 
-def _names(container: dict[str, Any]) -> set[str]:
+def _list_container_aliases(container: dict[str, Any]) -> set[str]:
     """Return the names that select a container: its ID, its short names, and the name of its app or job."""
     numbered = container["id"].rpartition(".")[0]
     name, _, slot = numbered.rpartition(".")
     return {container["id"], numbered, f"{name}-{slot}", name}
 
 
-def _format_row(container: dict[str, Any]) -> dict[str, Any]:
+def _format_stats_row(container: dict[str, Any]) -> dict[str, Any]:
     """Format a row for a table, with units on the sizes and a rounded CPU percentage."""
     metrics = container["metrics"]
     sizes = {

@@ -13,17 +13,17 @@ from msgspec.structs import replace
 
 from hivemind.cli.commands.backups.status import print_backup_summary
 from hivemind.cli.connection.app_selector import fetch_labelled_apps
-from hivemind.cli.connection.link import are_all_loopback_http
+from hivemind.cli.connection.connection_target import are_all_loopback_http
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.inputs.duration_type import DurationType
 from hivemind.cli.installed_version import read_installed_version
 from hivemind.cli.waits.waiting_operations import describe_waiting_operations
 from hivemind.client import ApiError, ClientError, UntrustedServer
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import ExitCode, print_note
-from hivemind.terminal.terminal_text import escape_controls
+from hivemind.terminal.control_escaping import escape_control_sequences
+from hivemind.terminal.notes_and_exit_codes import ExitCode, print_note
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client import Client, Response
@@ -40,7 +40,7 @@ def status(session: Session) -> None:
     """Show the cluster's health, backups and most urgent alerts."""
     health = session.ask(lambda client: client.get("/health"))
     if session.output != "table":
-        show(session.output, health)
+        print_in_output_format(session.output, health)
         return
     has_alerts = session.credentials is not None and any(health["alerts"].values())
     alerts = _fetch_alerts(session) if has_alerts else []
@@ -49,26 +49,28 @@ def status(session: Session) -> None:
     counts = ", ".join(f"{number} {severity}" for severity, number in stored.items() if number > 0)
     if health["leader"] is None:
         counts = "unknown without a leader" + (f"; earlier: {counts}" if counts else "")
-    show("table", {"status": health["status"], "leader": health["leader"], "alerts": counts or "none"})
+    print_in_output_format(
+        "table", {"status": health["status"], "leader": health["leader"], "alerts": counts or "none"}
+    )
     rows = [{"component": name, **component} for name, component in health["components"].items()]
     rows = [{**row, "healthy": None, "unhealthy": None} if row["status"] == "unknown" else row for row in rows]
     columns = {name.upper(): name for name in ("component", "status", "total", "healthy", "unhealthy")}
     if any(row.get("unchecked") and row["status"] != "unknown" for row in rows):
         rows, columns = [{"unchecked": None, **row} for row in rows], {**columns, "NO CHECK": "unchecked"}
-    show("table", rows, columns)
+    print_in_output_format("table", rows, columns)
     # Older versions do not report failing components.
     if failing := health.get("failing_parts"):
-        show("table", failing, {"NODE": "node_id", "FAILING PART": "part"})
+        print_in_output_format("table", failing, {"NODE": "node_id", "FAILING PART": "part"})
     if health["leader"] is None:
         advice = loss["message"] if loss else "start the machines that are down, or see `hivemind help recovery`"
-        print_note(escape_controls(f"there is no leader: {advice}"))
+        print_note(escape_control_sequences(f"there is no leader: {advice}"))
         print_note("until then, apps on replicated volumes are fenced unless their node reaches all their replicas")
     elif session.credentials is not None:
         print_backup_summary(session)
         for line in session.ask(describe_waiting_operations):
             print_note(line)
         if alerts:
-            _print_alerts(alerts)
+            _print_most_urgent_alerts(alerts)
 
 
 def _fetch_alerts(session: Session) -> list[dict[str, Any]]:
@@ -81,24 +83,24 @@ def _fetch_alerts(session: Session) -> list[dict[str, Any]]:
         return []
 
 
-def _print_alerts(alerts: list[dict[str, Any]]) -> None:
-    from hivemind.progress.diagnosis import describe_alert
-    from hivemind.progress.root_cause import describe_alert_group, group_alerts
+def _print_most_urgent_alerts(alerts: list[dict[str, Any]]) -> None:
+    from hivemind.progress.diagnosis import describe_alert_with_advice
+    from hivemind.progress.root_cause import describe_alert_group, group_alerts_by_root_cause
 
     alerts = sorted(alerts, key=lambda alert: (alert["severity"] != "critical", alert["kind"] not in _ROOT_CAUSES))
-    groups = group_alerts(alerts)
+    groups = group_alerts_by_root_cause(alerts)
     for group in groups[:_MAX_LISTED_ALERTS]:
         alert = group[0]
         # Earlier versions have no titles.
-        title, text = alert.get("title") or "", describe_alert(alert)
+        title, text = alert.get("title") or "", describe_alert_with_advice(alert)
         is_repeated = text.lower().startswith(title.lower())
         words = [describe_alert_group(group)] if group[1:] else [text] if is_repeated else [title, text]
-        print_note(escape_controls(": ".join(filter(None, (alert["severity"], *words)))))
+        print_note(escape_control_sequences(": ".join(filter(None, (alert["severity"], *words)))))
     if more := sum(map(len, groups[_MAX_LISTED_ALERTS:])):
         print_note(f"and {more} more: `hivemind alert ls`")
 
 
-def _parse_condition(context: click.Context, parameter: click.Parameter, value: str | None) -> str:
+def _parse_wait_condition(context: click.Context, parameter: click.Parameter, value: str | None) -> str:
     """Parse the condition of kubectl's `wait --for` flag."""
     condition = (value or "ready").lower().removeprefix("condition=").removesuffix("=true")
     if condition not in ("ready", "available", "complete"):
@@ -109,8 +111,8 @@ def _parse_condition(context: click.Context, parameter: click.Parameter, value: 
 @click.command()
 @click.argument("app", nargs=-1)
 @click.option("--nodes", default=1, show_default=True, help="Number of nodes that must be ready.")
-@click.option("--timeout", type=Seconds(), help="Time to wait (default: 30s, for apps 300s).")
-@click.option("--for", "condition", hidden=True, callback=_parse_condition)
+@click.option("--timeout", type=DurationType(), help="Time to wait (default: 30s, for apps 300s).")
+@click.option("--for", "condition", hidden=True, callback=_parse_wait_condition)
 @click.option("--selector", "-l", metavar="KEY=VALUE", help="Wait for the apps with this label.")
 @pass_session
 def wait(
@@ -123,7 +125,7 @@ def wait(
     if selector is not None:
         app = fetch_labelled_apps(session, selector)
     if condition == "complete" and app:
-        from hivemind.progress.run_progress import wait_for_newest_run
+        from hivemind.progress.job_run_progress import wait_for_newest_run
 
         for name in app:
             wait_for_newest_run(session, name, 300.0 if timeout is None else timeout)
@@ -135,7 +137,9 @@ def wait(
             click.echo(f"{name} is ready")
     else:
         # Disable failover, because scripts wait for the specific node that they have restarted.
-        _wait_for_nodes(replace(session, fails_over=False), nodes, 30.0 if timeout is None else timeout)
+        _wait_for_leader_and_ready_nodes(
+            replace(session, fails_over=False), nodes, 30.0 if timeout is None else timeout
+        )
 
 
 def _resolve_app_name(session: Session, name: str) -> str:
@@ -152,7 +156,7 @@ def _resolve_app_name(session: Session, name: str) -> str:
     return session.ask(find)
 
 
-def _wait_for_nodes(session: Session, nodes: int, timeout: float) -> None:
+def _wait_for_leader_and_ready_nodes(session: Session, nodes: int, timeout: float) -> None:
     from hivemind.client import Client
     from hivemind.progress.polling import poll_until
 

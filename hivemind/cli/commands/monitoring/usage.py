@@ -11,8 +11,8 @@ import click
 from hivemind.cli.connection.session import Session
 from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.cli.templates.logs import parse_time_option
-from hivemind.terminal.readable import format_size
-from hivemind.terminal.remarks import print_note
+from hivemind.terminal.human_formats import format_size
+from hivemind.terminal.notes_and_exit_codes import print_note
 
 _COLUMNS = {
     "NAME": "name",
@@ -39,7 +39,7 @@ _MIN_STEP_S = 15
 @click.option("--by", type=click.Choice(["node", "app", "container"]), help="Group the rows by this (default: node).")
 @click.option("--node", help="Only usage on this node.")
 @click.option("--since", default="1h", callback=parse_time_option, help="Start time, at most 6h ago (default: 1h).")
-@as_list_command(_COLUMNS, readable=lambda row: _format_row(row))
+@as_list_command(_COLUMNS, readable=lambda row: _format_usage_row(row))
 def usage(session: Session, app: str | None, by: str | None, node: str | None, since: str) -> list[Row]:
     """Show recent CPU, memory and network usage of all nodes, or of an app's containers.
 
@@ -57,42 +57,42 @@ def usage(session: Session, app: str | None, by: str | None, node: str | None, s
     return list(answer["series"])
 
 
-def _format_row(row: dict[str, Any]) -> dict[str, Any]:
-    cpu, memory = _drop_missing(row["cpu"]), _drop_missing(row["memory"])
+def _format_usage_row(row: dict[str, Any]) -> dict[str, Any]:
+    cpu, memory = _drop_none_values(row["cpu"]), _drop_none_values(row["memory"])
     return {
         **row,
         "cpu_now": f"{cpu[-1]:.2f}" if cpu else None,
         "cpu_peak": f"{max(cpu):.2f}" if cpu else None,
         "graph": draw_sparkline(row["cpu"]),
-        "memory_now": _format_peak(memory[-1:]),
-        "memory_peak": _format_peak(memory),
-        "received": _format_peak(_drop_missing(row["network_rx"])[-1:]),
-        "sent": _format_peak(_drop_missing(row["network_tx"])[-1:]),
-        "accepted": _format_rate(row["connections"]),
-        "answered": _format_rate(row["requests"]),
-        "failed": _format_rate(row["errors"]),
-        "response": f"{times[-1] * 1000:.0f}ms" if (times := _drop_missing(row["response_time"])) else None,
+        "memory_now": _format_peak_size(memory[-1:]),
+        "memory_peak": _format_peak_size(memory),
+        "received": _format_peak_size(_drop_none_values(row["network_rx"])[-1:]),
+        "sent": _format_peak_size(_drop_none_values(row["network_tx"])[-1:]),
+        "accepted": _format_latest_value(row["connections"]),
+        "answered": _format_latest_value(row["requests"]),
+        "failed": _format_latest_value(row["errors"]),
+        "response": f"{times[-1] * 1000:.0f}ms" if (times := _drop_none_values(row["response_time"])) else None,
     }
 
 
-def _format_rate(values: list[float | None]) -> str | None:
+def _format_latest_value(values: list[float | None]) -> str | None:
     """Format the latest known value, or return None if there is none."""
-    known = _drop_missing(values)
+    known = _drop_none_values(values)
     return f"{known[-1]:.1f}" if known else None
 
 
-def _drop_missing(values: list[float | None]) -> list[float]:
+def _drop_none_values(values: list[float | None]) -> list[float]:
     return [value for value in values if value is not None]
 
 
-def _format_peak(values: list[float]) -> str | None:
+def _format_peak_size(values: list[float]) -> str | None:
     """Format the largest value as a size with a unit, or return None if there are no values."""
     return format_size(max(values)) if values else None
 
 
 def draw_sparkline(values: list[float | None]) -> str:
     """Return a sparkline of `values`, scaled to the highest. Missing values are shown as dots."""
-    highest = max(_drop_missing(values), default=0.0)
+    highest = max(_drop_none_values(values), default=0.0)
     if highest <= 0:
         return "".join("·" if value is None else _BARS[0] for value in values)
     return "".join("·" if value is None else _BARS[round(value / highest * (len(_BARS) - 1))] for value in values)

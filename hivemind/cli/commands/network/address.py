@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import click
 
-from hivemind.cli.commands.cluster.cloud import parse_pairs
+from hivemind.cli.commands.cluster.cloud import parse_key_value_pairs
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.inputs.duration_type import DurationType
 from hivemind.cli.templates.list_view import Row
-from hivemind.cli.templates.verbs import add_list_command, add_request
+from hivemind.cli.templates.request_commands import add_list_command, add_request
 from hivemind.client import Client
 from hivemind.client.address import path_part
 from hivemind.progress.polling import poll_until
-from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import explain_interrupt
+from hivemind.terminal.notes_and_exit_codes import exit_with_note_on_ctrl_c
+from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 
 _COLUMNS = {
     "ADDRESS": "address",
@@ -57,7 +57,7 @@ add_request(address, "info", "GET", "/addresses/{address}", "Show a floating add
 @click.option("--provider", help="Cloud provider of the floating address, from `hivemind cloud-provider ls`.")
 @click.option("--label", "labels", multiple=True, metavar="KEY=VALUE", help="Set a label (repeatable).")
 @click.option("--detach", "-d", is_flag=True, help="Do not wait until a node holds the address.")
-@click.option("--timeout", type=Seconds(), default=60.0, show_default=True, help="Time to wait for a holder.")
+@click.option("--timeout", type=DurationType(), default=60.0, show_default=True, help="Time to wait for a holder.")
 @pass_session
 def create(
     session: Session,
@@ -76,20 +76,22 @@ def create(
     """
     body = {
         "address": address,
-        "node_selector": parse_pairs(node_labels, "--node-label"),
+        "node_selector": parse_key_value_pairs(node_labels, "--node-label"),
         "interface": interface,
         "provider": provider,
-        "labels": parse_pairs(labels, "--label"),
+        "labels": parse_key_value_pairs(labels, "--label"),
     }
-    answer = print_warnings(session.output, session.ask(lambda client: client.post("/addresses", body)))
+    answer = extract_and_print_warnings(session.output, session.ask(lambda client: client.post("/addresses", body)))
     if not detach:
-        with explain_interrupt(f"The address stays: `hivemind address info {answer['address']}` shows its holder."):
-            (holder,) = _wait_for_holder(session, answer["address"], timeout)["holders"]
+        with exit_with_note_on_ctrl_c(
+            f"The address stays: `hivemind address info {answer['address']}` shows its holder."
+        ):
+            (holder,) = _wait_until_node_holds_address(session, answer["address"], timeout)["holders"]
         answer["message"] = f"Address created, and held by {holder}"
-    show(session.output, answer)
+    print_in_output_format(session.output, answer)
 
 
-def _wait_for_holder(session: Session, address: str, timeout_s: float) -> Row:
+def _wait_until_node_holds_address(session: Session, address: str, timeout_s: float) -> Row:
     """Wait until exactly one node holds the address, and return its details.
 
     Raises ClickException after `timeout_s`.

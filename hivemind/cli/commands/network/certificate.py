@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session, pass_session_with_name_output
-from hivemind.cli.inputs.data_source import DATA_FILE
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_list_command, add_request, run_for_each_name
+from hivemind.cli.inputs.secret_and_config_input import DATA_FILE
+from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, add_list_command, add_request, run_for_each_name
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -75,10 +75,10 @@ def info(session: Session, name: Sequence[str], pem: bool) -> None:
 
 def _read_certificate_files(certificate: Path, key: Path | None) -> dict[str, Any]:
     # Imported lazily, because cryptography takes a tenth of a second to import.
-    from hivemind.cli.commands.network.certificate_files import read_pem
+    from hivemind.cli.commands.network.certificate_files import read_as_unencrypted_pem
 
     files = {"certificate": certificate} if key is None else {"certificate": certificate, "key": key}
-    return {name: read_pem(file) for name, file in files.items()}
+    return {name: read_as_unencrypted_pem(file) for name, file in files.items()}
 
 
 @certificate.command()
@@ -93,7 +93,7 @@ def add(session: Session, name: str, certificate: Path, key: Path | None) -> Non
     formats are PEM, DER and PKCS #12 (`.pfx`); a passphrase is prompted for.
     """
     body = {"name": name, **_read_certificate_files(certificate, key)}
-    show(session.output, session.ask(lambda client: client.post(_PATH, body)))
+    print_in_output_format(session.output, session.ask(lambda client: client.post(_PATH, body)))
 
 
 @certificate.command()
@@ -104,7 +104,7 @@ def add(session: Session, name: str, certificate: Path, key: Path | None) -> Non
 def update(session: Session, name: str, certificate: Path, key: Path | None) -> None:
     """Replace an uploaded certificate, with immediate effect."""
     body = _read_certificate_files(certificate, key)
-    show(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
+    print_in_output_format(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
 
 
 add_request(certificate, "renew", "POST", _PATH + "/{name}/renew", "Renew a certificate now, or retry after a failure.")

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.serialization import pkcs12
 from cryptography.hazmat.primitives.serialization.pkcs12 import PKCS12KeyAndCertificates
 
 from api.formats.text_files import decode_file
-from hivemind.cli.inputs.data_source import read_file
+from hivemind.cli.inputs.secret_and_config_input import read_file
 
 _ENCRYPTED = re.compile(
     r"-----BEGIN (?:ENCRYPTED PRIVATE KEY-----|[A-Z ]*PRIVATE KEY-----\s+Proc-Type: 4,ENCRYPTED).*?PRIVATE KEY-----",
@@ -26,7 +26,7 @@ _PEM, _PKCS8 = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
 _NO_ENCRYPTION = serialization.NoEncryption()
 
 
-def read_pem(file: Path) -> str:
+def read_as_unencrypted_pem(file: Path) -> str:
     """Return the certificates and keys in `file` as unencrypted PEM, prompting for a passphrase if needed.
 
     Raises:
@@ -41,7 +41,7 @@ def read_pem(file: Path) -> str:
         return _ENCRYPTED.sub(lambda block: _decrypt_private_key(block[0], file), text)
     if text:
         raise click.UsageError(f"{file}: expected a certificate or a key in PEM, which begins with -----BEGIN")
-    return _convert_der(data) or _convert_pkcs12(data, file)
+    return _convert_der_to_pem(data) or _convert_pkcs12_to_pem(data, file)
 
 
 def describe_certificate(chain: str) -> dict[str, str]:
@@ -62,7 +62,7 @@ def _decrypt_private_key(block: str, file: Path) -> str:
     return key.private_bytes(_PEM, _PKCS8, _NO_ENCRYPTION).decode()
 
 
-def _convert_der(data: bytes) -> str:
+def _convert_der_to_pem(data: bytes) -> str:
     """Convert a DER certificate or key to PEM. Return "" if the data is neither."""
     try:
         return x509.load_der_x509_certificate(data).public_bytes(_PEM).decode()
@@ -74,7 +74,7 @@ def _convert_der(data: bytes) -> str:
         return ""
 
 
-def _convert_pkcs12(data: bytes, file: Path) -> str:
+def _convert_pkcs12_to_pem(data: bytes, file: Path) -> str:
     found = _open_pkcs12(data, None) or _open_pkcs12(data, b"") or _open_pkcs12(data, _ask_passphrase(file).encode())
     if found is None:
         raise click.UsageError(f"{file}: the passphrase is wrong, or this is neither PEM, DER nor PKCS #12")

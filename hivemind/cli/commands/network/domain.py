@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.specs.stack_members import find_owning_stack
+from hivemind.cli.inputs.duration_type import DurationType
+from hivemind.cli.specs.manual_change_warning import find_owning_stack
 from hivemind.cli.templates.list_view import Row
-from hivemind.cli.templates.verbs import add_list_command, add_request
+from hivemind.cli.templates.request_commands import add_list_command, add_request
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
-from hivemind.terminal.remarks import print_note
+from hivemind.terminal.notes_and_exit_codes import print_note
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -63,7 +63,7 @@ add_request(domain, "info", "GET", "/domains/{name}", "Show a domain with its ro
 )
 @click.option("--save", is_flag=True, help="Save the domain in the stack's settings, so that every deploy keeps it.")
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the app's update.")
-@click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Time to wait for the update.")
+@click.option("--timeout", type=DurationType(), default=300.0, show_default=True, help="Time to wait for the update.")
 @pass_session
 def add(
     session: Session, route: str, app: str, groups: tuple[str, ...], save: bool, detach: bool, timeout: float
@@ -73,26 +73,28 @@ def add(
     Example: hivemind domain add www.example.com=80 web -n shop --save
     """
     # Imported lazily, because the flags of `app update` are slow to import.
-    from hivemind.cli.commands.apps.update import roll_out
-    from hivemind.cli.specs.route_forms import apply_domain_flags
+    from hivemind.cli.commands.apps.update import update_app_and_wait
+    from hivemind.cli.specs.route_syntax import apply_domain_flags
 
     spec = session.run(lambda client: client.app_spec(app))
     before = spec.get("routes") or []
     stack = find_owning_stack(spec)
     if save and stack:
-        spec["routes"] = [*_fetch_unused_routes(session, stack), *before]
+        spec["routes"] = [*_fetch_routes_of_removed_services(session, stack), *before]
     apply_domain_flags(spec, [route])
     (new,) = spec["routes"]
     if groups:
         new["login"] = {"groups": list(groups)}
     if save and stack:
-        from hivemind.cli.commands.stacks.settings import change_settings
+        from hivemind.cli.commands.stacks.settings import submit_stack_settings_change
 
-        change_settings(session, stack, {"services": {spec["name"]: {"routes": [new]}}}, detach=detach, timeout=timeout)
+        submit_stack_settings_change(
+            session, stack, {"services": {spec["name"]: {"routes": [new]}}}, detach=detach, timeout=timeout
+        )
         if not detach:
-            from hivemind.cli.commands.network.home_page import report_home_page
+            from hivemind.cli.commands.network.home_page import print_home_page_http_status
 
-            report_home_page(session, stack, spec["name"], new)
+            print_home_page_http_status(session, stack, spec["name"], new)
         return
     place = new["domain"], new.get("path", "/")
     spec["routes"] = [*(each for each in before if (each["domain"], each.get("path", "/")) != place), new]
@@ -101,18 +103,18 @@ def add(
             f"warning: the next deploy of stack {stack} removes the domain, unless its compose file has it;"
             " add --save to keep it"
         )
-    roll_out(session.in_namespace_of_spec(spec), spec, detach, timeout)
+    update_app_and_wait(session.with_namespace_of_spec(spec), spec, detach, timeout)
 
 
-def _fetch_unused_routes(session: Session, stack: str) -> list[dict[str, Any]]:
+def _fetch_routes_of_removed_services(session: Session, stack: str) -> list[dict[str, Any]]:
     """Return the stack's saved routes whose service no longer exists.
 
     Reusing them lets a domain keep its options when it moves to another service. The port is dropped, because the new
     service may use another.
     """
-    from hivemind.cli.commands.stacks.settings import fetch_settings
+    from hivemind.cli.commands.stacks.settings import fetch_stack_settings
 
-    routes = (row["route"] for row in fetch_settings(session, stack)["routes"] if row["unused"])
+    routes = (row["route"] for row in fetch_stack_settings(session, stack)["routes"] if row["unused"])
     return [{key: value for key, value in each.items() if key != "port"} for each in routes]
 
 
@@ -120,7 +122,7 @@ def _fetch_unused_routes(session: Session, stack: str) -> list[dict[str, Any]]:
 @click.argument("route", metavar="DOMAIN[/PATH]")
 @click.argument("app", required=False)
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the app's update.")
-@click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Time to wait for the update.")
+@click.option("--timeout", type=DurationType(), default=300.0, show_default=True, help="Time to wait for the update.")
 @pass_session
 def rm(session: Session, route: str, app: str | None, detach: bool, timeout: float) -> None:
     """Remove a domain, or one of its paths, from APP and from its stack's settings.
@@ -130,56 +132,58 @@ def rm(session: Session, route: str, app: str | None, detach: bool, timeout: flo
 
     Example: hivemind domain rm www.example.com
     """
-    from consensus.model.http_route import matches_route
-    from hivemind.cli.commands.apps.update import roll_out
-    from hivemind.cli.commands.stacks.settings import change_settings
+    from consensus.model.http_route import selector_matches_route
+    from hivemind.cli.commands.apps.update import update_app_and_wait
+    from hivemind.cli.commands.stacks.settings import submit_stack_settings_change
 
     route = route.removeprefix("https://").removeprefix("http://")
     for stack, name in _find_services_with_route(session, route, app):
         if stack is not None:
             changes = {"services": {name: {"remove_routes": [route]}}}
-            change_settings(session, stack, changes, detach=detach, timeout=timeout)
+            submit_stack_settings_change(session, stack, changes, detach=detach, timeout=timeout)
             continue
-        spec = session.run(partial(_fetch_spec, name))
+        spec = session.run(partial(_fetch_app_spec, name))
         routes = spec.get("routes") or []
-        spec["routes"] = [each for each in routes if not matches_route(route, each["domain"], each.get("path", "/"))]
+        spec["routes"] = [
+            each for each in routes if not selector_matches_route(route, each["domain"], each.get("path", "/"))
+        ]
         if spec["routes"] == routes:
             raise click.ClickException(f"app {name} has no domain {route}")
-        roll_out(session.in_namespace_of_spec(spec), spec, detach, timeout)
+        update_app_and_wait(session.with_namespace_of_spec(spec), spec, detach, timeout)
 
 
-async def _fetch_spec(name: str, client: Client) -> dict[str, Any]:
+async def _fetch_app_spec(name: str, client: Client) -> dict[str, Any]:
     return dict(await client.app_spec(name))
 
 
 def _find_services_with_route(session: Session, route: str, app: str | None) -> list[tuple[str | None, str]]:
     """Return (stack, service) for each service that has the route, or (None, app) for an app outside a stack."""
-    from consensus.model.http_route import ascii_domain, matches_route
-    from hivemind.cli.commands.stacks.settings import fetch_settings
+    from consensus.model.http_route import normalize_domain_to_ascii, selector_matches_route
+    from hivemind.cli.commands.stacks.settings import fetch_stack_settings
 
     try:
         if app is not None:
             names = [app]
         else:
-            path = f"/domains/{path_part(ascii_domain(route.partition('/')[0]))}"
+            path = f"/domains/{path_part(normalize_domain_to_ascii(route.partition('/')[0]))}"
             found = session.ask(lambda client: client.get(path))
             served = (
                 each
                 for each in found["routes"]
-                if matches_route(route, found["name"], each["settings"].get("path", "/"))
+                if selector_matches_route(route, found["name"], each["settings"].get("path", "/"))
             )
             names = list(dict.fromkeys(f"{each['namespace']}/{each['app']}" for each in served))
-        specs = {name: session.run(partial(_fetch_spec, name)) for name in names}
+        specs = {name: session.run(partial(_fetch_app_spec, name)) for name in names}
     except ApiError as error:
         if error.status != 404 or session.namespace is None:
             raise
         # A saved route remains in the stack's settings after its service is gone.
-        rows = fetch_settings(session, session.namespace)["routes"]
+        rows = fetch_stack_settings(session, session.namespace)["routes"]
         unused = (row for row in rows if row["unused"] and app in (None, row["service"]))
         services = {
             row["service"]
             for row in unused
-            if matches_route(route, row["route"]["domain"], row["route"].get("path", "/"))
+            if selector_matches_route(route, row["route"]["domain"], row["route"].get("path", "/"))
         }
         if not services:
             raise
@@ -192,7 +196,7 @@ def _find_services_with_route(session: Session, route: str, app: str | None) -> 
 
 
 def _read_html_page(file: Path) -> str:
-    from hivemind.cli.inputs.data_source import read_file
+    from hivemind.cli.inputs.secret_and_config_input import read_file
 
     data = read_file(file)
     try:

@@ -12,24 +12,24 @@ from typing import Any
 
 import trio
 
-from consensus.model.http_route import ascii_domain
+from consensus.model.http_route import normalize_domain_to_ascii
 from hivemind.cli.connection.session import Session
 from hivemind.client.errors import ClientError
 from hivemind.client.exec import Ended, open_port
 from hivemind.exception_groups import first_error
 from hivemind.interruptible import run_interruptible
-from hivemind.terminal.remarks import print_note, warn
+from hivemind.terminal.notes_and_exit_codes import print_note, warn
 
 _TIMEOUT_S = 5.0
 _STATUS_LINE = re.compile(rb"HTTP/1\.[01] ([0-9]{3})")
 _STATUS_BYTES = len("HTTP/1.1 200")
 
 
-def report_home_page(session: Session, stack: str, service: str, route: Mapping[str, Any]) -> None:
+def print_home_page_http_status(session: Session, stack: str, service: str, route: Mapping[str, Any]) -> None:
     """Print the HTTP status of ``/`` for a route that was just added to the service. Errors are printed as warnings."""
     if route.get("redirect") or route.get("path", "/") != "/" or route["domain"].startswith("*"):
         return
-    own, place = session.in_namespace(stack), f"/ of {route['domain']}"
+    own, place = session.with_namespace(stack), f"/ of {route['domain']}"
     try:
         ports = own.run(lambda client: client.app_spec(service)).get("ports") or ()
         port = _resolve_route_port(route.get("port"), [each for each in ports if each.get("protocol", "tcp") == "tcp"])
@@ -62,7 +62,7 @@ async def _fetch_home_page_status(session: Session, service: str, port: int, rou
     Raises ClientError, possibly inside an exception group.
     """
     scheme, link, head = "http" if route.get("tls") == "off" else "https", session.link, b""
-    lines = ("GET / HTTP/1.1", f"Host: {ascii_domain(route['domain'])}", f"X-Forwarded-Proto: {scheme}")
+    lines = ("GET / HTTP/1.1", f"Host: {normalize_domain_to_ascii(route['domain'])}", f"X-Forwarded-Proto: {scheme}")
     with trio.move_on_after(_TIMEOUT_S):
         opened = open_port(link.servers, session.credentials, service, port, namespace=session.namespace, ca=link.ca)
         async with opened as remote:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import click
 
-from consensus.model.network import Encryption
+from consensus.model.overlay_network import Encryption
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.list_view import Row, as_list_command
-from hivemind.cli.templates.verbs import add_request
-from hivemind.terminal.printing import show
+from hivemind.cli.templates.request_commands import add_request
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {
     "NODE": "node_id",
@@ -39,7 +39,7 @@ add_request(overlay, "info", "GET", "/overlay", "Show the address ranges and the
 @pass_session
 def encrypt(session: Session, how: str) -> None:
     """Turn WireGuard encryption between nodes on or off. All nodes must support it."""
-    show(session.output, session.ask(lambda client: client.put("/overlay", {"encryption": how})))
+    print_in_output_format(session.output, session.ask(lambda client: client.put("/overlay", {"encryption": how})))
 
 
 @overlay.command()
@@ -50,4 +50,4 @@ def extend(session: Session, cidr: str) -> None:
 
     With the first IPv6 range, such as fd12:3456:789a::/48, containers get IPv6 addresses in addition to IPv4.
     """
-    show(session.output, session.ask(lambda client: client.post("/overlay/ranges", {"range": cidr})))
+    print_in_output_format(session.output, session.ask(lambda client: client.post("/overlay/ranges", {"range": cidr})))

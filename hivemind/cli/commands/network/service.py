@@ -10,11 +10,11 @@ import click
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
-from hivemind.cli.specs.short_forms import split_port_mode
+from hivemind.cli.specs.short_syntax import split_port_mode
 from hivemind.cli.templates.list_view import Row
-from hivemind.cli.templates.verbs import add_list_command, add_request
+from hivemind.cli.templates.request_commands import add_list_command, add_request
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {
     "NAME": "name",
@@ -86,8 +86,8 @@ add_request(service, "info", "GET", "/services/{name}", "Show a service and its 
 def create(session: Session, name: str, **options: Any) -> None:
     """Create a service for fixed addresses, or for several apps."""
     body = {**_make_service_body(**options), "name": name}
-    session = session.in_namespace_of_spec(body)
-    show(session.output, session.ask(lambda client: client.post("/services", body)))
+    session = session.with_namespace_of_spec(body)
+    print_in_output_format(session.output, session.ask(lambda client: client.post("/services", body)))
 
 
 @service.command()
@@ -97,8 +97,8 @@ def create(session: Session, name: str, **options: Any) -> None:
 def update(session: Session, name: str, **options: Any) -> None:
     """Update the given load balancing settings of a service."""
     body = _make_service_body(**options)
-    session = session.in_namespace_of_spec(body)
-    show(session.output, session.ask(lambda client: client.put(f"/services/{path_part(name)}", body)))
+    session = session.with_namespace_of_spec(body)
+    print_in_output_format(session.output, session.ask(lambda client: client.put(f"/services/{path_part(name)}", body)))
 
 
 add_request(service, "delete", "DELETE", "/services/{name}", "Delete an unused service.")
@@ -122,7 +122,7 @@ def _make_service_body(
         "prefer": prefer,
         "proxy_protocol": proxy_protocol,
         "weights": dict(map(_parse_weight, weights)) or None,
-        "ports": [_parse_port(text) for text in ports] or None,
+        "ports": [_parse_service_port(text) for text in ports] or None,
         "endpoints": [_parse_endpoint(text) for text in endpoints] or None,
     }
     base = {} if file is None else read_body(file)
@@ -136,7 +136,7 @@ def _parse_weight(text: str) -> tuple[str, int]:
     return app, int(weight)
 
 
-def _parse_port(text: str) -> dict[str, Any]:
+def _parse_service_port(text: str) -> dict[str, Any]:
     text, mode = split_port_mode("--port", text)
     numbers, _, protocol = text.partition("/")
     parts = numbers.split(":")

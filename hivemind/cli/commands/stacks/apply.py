@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.inputs.duration_type import DurationType
 from hivemind.deploying.manifests import limit_total_document_size, read_documents
-from hivemind.progress.changes import show_changes, wait_for_changes
+from hivemind.progress.deploy_changes import show_changes, wait_for_changed_apps_and_volumes
 
 _FILES = click.option(
     "--file",
@@ -37,7 +37,7 @@ _FILES = click.option(
     help="Show the changes without making them.",
 )
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the replicas.")
-@click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Time to wait for each app.")
+@click.option("--timeout", type=DurationType(), default=300.0, show_default=True, help="Time to wait for each app.")
 @pass_session
 def apply(session: Session, files: Sequence[str], dry_run: bool, detach: bool, timeout: float) -> None:
     """Create or update resources from Kubernetes manifests."""
@@ -50,7 +50,7 @@ def apply(session: Session, files: Sequence[str], dry_run: bool, detach: bool, t
     for warning in answer["warnings"]:
         click.echo(f"warning: {warning}", err=True)
     if not (detach or dry_run):
-        wait_for_changes(replace(session, namespace=answer["namespace"]), answer["objects"], timeout)
+        wait_for_changed_apps_and_volumes(replace(session, namespace=answer["namespace"]), answer["objects"], timeout)
     show_changes(session, answer)
 
 

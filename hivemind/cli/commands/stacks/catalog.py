@@ -12,22 +12,22 @@ import click
 
 from hivemind.cli.commands.stacks.deploys import (
     add_atomic_option,
-    explain_lost_response,
-    finish_deploy,
+    await_deploy_if_requested,
     make_timeout_option,
+    warn_if_submission_interrupted,
 )
-from hivemind.cli.commands.volumes.backup_schedule import add_target_options, apply_target_flags
-from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, may_ask
+from hivemind.cli.commands.volumes.backup_schedule import add_target_options, apply_backup_target_flags
+from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_if_interactive, may_ask
 from hivemind.cli.connection.session import Session, pass_session, pass_session_with_name_output
 from hivemind.cli.templates.list_view import Row, as_list_command
-from hivemind.cli.templates.verbs import add_request
+from hivemind.cli.templates.request_commands import add_request
 from hivemind.client.address import path_part
-from hivemind.deploying.older_nodes import send_with_optional_param
-from hivemind.deploying.submission import DeployMode, Send, submit
-from hivemind.progress.changes import show_changes
-from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import print_note, warn, warn_only_once
-from hivemind.terminal.table import escape_controls
+from hivemind.deploying.older_node_fallbacks import send_with_optional_param
+from hivemind.deploying.submission import DeployMode, Send, submit_deploy
+from hivemind.progress.deploy_changes import show_changes
+from hivemind.terminal.notes_and_exit_codes import print_note, suppress_repeated_warnings, warn
+from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
+from hivemind.terminal.table import escape_control_characters
 
 _REQUEST_TIMEOUT_S = 660.0
 """The request timeout. Any request may first have to fetch a repository, for which nodes allow git ten minutes."""
@@ -47,39 +47,43 @@ def catalog() -> None:
     """Install apps from templates. See `hivemind help catalog`."""
 
 
-def _send(session: Session, method: str, path: str, body: Row | None = None, **params: str | None) -> Row:
+def _send_catalog_request(
+    session: Session, method: str, path: str, body: Row | None = None, **params: str | None
+) -> Row:
     response = session.ask(
         lambda client: client.request(method, path, body=body, params=params, timeout_s=_REQUEST_TIMEOUT_S)
     )
     return dict(response.data)
 
 
-def _plan(send: Send, body: Row, mode: DeployMode) -> Row:
+def _dry_run_deploy(send: Send, body: Row, mode: DeployMode) -> Row:
     """Return the result of a dry run of an install or upgrade.
 
     The dry run uses the same `mode` as the real deploy, because the mode affects the result: unfinished rollouts of an
     earlier deploy do not block an atomic deploy.
     """
-    return submit("", lambda fields: send(body | fields | {"dry_run": True}), mode, has_stages=False).response
+    return submit_deploy("", lambda fields: send(body | fields | {"dry_run": True}), mode, has_stages=False).response
 
 
-def _deploy(session: Session, stack: str, send: Send, body: Row, mode: DeployMode, *, has_stages: bool = True) -> Row:
+def _submit_and_wait(
+    session: Session, stack: str, send: Send, body: Row, mode: DeployMode, *, has_stages: bool = True
+) -> Row:
     """Submit a deploy, and wait for it if `mode` says so. Exits unless it succeeds."""
-    with explain_lost_response(session, stack):
-        submission = submit(stack, lambda fields: send(body | fields), mode, has_stages=has_stages)
-    print_warnings(session.output, submission.response)
-    return finish_deploy(session, submission, mode)
+    with warn_if_submission_interrupted(session, stack):
+        submission = submit_deploy(stack, lambda fields: send(body | fields), mode, has_stages=has_stages)
+    extract_and_print_warnings(session.output, submission.response)
+    return await_deploy_if_requested(session, submission, mode)
 
 
 def _print_escaped(text: str) -> None:
     """Print text with its control characters escaped, because it may come from an untrusted template."""
-    click.echo("\n".join(map(escape_controls, text.rstrip("\n").split("\n"))))
+    click.echo("\n".join(map(escape_control_characters, text.rstrip("\n").split("\n"))))
 
 
-def _fetch_rows(session: Session, path: str, field: str, **params: str | None) -> list[Row]:
-    answer = _send(session, "GET", path, None, **params)
+def _fetch_catalog_rows(session: Session, path: str, field: str, **params: str | None) -> list[Row]:
+    answer = _send_catalog_request(session, "GET", path, None, **params)
     for text in answer.get("warnings", ()):
-        warn(escape_controls(text))
+        warn(escape_control_characters(text))
     return list(answer[field])
 
 
@@ -91,7 +95,9 @@ def _fetch_rows(session: Session, path: str, field: str, **params: str | None) -
 def search(session: Session, words: Sequence[str], category: str | None, source: str | None) -> list[Row]:
     """Search template names, descriptions and tags."""
     keyword = " ".join(words) or None
-    return _fetch_rows(session, "/catalog/templates", "templates", keyword=keyword, category=category, source=source)
+    return _fetch_catalog_rows(
+        session, "/catalog/templates", "templates", keyword=keyword, category=category, source=source
+    )
 
 
 @catalog.command()
@@ -100,15 +106,15 @@ def search(session: Session, words: Sequence[str], category: str | None, source:
 def info(session: Session, template: str) -> None:
     """Show a template's source, license, images, variables and required node access."""
     source, _, name = template.rpartition("/")
-    row = _send(session, "GET", f"/catalog/templates/{path_part(name)}", source=source or None)
+    row = _send_catalog_request(session, "GET", f"/catalog/templates/{path_part(name)}", source=source or None)
     if session.output == "table":
-        row["variables"] = {each["name"]: _describe_default(each) for each in row["variables"]}
+        row["variables"] = {each["name"]: _describe_variable_default(each) for each in row["variables"]}
         row.pop("logo", None)
         row["wants"] = "\n".join(row["wants"])
-    show(session.output, row)
+    print_in_output_format(session.output, row)
 
 
-def _describe_default(variable: Row) -> str:
+def _describe_variable_default(variable: Row) -> str:
     if variable["is_required"] or variable["is_generated"]:
         return "(required)" if variable["is_required"] else "(generated)"
     return str(variable["default"] or "(empty)")
@@ -125,7 +131,7 @@ def _summarise_new_images(stack: Row) -> Row:
 @as_list_command(_INSTALLED, readable=_summarise_new_images)
 def ls(session: Session) -> list[Row]:
     """List installed templates, and whether newer templates or images are available."""
-    return send_with_optional_param(partial(_fetch_rows, session, "/catalog/installed", "stacks"), "refresh")
+    return send_with_optional_param(partial(_fetch_catalog_rows, session, "/catalog/installed", "stacks"), "refresh")
 
 
 @catalog.command()
@@ -144,28 +150,32 @@ def upgrade(
 
     Its settings are kept. `catalog install` applies a newer template.
     """
-    send, body = partial(_send, session, "POST", "/catalog/upgrade"), {"name": stack, "retry": retry}
+    send, body = partial(_send_catalog_request, session, "POST", "/catalog/upgrade"), {"name": stack, "retry": retry}
     mode = DeployMode.from_flags(detach=detach, atomic=atomic, timeout_s=timeout)
-    with warn_only_once():
-        answer = print_warnings(session.output, _plan(send, body, mode))
+    with suppress_repeated_warnings():
+        answer = extract_and_print_warnings(session.output, _dry_run_deploy(send, body, mode))
         for each in answer["images"] if session.output == "table" else ():
             _print_escaped(
                 f"{each['service']}: {each['image']} {each['digest'] or 'unknown':.19} -> {each['new_digest']:.19}"
             )
         outcome = "can be upgraded" if answer["images"] else "has nothing to upgrade"
         if answer["images"] and not dry_run:
-            confirm("A new version may migrate its data, which a rollback does not undo. Upgrade?", yes=yes)
-            answer = _deploy(session, stack, send, body | {"revision": answer["revision"]}, mode, has_stages=False)
+            confirm_if_interactive(
+                "A new version may migrate its data, which a rollback does not undo. Upgrade?", yes=yes
+            )
+            answer = _submit_and_wait(
+                session, stack, send, body | {"revision": answer["revision"]}, mode, has_stages=False
+            )
             outcome = "is being upgraded" if detach else "is upgraded"
     if session.output == "table":
         _print_escaped(f"Stack {stack} {outcome}.")
     else:
-        show(session.output, answer)
+        print_in_output_format(session.output, answer)
 
 
 def _read_template_folder(path: Path, *, with_logos: bool = False) -> dict[str, str]:
-    from api.stacks.catalog.folders import read_templates
     from api.stacks.catalog.logo_files import embed_logos
+    from api.stacks.catalog.template_files import read_templates
 
     try:
         files = read_templates(path)
@@ -174,13 +184,15 @@ def _read_template_folder(path: Path, *, with_logos: bool = False) -> dict[str, 
         raise click.UsageError(f"{error.filename}: {error.strerror}") from None
 
 
-def _parse_values(context: click.Context, parameter: click.Parameter, pairs: Sequence[str]) -> dict[str, str]:
+def _parse_variable_assignments(
+    context: click.Context, parameter: click.Parameter, pairs: Sequence[str]
+) -> dict[str, str]:
     if not all("=" in pair[1:] for pair in pairs):
         raise click.BadParameter("expected NAME=VALUE")
     return {name: value for name, _, value in (pair.partition("=") for pair in pairs)}
 
 
-def _parse_ports(context: click.Context, parameter: click.Parameter, pairs: Sequence[str]) -> dict[str, int]:
+def _parse_port_remappings(context: click.Context, parameter: click.Parameter, pairs: Sequence[str]) -> dict[str, int]:
     ports = {}
     for pair in pairs:
         found = re.fullmatch(r"([0-9]{1,5})=([0-9]{1,5})", pair)
@@ -202,7 +214,7 @@ def _parse_backup_flags(place: str | None, options: dict[str, Any]) -> Row | Non
     keep = {name: value for name in ("count", "age") if (value := options[f"keep_{name}"]) is not None}
     if keep and options["keep_all"]:
         raise click.UsageError("--keep-all excludes --keep-count and --keep-age")
-    return apply_target_flags({"keep": keep} if keep or options["keep_all"] else {}, options | where)
+    return apply_backup_target_flags({"keep": keep} if keep or options["keep_all"] else {}, options | where)
 
 
 @catalog.command()
@@ -210,14 +222,19 @@ def _parse_backup_flags(place: str | None, options: dict[str, Any]) -> Row | Non
 @click.option("--domain", help="Domain of the app. Other services get subdomains.")
 @click.option("--name", help="Name of the stack (default: the template's).")
 @click.option(
-    "--set", "values", multiple=True, metavar="NAME=VALUE", callback=_parse_values, help="Set a variable (repeatable)."
+    "--set",
+    "values",
+    multiple=True,
+    metavar="NAME=VALUE",
+    callback=_parse_variable_assignments,
+    help="Set a variable (repeatable).",
 )
 @click.option(
     "--port",
     "ports",
     multiple=True,
     metavar="OLD=NEW",
-    callback=_parse_ports,
+    callback=_parse_port_remappings,
     help="Publish the template's port OLD on node port NEW (repeatable).",
 )
 @click.option(
@@ -273,18 +290,18 @@ def install(
     body |= {} if durable_responses is None else {"durable_responses": durable_responses}
     body |= {"ports": ports} if ports else {}
     body["backups"] = _parse_backup_flags(backup_to, target_options)
-    send = partial(_send, session, "POST", "/catalog/install")
+    send = partial(_send_catalog_request, session, "POST", "/catalog/install")
     mode = DeployMode.from_flags(detach=detach, atomic=atomic, timeout_s=timeout)
-    while (plan := _plan(send, body, mode))["missing"]:
+    while (plan := _dry_run_deploy(send, body, mode))["missing"]:
         _prompt_for_variables(plan["missing"], body, yes=yes)
-    with warn_only_once():
+    with suppress_repeated_warnings():
         if dry_run or session.output == "table":
-            _show_plan(session, plan)
+            _show_install_plan(session, plan)
         if dry_run:
             return
-        confirm("Continue?", yes=yes)
-        answer = _deploy(session, plan["name"], send, body | {"revision": plan["revision"]}, mode)
-    _show_result(session, answer, has_waited=not detach)
+        confirm_if_interactive("Continue?", yes=yes)
+        answer = _submit_and_wait(session, plan["name"], send, body | {"revision": plan["revision"]}, mode)
+    _show_install_result(session, answer, has_waited=not detach)
 
 
 def _prompt_for_variables(missing: Sequence[Row], body: Row, *, yes: bool) -> None:
@@ -292,7 +309,7 @@ def _prompt_for_variables(missing: Sequence[Row], body: Row, *, yes: bool) -> No
 
     Raises click.UsageError if prompting is not possible.
     """
-    names = [escape_controls(each["name"]) for each in missing]
+    names = [escape_control_characters(each["name"]) for each in missing]
     if not may_ask(yes=yes):
         flags = ("--domain DOMAIN" if name == "domain" else f"--set {name}=VALUE" for name in names)
         raise click.UsageError(f"the template needs {', '.join(flags)}")
@@ -301,9 +318,9 @@ def _prompt_for_variables(missing: Sequence[Row], body: Row, *, yes: bool) -> No
         (body if name == "domain" else body["values"])[variable["name"]] = answer
 
 
-def _show_plan(session: Session, plan: Row) -> None:
+def _show_install_plan(session: Session, plan: Row) -> None:
     if session.output != "table":
-        show(session.output, plan)
+        print_in_output_format(session.output, plan)
         return
     template = plan["template"]
     _print_escaped(
@@ -315,12 +332,12 @@ def _show_plan(session: Session, plan: Row) -> None:
     for text in filter(None, (plan["diff"], "\n".join([*addresses, *plan["wants"], *plan["protection"]]))):
         _print_escaped(f"\n{text}")
     for text in plan["warnings"]:
-        warn(escape_controls(text))
+        warn(escape_control_characters(text))
 
 
-def _show_result(session: Session, answer: Row, *, has_waited: bool) -> None:
+def _show_install_result(session: Session, answer: Row, *, has_waited: bool) -> None:
     if session.output != "table":
-        show(session.output, answer)
+        print_in_output_format(session.output, answer)
         return
     if answer["instructions"]:
         _print_escaped(f"\nThe template's author writes:\n{answer['instructions']}")
@@ -346,12 +363,12 @@ def source() -> None:
 @as_list_command(_SOURCES, readable=lambda row: {**row, "commit": row["commit"][:7]})
 def list_sources(session: Session) -> list[Row]:
     """List sources in lookup order."""
-    return _fetch_rows(session, "/catalog/sources", "sources")
+    return _fetch_catalog_rows(session, "/catalog/sources", "sources")
 
 
 def _put_source(session: Session, name: str, body: Row) -> None:
-    answer = _send(session, "PUT", f"/catalog/sources/{path_part(name)}", body)
-    show(session.output, print_warnings(session.output, answer))
+    answer = _send_catalog_request(session, "PUT", f"/catalog/sources/{path_part(name)}", body)
+    print_in_output_format(session.output, extract_and_print_warnings(session.output, answer))
 
 
 @source.command()
@@ -378,18 +395,24 @@ def update(session: Session, names: Sequence[str]) -> None:
     from hivemind.client import ApiError
 
     has_failed = False
-    for name in names or [each["name"] for each in _fetch_rows(session, "/catalog/sources", "sources") if each["url"]]:
+    for name in names or [
+        each["name"] for each in _fetch_catalog_rows(session, "/catalog/sources", "sources") if each["url"]
+    ]:
         try:
             _put_source(session, name, {})
         except ApiError as error:
             if error.status != 400:
                 raise
             has_failed = True
-            print_note(f"error: source {name} was not updated: {escape_controls(error.message)}")
-    for stack in _fetch_rows(session, "/catalog/installed", "stacks"):
+            print_note(f"error: source {name} was not updated: {escape_control_characters(error.message)}")
+    for stack in _fetch_catalog_rows(session, "/catalog/installed", "stacks"):
         if stack["is_outdated"]:
             command = f"hivemind catalog install {stack['template']} --name {stack['name']}"
-            print_note(escape_controls(f"Stack {stack['name']} has a newer template: `{command}` shows what changes."))
+            print_note(
+                escape_control_characters(
+                    f"Stack {stack['name']} has a newer template: `{command}` shows what changes."
+                )
+            )
     if has_failed:
         raise SystemExit(1)
 

@@ -13,13 +13,18 @@ from typing import Any
 import click
 
 from hivemind.cli.commands.stacks.deploys import make_timeout_option
-from hivemind.cli.commands.stacks.settings import STACK_OPTION, change_settings, choose_stack, fetch_settings
+from hivemind.cli.commands.stacks.settings import (
+    STACK_OPTION,
+    fetch_stack_settings,
+    resolve_target_stack,
+    submit_stack_settings_change,
+)
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_note
+from hivemind.terminal.notes_and_exit_codes import print_note
+from hivemind.terminal.printing import print_in_output_format
 
 _PASSWORD_BYTES = 24
 
@@ -64,13 +69,13 @@ def add(
     hivemind database add postgres -n shop
     hivemind database add redis -n shop --service worker
     """
-    name, stack = engine if name is None else name.lower(), choose_stack(session, stack)
+    name, stack = engine if name is None else name.lower(), resolve_target_stack(session, stack)
     database: dict[str, Any] = {"engine": engine, "variable": variable, "image": image}
     if services:
         database["services"] = [each.lower() for each in services]
-    change_settings(session, stack, {"services": {name: {"database": database}}}, **options)
+    submit_stack_settings_change(session, stack, {"services": {name: {"database": database}}}, **options)
     if session.output == "table" and not options["detach"]:
-        for row in (each for each in fetch_settings(session, stack)["databases"] if each["name"] == name):
+        for row in (each for each in fetch_stack_settings(session, stack)["databases"] if each["name"] == name):
             if clients := ", ".join(row["services"]):
                 print_note(f"The URL of {name} is {row['variable']} in {clients}.")
             else:
@@ -86,14 +91,14 @@ def rm(session: Session, name: str, stack: str | None, **options: Any) -> None:
 
     Its data and password are kept, and `database add` with the same name finds them.
     """
-    name, stack = name.lower(), choose_stack(session, stack)
-    names = [each["name"] for each in fetch_settings(session, stack).get("databases", ())]
+    name, stack = name.lower(), resolve_target_stack(session, stack)
+    names = [each["name"] for each in fetch_stack_settings(session, stack).get("databases", ())]
     if name not in names:
         raise click.ClickException(f"stack {stack} has no added database {name!r}; it has {', '.join(names) or 'none'}")
-    change_settings(session, stack, {"services": {name: {"spec": None}}}, **options)
+    submit_stack_settings_change(session, stack, {"services": {name: {"spec": None}}}, **options)
 
 
-def fetch_login(session: Session, name: str, *, show_url: bool) -> dict[str, Any] | None:
+def fetch_database_login(session: Session, name: str, *, show_url: bool) -> dict[str, Any] | None:
     """Return the connection details of a database that was created with `database add`.
 
     For other databases, return None, or raise ApiError if `show_url` is set.
@@ -112,7 +117,7 @@ def fetch_login(session: Session, name: str, *, show_url: bool) -> dict[str, Any
 def show_database_login(session: Session, row: dict[str, Any]) -> None:
     """Print the details of a database. In table output, its commands get their own lines, for easy copying."""
     commands = row.pop("commands", ()) if session.output == "table" else ()
-    show(session.output, row)
+    print_in_output_format(session.output, row)
     for each in commands:
         click.echo(f"\n# {each['purpose']}\n{each['command']}")
 
@@ -131,17 +136,17 @@ def password(session: Session, name: str, file: Path | None, stack: str | None, 
 
     The server restarts with it, and then its clients. The cluster completes that even if you interrupt the command.
     """
-    from hivemind.cli.inputs.data_source import encode_data_field, read_secret
+    from hivemind.cli.inputs.secret_and_config_input import encode_data_field, read_secret_value
     from hivemind.progress.database_passwords import wait_for_password_rollout
 
-    name, stack = name.lower(), choose_stack(session, stack)
-    session = session.in_namespace(stack)
-    value = secrets.token_hex(_PASSWORD_BYTES).encode() if file is None else read_secret(file, keep_newline=False)
+    name, stack = name.lower(), resolve_target_stack(session, stack)
+    session = session.with_namespace(stack)
+    value = secrets.token_hex(_PASSWORD_BYTES).encode() if file is None else read_secret_value(file, keep_newline=False)
     login = session.ask(lambda client: client.get(f"/databases/{path_part(name)}/login"))
     if not login["applies_password"]:
         print_note(f"{name} first restarts once, so that it follows its secret from now on.")
         change = {"database": {"engine": login["engine"], "applies_password": True}}
-        change_settings(session, stack, {"services": {name: change}}, detach=False, timeout=timeout)
+        submit_stack_settings_change(session, stack, {"services": {name: change}}, detach=False, timeout=timeout)
     path, body = f"/security/secrets/{path_part(login['password_secret'])}", encode_data_field("value", value)
     version = session.ask(lambda client: client.put(path, body))["version"]
     if not detach:
@@ -150,4 +155,4 @@ def password(session: Session, name: str, file: Path | None, stack: str | None, 
     message = (
         f"Password {'saved' if detach else 'changed'}; `hivemind database info {name} -n {stack} --show-url` shows it"
     )
-    show(session.output, {"name": name, "version": version, "message": message})
+    print_in_output_format(session.output, {"name": name, "version": version, "message": message})

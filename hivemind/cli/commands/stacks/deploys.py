@@ -10,23 +10,23 @@ from typing import Any
 
 import click
 
-from hivemind.cli.commands.backups.clones import roll_back_with_data
+from hivemind.cli.commands.backups.clones import roll_back_stack_with_data
 from hivemind.cli.commands.backups.options import point_option
 from hivemind.cli.commands.backups.status import warn_of_unprotected_data
 from hivemind.cli.commands.stacks import git
 from hivemind.cli.commands.volumes.losses import add_yes_option
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.inputs.duration_type import DurationType
 from hivemind.cli.templates.list_view import Row, as_list_command
 from hivemind.client.address import path_part
 from hivemind.client.errors import ServerUnreachable
 from hivemind.deploying.compose_files import resolve_stack_name
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.deploying.stack_deploy import make_deploys_path
+from hivemind.deploying.deploy_status import make_deploys_api_path
 from hivemind.deploying.submission import DeployMode, Response, SubmittedDeploy
-from hivemind.progress.changes import show_changes
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_note, warn
+from hivemind.progress.deploy_changes import show_changes
+from hivemind.terminal.notes_and_exit_codes import print_note, warn
+from hivemind.terminal.printing import print_in_output_format
 
 _SHORT_HASH = 10
 _MAX_LISTED_CHANGES = 4
@@ -79,11 +79,11 @@ _add_number_option = click.option(
 
 def make_timeout_option(default_s: float = 300.0) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     text = "Stop waiting after this time without progress. The deploy continues."
-    return click.option("--timeout", type=Seconds(), default=default_s, show_default=True, help=text)
+    return click.option("--timeout", type=DurationType(), default=default_s, show_default=True, help=text)
 
 
 @contextmanager
-def explain_lost_response(session: Session, stack: str) -> Iterator[None]:
+def warn_if_submission_interrupted(session: Session, stack: str) -> Iterator[None]:
     """Wrap a deploy submission. If it is interrupted or disconnected, say that the deploy may still be running."""
     try:
         yield
@@ -101,40 +101,40 @@ def _has_reached_server(session: Session) -> bool:
     return any(continuity.server is not None for _, continuity in session.contacts.values())
 
 
-def finish_deploy(session: Session, submission: SubmittedDeploy, mode: DeployMode) -> Response:
+def await_deploy_if_requested(session: Session, submission: SubmittedDeploy, mode: DeployMode) -> Response:
     """Wait for a deploy if `mode` says so, and return the response to print. Exits unless the deploy succeeds."""
     if not mode.watched:
         if mode.atomic:
             command = f"hivemind stack wait {submission.stack} --deploy {submission.number}"
             print_note(f"Submitted deploy {submission.number}. `{command}` waits for its result.")
-        return submission.merge_deferred() if session.output == "table" else submission.response
+        return submission.merge_deferred_changes() if session.output == "table" else submission.response
     # Imported lazily: these are slow to import, and most stack commands do not wait.
-    from hivemind.progress.replication import list_changed_volumes, wait_for_replication
-    from hivemind.progress.stack_progress import exit_on_failure, wait_for_submission
+    from hivemind.progress.replication_progress import list_volumes_to_await_replication, wait_for_replication
+    from hivemind.progress.stack_progress import exit_if_deploy_unsuccessful, wait_for_submitted_deploy
 
-    with exit_on_failure():
-        deploy = wait_for_submission(session, submission, math.inf if mode.timeout_s is None else mode.timeout_s)
-    response = submission.merge_deferred()
+    with exit_if_deploy_unsuccessful():
+        deploy = wait_for_submitted_deploy(session, submission, math.inf if mode.timeout_s is None else mode.timeout_s)
+    response = submission.merge_deferred_changes()
     adds_database = deploy is not None and any("database" in each.fields for each in deploy.changes)
-    volumes = list_changed_volumes(response["objects"], adds_database=adds_database)
-    wait_for_replication(session.in_namespace(submission.stack), volumes)
+    volumes = list_volumes_to_await_replication(response["objects"], adds_database=adds_database)
+    wait_for_replication(session.with_namespace(submission.stack), volumes)
     if submission.number is not None and session.output == "table":
         warn_of_unprotected_data(session, submission.stack)
     return response
 
 
-def show_result(session: Session, response: Response, mode: DeployMode) -> None:
+def show_deploy_changes(session: Session, response: Response, mode: DeployMode) -> None:
     """Print the changes of a deploy, unless the status lines at a terminal have already shown them."""
     if mode.watched and response.get("deploy") is not None and session.output == "table" and sys.stdout.isatty():
         # Imported lazily: it is slow to import, and most stack commands do not wait.
-        from hivemind.terminal.status_lines import is_interactive
+        from hivemind.terminal.status_lines import can_stderr_redraw_lines
 
-        if is_interactive():
+        if can_stderr_redraw_lines():
             return
     show_changes(session, response)
 
 
-def describe_last_deploy(stack: Mapping[str, Any]) -> str | None:
+def describe_unsuccessful_last_deploy(stack: Mapping[str, Any]) -> str | None:
     """Describe a stack's unfinished or failed last deploy in one line, or return None.
 
     Used for servers before 0.7.0, whose stacks have no `summary`.
@@ -165,10 +165,12 @@ def _make_no_deploys_error(name: str) -> click.ClickException:
     )
 
 
-def _show_deploy(session: Session, name: str, number: int) -> None:
+def _show_deploy_as_json_or_yaml(session: Session, name: str, number: int) -> None:
     """Print a deploy in JSON or YAML output. In table output, its result has already been printed."""
     if session.output != "table":
-        show(session.output, session.ask(lambda client: client.get(make_deploys_path(name, number))))
+        print_in_output_format(
+            session.output, session.ask(lambda client: client.get(make_deploys_api_path(name, number)))
+        )
 
 
 @click.command()
@@ -181,15 +183,20 @@ def wait(session: Session, name: str | None, number: int | None, timeout: float)
 
     NAME defaults to the current compose project.
     """
-    from hivemind.progress.stack_progress import exit_on_failure, follow_deploy, print_urls, require_success
+    from hivemind.progress.stack_progress import (
+        exit_if_deploy_unsuccessful,
+        follow_deploy,
+        print_result_and_require_success,
+        print_stack_urls,
+    )
 
     name = resolve_stack_name(name or ".")
-    own, number = session.in_namespace(name), number or _fetch_newest_deploy_number(session, name)
-    with exit_on_failure():
+    own, number = session.with_namespace(name), number or _fetch_newest_deploy_number(session, name)
+    with exit_if_deploy_unsuccessful():
         deploy = follow_deploy(own, name, number, timeout)
-        _show_deploy(session, name, number)
-        require_success(name, deploy)
-    print_urls(own, name)
+        _show_deploy_as_json_or_yaml(session, name, number)
+        print_result_and_require_success(name, deploy)
+    print_stack_urls(own, name)
 
 
 @click.command()
@@ -204,21 +211,25 @@ def cancel(session: Session, name: str | None, number: int | None, detach: bool,
     A first deploy, or one with --detach but without --atomic, is not rolled back. NAME defaults to the current compose
     project.
     """
-    from hivemind.progress.stack_progress import exit_on_failure, follow_deploy, require_success
+    from hivemind.progress.stack_progress import (
+        exit_if_deploy_unsuccessful,
+        follow_deploy,
+        print_result_and_require_success,
+    )
 
     name = resolve_stack_name(name or ".")
-    own, number = session.in_namespace(name), number or _fetch_newest_deploy_number(session, name)
-    canceled = session.ask(lambda client: client.post(f"{make_deploys_path(name, number)}/cancel"))
+    own, number = session.with_namespace(name), number or _fetch_newest_deploy_number(session, name)
+    canceled = session.ask(lambda client: client.post(f"{make_deploys_api_path(name, number)}/cancel"))
     if canceled["status"] == "failed":
         print_note(f"Deploy {number} of stack {name} has ended without a rollback: {canceled['message']}")
     elif detach:
         print_note(f"Canceled deploy {number}. `hivemind stack wait {name} --deploy {number}` watches the rollback.")
     else:
-        with exit_on_failure():
+        with exit_if_deploy_unsuccessful():
             if (deploy := follow_deploy(own, name, number, timeout)).status != "rolled_back":
-                require_success(name, deploy)
+                print_result_and_require_success(name, deploy)
         print_note(f"Rolled back stack {name} to the previous deploy.")
-    _show_deploy(session, name, number)
+    _show_deploy_as_json_or_yaml(session, name, number)
 
 
 def _summarise_changes(changes: Sequence[Row]) -> str:
@@ -233,7 +244,7 @@ def _summarise_changes(changes: Sequence[Row]) -> str:
     return ", ".join(texts[:_MAX_LISTED_CHANGES]) + more
 
 
-def _describe_source(source: Row) -> str:
+def _describe_deploy_source(source: Row) -> str:
     if source.get("settings"):
         return ", ".join(source["settings"])
     if source["kind"] == "rollback":
@@ -242,7 +253,7 @@ def _describe_source(source: Row) -> str:
 
 
 def _format_history_row(row: Row) -> Row:
-    texts = {"origin": _describe_source(row["source"])} if "source" in row else {}
+    texts = {"origin": _describe_deploy_source(row["source"])} if "source" in row else {}
     if "commit_hash" in row:
         texts["commit_hash"] = (row["commit_hash"] or "")[:_SHORT_HASH]
     texts |= {"current": "*" if row["current"] else "", "message": (row["message"] or "").partition("\n")[0]}
@@ -269,7 +280,10 @@ def _merge_runs_and_deploys(runs: Sequence[Row], deploys: Sequence[Row], others:
     for deploy in others:
         row = blank | {key: deploy[key] for key in ("author", "message", "changes")}
         row |= {"start_time": deploy["created_at"], "end_time": deploy["finished_at"], "deploy": deploy["number"]}
-        row |= {"status": _RUN_STATUSES.get(deploy["status"], "running"), "reason": _describe_source(deploy["source"])}
+        row |= {
+            "status": _RUN_STATUSES.get(deploy["status"], "running"),
+            "reason": _describe_deploy_source(deploy["source"]),
+        }
         row["commit_hash"] = deploy["source"]["commit"] if deploy["source"].get("settings") else None
         rows.insert(sum(each["start_time"] >= row["start_time"] for each in rows), row)
     current = next((row for row in rows if row["status"] == "success"), None)
@@ -303,11 +317,11 @@ def history(session: Session, name: str | None, manual: bool) -> list[Row]:
     compose project.
     """
     name = resolve_stack_name(name or ".")
-    own, stack = session.in_namespace(name), _fetch_stack(session, name)
+    own, stack = session.with_namespace(name), _fetch_stack(session, name)
     params = click.get_current_context().params
     if params["all"] and stack.get("summary") is not None:
         return fetch_all_rows(own, f"/stacks/{path_part(name)}/history", "entries")
-    deploys = fetch_all_rows(own, make_deploys_path(name), "deploys") if stack.get("last_deploy") else []
+    deploys = fetch_all_rows(own, make_deploys_api_path(name), "deploys") if stack.get("last_deploy") else []
     if stack.get("source") is not None:
         # Scripts expect only runs in this list.
         is_table = session.output == "table" and not (params["quiet"] or params["template"])
@@ -371,7 +385,7 @@ def rollback(
         raise click.UsageError("expected --to N instead of COMMIT with --with-data; `stack history` lists both")
     if with_data:
         choice = {"to": number, "point": point, "partial": is_partial}
-        roll_back_with_data(session, name, choice, dry_run=dry_run, detach=detach, yes=yes)
+        roll_back_stack_with_data(session, name, choice, dry_run=dry_run, detach=detach, yes=yes)
         return
     if is_partial or point is not None or dry_run:
         raise click.UsageError("--partial, --point and --dry-run need --with-data")
@@ -382,17 +396,17 @@ def rollback(
     if number is not None and stack.get("last_deploy") is None:
         raise _make_no_deploys_error(name)
     if number is not None and stack.get("source") is not None and not exact:
-        commit = session.ask(lambda client: client.get(make_deploys_path(name, number)))["source"]["commit"]
+        commit = session.ask(lambda client: client.get(make_deploys_api_path(name, number)))["source"]["commit"]
     if commit is not None or (number is None and stack.get("source") is not None):
         # Older servers, which return no `summary`, do not accept the deploy number.
         git.roll_back_to_commit(session, name, commit, number if stack.get("summary") else None, detach=detach)
         return
     path, body = f"/stacks/{path_part(name)}/revert", None
     if number is not None:
-        path, body = f"{make_deploys_path(name, number)}/redeploy", {"timeout": timeout}
-    with explain_lost_response(session, name):
+        path, body = f"{make_deploys_api_path(name, number)}/redeploy", {"timeout": timeout}
+    with warn_if_submission_interrupted(session, name):
         response = session.ask(lambda client: client.post(path, body))
     for text in response["warnings"]:
         warn(text)
     mode = DeployMode(atomic=number is not None, watched=not detach, timeout_s=timeout)
-    show_result(session, finish_deploy(session, SubmittedDeploy(name, response), mode), mode)
+    show_deploy_changes(session, await_deploy_if_requested(session, SubmittedDeploy(name, response), mode), mode)

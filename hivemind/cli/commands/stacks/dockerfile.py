@@ -10,7 +10,7 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.deploying.compose_files import resolve_stack_name
 from hivemind.deploying.generated_project import generate_compose_project
 from hivemind.deploying.stack_inputs import fetch_stack_variables
-from hivemind.terminal.remarks import print_note, warn
+from hivemind.terminal.notes_and_exit_codes import print_note, warn
 
 
 @click.command()

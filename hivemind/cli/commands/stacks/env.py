@@ -9,11 +9,16 @@ from typing import Any
 import click
 
 from hivemind.cli.commands.stacks.deploys import make_timeout_option
-from hivemind.cli.commands.stacks.settings import STACK_OPTION, change_settings, choose_stack, fetch_settings
+from hivemind.cli.commands.stacks.settings import (
+    STACK_OPTION,
+    fetch_stack_settings,
+    resolve_target_stack,
+    submit_stack_settings_change,
+)
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.templates.list_view import Row, as_list_command
-from hivemind.terminal.remarks import warn
+from hivemind.terminal.notes_and_exit_codes import warn
 
 _COLUMNS = {"NAME": "name", "SERVICE": "service", "VALUE": "value", "SOURCE": "source", "NOTE": "note"}
 _TARGET = (
@@ -53,7 +58,7 @@ def _format_variable_row(row: Row) -> Row:
 @as_list_command(_COLUMNS, readable=_format_variable_row, optional=("NOTE",))
 def ls(session: Session, stack: str | None, service: str | None) -> list[Row]:
     """List the variables of a stack and its services, with their sources."""
-    settings = fetch_settings(session, choose_stack(session, stack))
+    settings = fetch_stack_settings(session, resolve_target_stack(session, stack))
     rows = settings["variables"]
     # Without a compose file, each service gets all stack variables.
     shared = {row["name"]: row for row in rows if row["service"] is None and settings.get("is_generated")}
@@ -84,25 +89,28 @@ def _change_variables(
     changes = {"variables": variables}
     body: dict[str, Any] = changes if service is None else {"services": {service.lower(): changes}}
     body |= {"build": {"secrets": build}} if build else {}
-    stack = choose_stack(session, stack)
+    stack = resolve_target_stack(session, stack)
     _warn_of_likely_secrets(session, stack, service, variables)
-    change_settings(session, stack, body, **options)
+    submit_stack_settings_change(session, stack, body, **options)
 
 
 def _warn_of_likely_secrets(session: Session, stack: str, service: str | None, variables: Mapping[str, Any]) -> None:
     """Warn about values that look like secrets but will be stored as plain text, unless the user passed --no-secret."""
     from hivemind.client import ApiError
-    from hivemind.progress.changes import looks_secret
+    from hivemind.progress.deploy_changes import is_probably_secret
 
     names = [
         name
         for name, change in variables.items()
-        if change and change["secret"] is None and not change.get("expand") and looks_secret(name, change["value"])
+        if change
+        and change["secret"] is None
+        and not change.get("expand")
+        and is_probably_secret(name, change["value"])
     ]
     if not names:
         return
     try:
-        rows = fetch_settings(session, stack)["variables"]
+        rows = fetch_stack_settings(session, stack)["variables"]
     except ApiError as error:
         # A new stack has no settings yet. A missing permission is reported by the change itself.
         if error.status not in (403, 404):
@@ -171,11 +179,11 @@ def set_variables(
 
 
 def _read_secret_value() -> str:
-    from hivemind.cli.inputs.data_source import read_secret
+    from hivemind.cli.inputs.secret_and_config_input import read_secret_value
     from hivemind.secret_files import BadSecretFile, decode_secret
 
     try:
-        text = decode_secret(read_secret(None, keep_newline=True), "standard input")
+        text = decode_secret(read_secret_value(None, keep_newline=True), "standard input")
     except BadSecretFile as error:
         raise click.UsageError(str(error)) from None
     line = text.removesuffix("\n").removesuffix("\r")
@@ -201,22 +209,24 @@ def import_variables(session: Session, file: Path, secret: bool | None, **option
 
     Values may name the variables of added databases, as with `env set --expand`.
     """
-    from api.formats.compose.loader.env_file import parse_pasted_variables
+    from api.formats.compose.loader.env_file import parse_standalone_env_file
     from api.formats.compose.loader.errors import ComposeError
     from api.formats.text_files import decode_file
     from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX, expand_variable_references
-    from consensus.model.expansion import TooLarge
+    from consensus.model.expansion_limits import TooLarge
     from consensus.model.secret_references import MIN_SECRET_LENGTH
-    from hivemind.cli.inputs.data_source import read_file
+    from hivemind.cli.inputs.secret_and_config_input import read_file
     from hivemind.deploying.stack_inputs import fetch_stack_variables
 
     try:
         content = decode_file(read_file(file))
         known = (
-            fetch_stack_variables(session, choose_stack(session, options["stack"])).variables if "$" in content else {}
+            fetch_stack_variables(session, resolve_target_stack(session, options["stack"])).variables
+            if "$" in content
+            else {}
         )
         kept = [name.removeprefix(FALLBACK_PREFIX) for name in known if name.startswith(DATABASE_PREFIX)]
-        values, warnings, templates = parse_pasted_variables(content, kept)
+        values, warnings, templates = parse_standalone_env_file(content, kept)
     except (ComposeError, TooLarge, ValueError) as error:
         raise click.UsageError(f"{file}: {error}") from None
     if not values:

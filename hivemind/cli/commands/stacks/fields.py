@@ -9,18 +9,23 @@ from typing import Any
 import click
 
 from hivemind.cli.commands.stacks.deploys import make_timeout_option
-from hivemind.cli.commands.stacks.settings import STACK_OPTION, change_settings, choose_stack, fetch_settings
+from hivemind.cli.commands.stacks.settings import (
+    STACK_OPTION,
+    fetch_stack_settings,
+    resolve_target_stack,
+    submit_stack_settings_change,
+)
 from hivemind.cli.commands.volumes.losses import add_yes_option, may_ask
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.specs.build_flags import BUILD_FIELDS, BUILT_SERVICE, add_build_options, pop_build_change
+from hivemind.cli.specs.build_flags import BUILD_FIELDS, BUILT_SERVICE, add_build_options, pop_build_setting_flags
 from hivemind.cli.specs.container_args import ContainerArgsCommand
 from hivemind.cli.specs.patch_flags import make_service_change
 from hivemind.cli.specs.spec_options import add_field_options
 from hivemind.cli.specs.strategy_options import add_strategy_options
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_note, warn
+from hivemind.terminal.notes_and_exit_codes import print_note, warn
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {"FIELD": "field", "VALUE": "value"}
 _add_detach_option = click.option("--detach", "-d", is_flag=True, help="Do not wait for the deploy.")
@@ -31,7 +36,7 @@ def _resolve_stack_and_service(session: Session, stack: str | None, service: str
     own, slash, name = service.rpartition("/")
     if slash and stack not in (None, own):
         raise click.UsageError(f"--stack is {stack!r}, but {service!r} names another stack")
-    return own if slash else choose_stack(session, stack), name
+    return own if slash else resolve_target_stack(session, stack), name
 
 
 @click.command("set", cls=ContainerArgsCommand)
@@ -84,27 +89,27 @@ def set_fields(session: Session, /, name: str, stack: str | None, detach: bool, 
     hivemind set cleanup -n shop --extends web --schedule @daily -- python manage.py clearsessions
     """
     stack, name = _resolve_stack_and_service(session, stack, name)
-    build = pop_build_change(name, options)
+    build = pop_build_setting_flags(name, options)
     change = make_service_change({}, **options) and make_service_change(
-        _fetch_app_spec(session.in_namespace(stack), name), **options
+        _fetch_app_spec(session.with_namespace(stack), name), **options
     )
     if build or change:
-        _send(session, stack, name, change, build, detach=detach, timeout=timeout)
+        _send_settings_change(session, stack, name, change, build, detach=detach, timeout=timeout)
         return
-    settings = fetch_settings(session, stack)
-    if not (rows := list(_list_settings(session, settings, name))):
+    settings = fetch_stack_settings(session, stack)
+    if not (rows := list(_list_service_setting_rows(session, settings, name))):
         _require_service(session, stack, settings, name)
-    show(session.output, rows, _COLUMNS)
+    print_in_output_format(session.output, rows, _COLUMNS)
     if name == BUILT_SERVICE and settings.get("is_build_pending"):
         print_note("The running version was built with other build settings; the next deploy applies these.")
 
 
-def _send(
+def _send_settings_change(
     session: Session, stack: str, service: str, change: Mapping[str, Any], build: Mapping[str, Any], **options: Any
 ) -> None:
     # Send `build` only if set, because older nodes reject it.
     body = {"services": {service: change} if change else {}} | ({"build": build} if build else {})
-    change_settings(session, stack, body, **options)
+    submit_stack_settings_change(session, stack, body, **options)
 
 
 def _require_service(session: Session, stack: str, settings: Mapping[str, Any], name: str) -> None:
@@ -126,7 +131,7 @@ def _fetch_app_spec(session: Session, name: str) -> dict[str, Any]:
         return {}
 
 
-def _list_settings(session: Session, settings: Mapping[str, Any], service: str) -> Iterator[dict[str, Any]]:
+def _list_service_setting_rows(session: Session, settings: Mapping[str, Any], service: str) -> Iterator[dict[str, Any]]:
     """Yield a row for each saved setting of a service, under the field name that `unset` accepts."""
     build = settings.get("build", {}) if service == BUILT_SERVICE else {}
     empty: dict[str, Any] = {"resources": {}, "replicas": None}
@@ -186,11 +191,11 @@ def unset(
     parts = (each.partition(".") for each in fields)
     names, is_added = [field.replace("-", "_") + dot + _strip_trailing_slash(key) for field, dot, key in parts], False
     if is_all:
-        settings = fetch_settings(session, stack)
+        settings = fetch_stack_settings(session, stack)
         if any(each["name"] == name for each in settings["databases"]):
             raise click.UsageError(f"{name} is a database: name its fields, or use `hivemind database rm`")
         is_added = any(each["name"] == name and (each["spec"] or each.get("extends")) for each in settings["services"])
-        names = [each["field"] for each in _list_settings(session, settings, name)]
+        names = [each["field"] for each in _list_service_setting_rows(session, settings, name)]
         if not (is_added or names):
             _require_service(session, stack, settings, name)
             print_note(f"Service {name} of stack {stack} has no settings.")
@@ -200,7 +205,7 @@ def unset(
     change: dict[str, Any] = {"spec": None} if is_added else {"unset": others} if others else {}
     if may_ask(yes=yes) and any(each.partition(".")[0] == "volumes" for each in change.get("unset", ())):
         _confirm_unmount(session, stack, {"services": {name: change}})
-    _send(session, stack, name, change, build, detach=detach, timeout=timeout)
+    _send_settings_change(session, stack, name, change, build, detach=detach, timeout=timeout)
 
 
 def _strip_trailing_slash(key: str) -> str:

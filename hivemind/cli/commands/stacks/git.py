@@ -14,12 +14,12 @@ from hivemind.cli.commands.apps.pipeline import create_webhook
 from hivemind.cli.commands.stacks.git_runs import follow_stack_run
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.cli.specs.app_spec import get_mapping, pick_given_options
-from hivemind.cli.specs.short_forms import parse_key_value
+from hivemind.cli.specs.app_spec import get_mapping_field, pick_given_options
+from hivemind.cli.specs.short_syntax import parse_key_value
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
-from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import explain_interrupt, print_note, warn
+from hivemind.terminal.notes_and_exit_codes import exit_with_note_on_ctrl_c, print_note, warn
+from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -108,7 +108,7 @@ def has_git_options(options: Mapping[str, Any]) -> bool:
     return any(options[name] not in (None, False, ()) for name in _OPTIONS)
 
 
-def is_folder_build(session: Session, name: str | None, options: Mapping[str, Any]) -> bool:
+def is_working_directory_build(session: Session, name: str | None, options: Mapping[str, Any]) -> bool:
     """Return whether `--type dockerfile` refers to the working directory rather than to a git repository.
 
     That is the case if no other git option was given, and the stack is not deployed from git.
@@ -128,12 +128,12 @@ def deploy_from_repository(
     detach: bool,
 ) -> None:
     """Connect the stack to a git repository, and wait for its deploy. Flags override its current git settings."""
-    _refuse_local_options()
+    _reject_local_file_options()
     if not name:
         raise click.UsageError("NAME is required for a stack from a repository")
     own, path = replace(session, namespace=name), f"/stacks/{path_part(name)}"
     before = own.ask(lambda client: _fetch_pipeline_settings(client, name))
-    body = make_source_request(before, files, profiles, options)
+    body = make_git_source_body(before, files, profiles, options)
     answer = session.ask(lambda client: client.put(f"{path}/source", body))
     source = session.ask(lambda client: client.get(path))["source"]
     if options["webhook"]:
@@ -143,7 +143,7 @@ def deploy_from_repository(
             warn("the earlier webhook no longer works: enter the new URL and secret in the repository's settings")
         if session.output == "table":
             # Print the webhook before following the run, because its secret is shown only once.
-            show("table", {"webhook": answer.pop("webhook")})
+            print_in_output_format("table", {"webhook": answer.pop("webhook")})
     elif not (source["has_webhook"] or source["poll_interval"]):
         print_note(
             f"note: the cluster is not notified of pushes yet: `hivemind pipeline webhook {name} -n {name}` prints a"
@@ -152,7 +152,7 @@ def deploy_from_repository(
     _follow_or_print_run(own, answer, detach=detach)
 
 
-def _refuse_local_options() -> None:
+def _reject_local_file_options() -> None:
     context = click.get_current_context()
     for parameter in context.command.params:
         is_given = context.get_parameter_source(parameter.name or "") is click.core.ParameterSource.COMMANDLINE
@@ -173,7 +173,7 @@ async def _fetch_pipeline_settings(client: AsyncRequests, name: str) -> dict[str
     return {} if settings.get("stack_config") is None else settings
 
 
-def make_source_request(
+def make_git_source_body(
     before: Mapping[str, Any], files: Sequence[Path], profiles: Sequence[str], options: Mapping[str, Any]
 ) -> dict[str, Any]:
     """Build the request body from the settings `before`, with the flags taking precedence.
@@ -184,26 +184,26 @@ def make_source_request(
     if not body.get("repository_url"):
         raise click.UsageError("--repository is required: the stack follows no repository yet")
     given = _map_options_to_fields(options, type="commit_status", secret="status_secret", api_url="status_api_url")
-    status = get_mapping(before, "status_config") | given
+    status = get_mapping_field(before, "status_config") | given
     if status.get("type") == "none":
         status = {}
     elif status and "type" not in status:
         raise click.UsageError("--status-secret and --status-api-url need --commit-status")
-    if before and _parse_host(body["repository_url"]) != _parse_host(before["repository_url"]):
+    if before and _parse_git_url_host(body["repository_url"]) != _parse_git_url_host(before["repository_url"]):
         for flag, kept in (
             ("repository_secret", body.get("repository_secret")),
             ("status_secret", status.get("secret")),
         ):
             if kept and options[flag] is None:
                 raise click.UsageError(
-                    f"secret {kept!r} is for {_parse_host(before['repository_url'])}: give --{flag.replace('_', '-')}"
+                    f"secret {kept!r} is for {_parse_git_url_host(before['repository_url'])}: give --{flag.replace('_', '-')}"
                     " for the new server, or '' for none"
                 )
         if "api_url" not in given:
             status.pop("api_url", None)
     if options["host_key"] is not None:
-        body["build_config"] = {**get_mapping(before, "build_config"), "host_key": options["host_key"]}
-    stack = get_mapping(before, "stack_config") | _map_options_to_fields(
+        body["build_config"] = {**get_mapping_field(before, "build_config"), "host_key": options["host_key"]}
+    stack = get_mapping_field(before, "stack_config") | _map_options_to_fields(
         options, path="path", format="kind", variables_secret="variables_secret"
     )
     if files:
@@ -214,8 +214,10 @@ def make_source_request(
     stack |= _apply_variable_flags(stack, options)
     if options["watch_paths"]:
         paths = list(filter(None, options["watch_paths"]))
-        body["trigger_config"] = {**get_mapping(before, "trigger_config"), "paths": paths}
-    return _drop_empty({**body, "status_config": _drop_empty(status) or None, "stack_config": _drop_empty(stack)})
+        body["trigger_config"] = {**get_mapping_field(before, "trigger_config"), "paths": paths}
+    return _drop_empty_settings(
+        {**body, "status_config": _drop_empty_settings(status) or None, "stack_config": _drop_empty_settings(stack)}
+    )
 
 
 def _map_options_to_fields(options: Mapping[str, Any], **names: str) -> dict[str, Any]:
@@ -223,11 +225,11 @@ def _map_options_to_fields(options: Mapping[str, Any], **names: str) -> dict[str
     return {field: options[option] for field, option in names.items() if options[option] is not None}
 
 
-def _drop_empty(settings: Mapping[str, Any]) -> dict[str, Any]:
+def _drop_empty_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in settings.items() if value not in ("", None)}
 
 
-def _parse_host(url: str) -> str:
+def _parse_git_url_host(url: str) -> str:
     """Return the host in ``https://host/path``, ``ssh://git@host:22/path`` or ``git@host:path``."""
     match = re.match(r"(?:\w+://)?(?:[^/@]*@)?(\[[^]]*\]|[^/:]*)", url)
     return match[1].lower() if match else ""
@@ -239,7 +241,7 @@ def _apply_variable_flags(stack: Mapping[str, Any], options: Mapping[str, Any]) 
     Setting a variable in one of them removes it from the other.
     """
     flags = {"variables": "--variable", "secret_variables": "--secret-variable"}
-    found = {field: dict(get_mapping(stack, field)) for field in flags}
+    found = {field: dict(get_mapping_field(stack, field)) for field in flags}
     for field, flag in flags.items():
         for text in options[field]:
             name, value = (text[:-1], None) if text.endswith("-") and "=" not in text else parse_key_value(flag, text)
@@ -256,10 +258,10 @@ def _follow_or_print_run(session: Session, answer: dict[str, Any], *, detach: bo
     Exits 1 if the run fails.
     """
     if detach or session.output != "table":
-        show(session.output, answer)
+        print_in_output_format(session.output, answer)
     if not detach:
         stack, run_id = session.namespace, answer["run_id"]
-        with explain_interrupt(
+        with exit_with_note_on_ctrl_c(
             f"Stopped watching. Run {run_id} continues: `hivemind pipeline logs {stack} {run_id} -n {stack} --follow`"
             f" resumes watching. `hivemind pipeline cancel {stack} {run_id} -n {stack}` cancels the run, and"
             f" `hivemind stack cancel {stack}` a deploy that it has submitted."
@@ -306,10 +308,12 @@ def print_git_source(source: Mapping[str, Any], explained_run: str | None = None
         reason = "" if run["id"] == explained_run else run["message"].partition("\n")[0]
         words = (run["status"], (run["commit_hash"] or "")[:_SHORT_HASH], reason)
         facts["last run"] = " ".join(filter(None, words))
-    show("table", facts)
+    print_in_output_format("table", facts)
     if source["drift"]:
         click.echo()
-        show("table", source["drift"], {"DRIFT": "change", "KIND": "kind", "NAME": "name", "FIELDS": "fields"})
+        print_in_output_format(
+            "table", source["drift"], {"DRIFT": "change", "KIND": "kind", "NAME": "name", "FIELDS": "fields"}
+        )
     click.echo()
 
 
@@ -320,7 +324,9 @@ def roll_back_to_commit(session: Session, name: str, commit: str | None, deploy:
     """
     body = {key: value for key, value in (("commit", commit), ("deploy", deploy)) if value}
     answer = session.ask(lambda client: client.post(f"/stacks/{path_part(name)}/rollback", body))
-    _follow_or_print_run(replace(session, namespace=name), print_warnings(session.output, answer), detach=detach)
+    _follow_or_print_run(
+        replace(session, namespace=name), extract_and_print_warnings(session.output, answer), detach=detach
+    )
 
 
 @click.command()
@@ -329,4 +335,4 @@ def roll_back_to_commit(session: Session, name: str, commit: str | None, deploy:
 def detach(session: Session, name: str) -> None:
     """Disconnect a stack from its git repository. Its services keep running."""
     answer = session.ask(lambda client: client.request("DELETE", f"/stacks/{path_part(name)}/source"))
-    show(session.output, answer.data)
+    print_in_output_format(session.output, answer.data)

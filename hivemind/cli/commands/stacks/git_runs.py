@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.apps.pipeline import print_log, report_run_result
+from hivemind.cli.commands.apps.pipeline import print_run_or_history_log, report_run_result
 from hivemind.cli.connection.session import Session
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
-from hivemind.deploying.stack_deploy import FailureCause, make_deploys_path
+from hivemind.deploying.deploy_status import FailureCause, make_deploys_api_path
 from hivemind.progress.root_cause import print_next_step
-from hivemind.terminal.remarks import ExitCode
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -29,20 +29,22 @@ def follow_stack_run(session: Session, stack: str, run_id: str) -> None:
     On a terminal, print only the build log, and then show the same progress display as for a deploy of local files.
     """
     # Imported lazily: it is slow to import, and most stack commands do not wait.
-    from hivemind.terminal.status_lines import is_interactive
+    from hivemind.terminal.status_lines import can_stderr_redraw_lines
 
     path, to_stderr = f"/cicd/pipelines/{path_part(stack)}/runs/{path_part(run_id)}", session.output != "table"
     numbers: list[int] = []
 
     async def has_submitted(client: Client, line: str) -> bool:
         if _CHANGES_HEADER.match(line):
-            deploys = (await client.get(make_deploys_path(stack)))["deploys"]
+            deploys = (await client.get(make_deploys_api_path(stack)))["deploys"]
             numbers.extend(each["number"] for each in deploys if each["source"]["run_id"] == run_id)
         return bool(numbers)
 
-    print_log(session, path, follow=True, to_stderr=to_stderr, stops_at=has_submitted if is_interactive() else None)
+    print_run_or_history_log(
+        session, path, follow=True, to_stderr=to_stderr, stops_at=has_submitted if can_stderr_redraw_lines() else None
+    )
     if numbers:
-        _watch_deploy(session, stack, numbers[0], path)
+        _follow_deploy_and_await_run(session, stack, numbers[0], path)
         return
     run = session.ask(lambda client: client.get(path))
     if run["status"] != "failed" or (cause := _fetch_failure_cause(session, stack, run_id)) is None:
@@ -57,10 +59,15 @@ def follow_stack_run(session: Session, stack: str, run_id: str) -> None:
     raise SystemExit(ExitCode.GENERAL)
 
 
-def _watch_deploy(session: Session, stack: str, number: int, run_path: str) -> None:
+def _follow_deploy_and_await_run(session: Session, stack: str, number: int, run_path: str) -> None:
     """Show the progress of the run's deploy, and wait for the run, which may still have to run a chart's hooks."""
     from hivemind.progress.polling import poll_until
-    from hivemind.progress.stack_progress import DeployUnsuccessful, follow_deploy, print_urls, require_success
+    from hivemind.progress.stack_progress import (
+        DeployUnsuccessful,
+        follow_deploy,
+        print_result_and_require_success,
+        print_stack_urls,
+    )
 
     run: dict[str, Any] = {}
 
@@ -74,12 +81,12 @@ def _watch_deploy(session: Session, stack: str, number: int, run_path: str) -> N
     try:
         deploy = follow_deploy(session, stack, number, math.inf)
         session.run(wait_for_run)
-        require_success(stack, deploy)
+        print_result_and_require_success(stack, deploy)
     except DeployUnsuccessful:
         raise SystemExit(ExitCode.GENERAL) from None
     if run["status"] != "success":
         report_run_result(run, to_stderr=True)
-    print_urls(session, stack)
+    print_stack_urls(session, stack)
 
 
 def _fetch_failure_cause(session: Session, stack: str, run_id: str) -> FailureCause | None:

@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from hivemind.cli.commands.access.tenant import add_quota_options, make_quota_fields
 from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.specs.app_spec import get_mapping, pick_given_options
-from hivemind.cli.specs.short_forms import parse_key_value
+from hivemind.cli.specs.app_spec import get_mapping_field, pick_given_options
+from hivemind.cli.specs.short_syntax import parse_key_value
 from hivemind.cli.templates.list_view import as_list_command
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_note
+from hivemind.terminal.notes_and_exit_codes import print_note
+from hivemind.terminal.printing import print_in_output_format
 
 _COLUMNS = {
     "NUMBER": "number",
@@ -61,11 +61,13 @@ def list_previews(session: Session, name: str) -> list[dict[str, Any]]:
 def enable(session: Session, name: str, **options: Any) -> None:
     """Enable previews, or change their settings. A preview's volumes are deleted with it."""
     settings = _fetch_pipeline_settings(session, name)
-    wanted = _apply_preview_flags(get_mapping(settings["stack_config"], "previews"), options)
+    wanted = _apply_preview_flags(get_mapping_field(settings["stack_config"], "previews"), options)
     if "domain" not in wanted:
         raise click.UsageError("--domain is required: the stack has no previews yet")
-    _save(session, name, settings, wanted)
-    show(session.output, {"name": name, "message": f"Pull requests get previews below {wanted['domain']}"})
+    _save_preview_settings(session, name, settings, wanted)
+    print_in_output_format(
+        session.output, {"name": name, "message": f"Pull requests get previews below {wanted['domain']}"}
+    )
     print_note(
         f"note: the repository's webhook must send pull requests, and *.{wanted['domain']} must resolve to the nodes"
     )
@@ -79,7 +81,7 @@ def _apply_preview_flags(before: dict[str, Any], options: dict[str, Any]) -> dic
     from consensus.model.preview import DEFAULT_QUOTAS
 
     plain = ("domain", "app", "limit", "lifetime", "forks", "isolated", "variables_secret")
-    wanted = {**before, **pick_given_options(options, plain), "variables": dict(get_mapping(before, "variables"))}
+    wanted = {**before, **pick_given_options(options, plain), "variables": dict(get_mapping_field(before, "variables"))}
     wanted |= {field: list(filter(None, options[field])) for field in ("files", "profiles") if options[field]}
     for text in options["variables"]:
         if text.endswith("-") and "=" not in text:
@@ -97,9 +99,9 @@ def _apply_preview_flags(before: dict[str, Any], options: dict[str, Any]) -> dic
 @pass_session
 def disable(session: Session, name: str) -> None:
     """Disable previews, and delete the existing ones with their volumes."""
-    _save(session, name, _fetch_pipeline_settings(session, name), None)
+    _save_preview_settings(session, name, _fetch_pipeline_settings(session, name), None)
     print_note(f"The previews of stack {name} are being deleted, with the data of their volumes.")
-    show(session.output, {"name": name, "message": "Previews turned off"})
+    print_in_output_format(session.output, {"name": name, "message": "Previews turned off"})
 
 
 @previews.command("rm")
@@ -111,7 +113,7 @@ def remove(session: Session, name: str, number: int) -> None:
     """Delete a pull request's preview and its volumes. The next commit recreates it."""
     answer = session.ask(lambda client: client.request("DELETE", f"/stacks/{path_part(name)}/previews/{number}"))
     print_note(f"Preview {number} of stack {name} is being deleted, with the data of its volumes.")
-    show(session.output, answer.data)
+    print_in_output_format(session.output, answer.data)
 
 
 def _fetch_pipeline_settings(session: Session, name: str) -> dict[str, Any]:
@@ -121,7 +123,9 @@ def _fetch_pipeline_settings(session: Session, name: str) -> dict[str, Any]:
     return dict(replace(session, namespace=name).ask(lambda client: client.get(f"/cicd/pipelines/{path_part(name)}")))
 
 
-def _save(session: Session, name: str, settings: dict[str, Any], wanted: dict[str, Any] | None) -> None:
+def _save_preview_settings(
+    session: Session, name: str, settings: dict[str, Any], wanted: dict[str, Any] | None
+) -> None:
     """Save the preview settings in the stack's pipeline.
 
     Updating the stack's source instead would deploy the stack, and so undo a rollback.

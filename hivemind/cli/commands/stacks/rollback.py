@@ -7,17 +7,17 @@ from typing import Any
 
 import click
 
-from hivemind.cli.commands.stacks.deploys import explain_lost_response, finish_deploy
+from hivemind.cli.commands.stacks.deploys import await_deploy_if_requested, warn_if_submission_interrupted
 from hivemind.cli.commands.volumes.losses import add_yes_option, may_ask
-from hivemind.cli.compat.commands import strip_kubectl_kind
+from hivemind.cli.compat.translation_rules import strip_kubectl_kind
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.inputs.duration_type import DurationType
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.deploying.compose_files import resolve_stack_name
 from hivemind.deploying.submission import DeployMode, SubmittedDeploy
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_note, warn
+from hivemind.terminal.notes_and_exit_codes import print_note, warn
+from hivemind.terminal.printing import print_in_output_format
 
 
 @click.command()
@@ -29,7 +29,7 @@ from hivemind.terminal.remarks import print_note, warn
 @click.option("--dry-run", is_flag=True, help="Only show what would change.")
 @add_yes_option
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the deploy.")
-@click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Time to wait for the deploy.")
+@click.option("--timeout", type=DurationType(), default=900.0, show_default=True, help="Time to wait for the deploy.")
 @pass_session
 def rollback(
     session: Session,
@@ -51,7 +51,9 @@ def rollback(
         raise click.UsageError(f"expected one stack, got {len(names)} names; --to N chooses a deploy")
     has_kind = name != names[0]
     if is_stack or not (has_kind or _refers_to_app(session, name)):
-        _undo(session, resolve_stack_name(name), to, dry_run=dry_run, yes=yes, detach=detach, timeout_s=timeout)
+        _roll_back_stack(
+            session, resolve_stack_name(name), to, dry_run=dry_run, yes=yes, detach=detach, timeout_s=timeout
+        )
     elif dry_run:
         raise click.UsageError(f"--dry-run is for stacks, but {name!r} is an app; add --stack for a stack of that name")
     else:
@@ -90,7 +92,7 @@ def _resource_exists(session: Session, path: str) -> bool:
     return True
 
 
-def _undo(
+def _roll_back_stack(
     session: Session, stack: str, to: int | None, *, dry_run: bool, yes: bool, detach: bool, timeout_s: float
 ) -> None:
     def post(*, dry_run: bool) -> dict[str, Any]:
@@ -105,26 +107,26 @@ def _undo(
     is_shown = False
     if to is None and not dry_run and may_ask(yes=yes) and (plan := post(dry_run=True))["skips"]:
         # Confirm first, because the user may have meant the newest change, which a rollback keeps.
-        _print_plan(plan)
+        _print_rollback_plan(plan)
         click.confirm("Continue?", abort=True, err=True)
         is_shown = True
-    with explain_lost_response(session, stack):
+    with warn_if_submission_interrupted(session, stack):
         response = post(dry_run=dry_run)
     if not is_shown:
-        _print_plan(response)
+        _print_rollback_plan(response)
     if response["deploy"] is not None:
-        response = finish_deploy(
+        response = await_deploy_if_requested(
             session, SubmittedDeploy(stack, response), DeployMode(watched=not detach, timeout_s=timeout_s)
         )
     if session.output != "table":
-        show(session.output, response)
+        print_in_output_format(session.output, response)
     elif dry_run:
         click.echo("Nothing was changed.")
     else:
         click.echo(f"Stack {stack} is {'being ' * detach}rolled back to deploy {response['restores']}.")
 
 
-def _print_plan(plan: dict[str, Any]) -> None:
+def _print_rollback_plan(plan: dict[str, Any]) -> None:
     print_note(plan["undoes"])
     if skips := ", ".join(map(str, plan["skips"])):
         print_note(

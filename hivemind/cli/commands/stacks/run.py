@@ -17,7 +17,7 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.deploying.compose_files import find_default_compose_files, resolve_stack_name
-from hivemind.terminal.remarks import print_note, warn
+from hivemind.terminal.notes_and_exit_codes import print_note, warn
 
 _SETTINGS = {"allow_interspersed_args": False}
 _FILE = click.Path(path_type=Path)
@@ -35,9 +35,11 @@ def run(session: Session, **options: Any) -> None:
     The container has the service's image, variables, volumes and networks, but no ports. --namespace selects the stack
     (default: the current compose project). To use the local files instead, run `hivemind compose run`.
     """
-    flags, own = RunFlags(**options), session.in_namespace(session.namespace or resolve_stack_name("."))
+    flags, own = RunFlags(**options), session.with_namespace(session.namespace or resolve_stack_name("."))
     sys.exit(
-        _start(own, flags.make_app(_fetch_deployed_spec(own, flags.service)), flags, interactive=flags.interactive)
+        _run_one_off_app(
+            own, flags.make_one_off_spec(_fetch_deployed_spec(own, flags.service)), flags, interactive=flags.interactive
+        )
     )
 
 
@@ -70,28 +72,32 @@ def compose_run(
     The container uses the project's current files or, without files, the deployed service's settings. Its dependencies
     are started or updated first; the deployed service does not change.
     """
-    from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
-    from hivemind.deploying.one_off import prepare_one_off_container
+    from hivemind.deploying.folder_conflict_choices import FolderConflictChoices, make_deploy_command_line
+    from hivemind.deploying.one_off_container import prepare_one_off_container
     from hivemind.deploying.project_files import read_project
-    from hivemind.progress.changes import wait_for_app_change
+    from hivemind.progress.deploy_changes import wait_for_app_change
     from hivemind.progress.events import print_event
 
     flags, name = RunFlags(**options), session.namespace if session.namespace_by_flag else None
-    flags.make_app({})  # Validate the flags before anything is built or started.
+    flags.make_one_off_spec({})  # Validate the flags before anything is built or started.
     interactive = flags.interactive or flags.has_terminal or _has_pending_stdin()
     if remove_orphans:
         warn("--remove-orphans is ignored: only a deploy deletes services")
     if not (files or find_default_compose_files(os.environ)):
-        own = session.in_namespace(name or resolve_stack_name("."))
+        own = session.with_namespace(name or resolve_stack_name("."))
         print_note(f"note: there is no compose file here, so this runs {flags.service} as it is deployed")
-        sys.exit(_start(own, flags.make_app(_fetch_deployed_spec(own, flags.service)), flags, interactive=interactive))
+        sys.exit(
+            _run_one_off_app(
+                own, flags.make_one_off_spec(_fetch_deployed_spec(own, flags.service)), flags, interactive=interactive
+            )
+        )
 
     # Reserve standard output for the container's command.
     with redirect_stdout(sys.stderr):
         project, _ = read_project(name, files, profiles, env_files, session, report=print_event, target=flags.service)
         own, choices = (
-            session.in_namespace(project.name),
-            ConflictChoices(make_deploy_command(name, files, profiles, env_files)),
+            session.with_namespace(project.name),
+            FolderConflictChoices(make_deploy_command_line(name, files, profiles, env_files)),
         )
         try:
             answer = prepare_one_off_container(
@@ -116,10 +122,14 @@ def compose_run(
             for change in answer["objects"]:
                 wait_for_app_change(own, change, math.inf)
         defaults = answer.get("image_entrypoint", ()), answer.get("image_command", ())
-        code = _start(own, flags.make_app(answer["spec"]), flags, interactive=interactive, image_defaults=defaults)
+        code = _run_one_off_app(
+            own, flags.make_one_off_spec(answer["spec"]), flags, interactive=interactive, image_defaults=defaults
+        )
         if flags.detach:
             for each in temporary:
-                print_note(f"note: after that, run `hivemind {each['kind']} rm {own.qualify(each['name'])}`")
+                print_note(
+                    f"note: after that, run `hivemind {each['kind']} rm {own.format_name_for_command(each['name'])}`"
+                )
             temporary = []
     finally:
         for each in temporary:
@@ -144,7 +154,7 @@ def _fetch_deployed_spec(session: Session, service: str) -> Mapping[str, Any]:
             raise (no_app if no_job.status in (403, 404) else no_job) from None
 
 
-def _start(
+def _run_one_off_app(
     session: Session,
     app: Mapping[str, Any],
     flags: RunFlags,
@@ -153,19 +163,21 @@ def _start(
     image_defaults: tuple[Sequence[str], Sequence[str]] = ((), ()),
 ) -> int:
     """Run the one-off app, and return its exit code. `image_defaults` is the entrypoint and command of its image."""
-    from hivemind.cli.commands.apps.run_once import run_once
+    from hivemind.cli.commands.apps.run_once import run_one_off_container
 
     body = {**app, "namespace": session.namespace}
     if flags.detach:
         session.ask(lambda client: client.post("/deploy", {**body, "restart": {"policy": "no"}}))
         click.echo(body["name"])
-        print_note(f"note: the container and its logs stay until `hivemind rm {session.qualify(body['name'])}`")
+        print_note(
+            f"note: the container and its logs stay until `hivemind rm {session.format_name_for_command(body['name'])}`"
+        )
         return 0
     terminal = flags.has_terminal
     if (interactive or terminal) and "entrypoint" not in body:
         # An interactive command runs by exec, where the engine does not apply the image's entrypoint and command.
         body |= {"entrypoint": list(image_defaults[0]), "args": body.get("args") or list(image_defaults[1])}
-    return run_once(session, body, interactive=interactive or terminal, terminal=terminal)
+    return run_one_off_container(session, body, interactive=interactive or terminal, terminal=terminal)
 
 
 def _has_pending_stdin() -> bool:

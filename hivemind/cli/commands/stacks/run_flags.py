@@ -13,8 +13,8 @@ from msgspec import Struct
 
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.specs.env_options import apply_env_flags
-from hivemind.cli.specs.mount_forms import parse_mounts
-from hivemind.cli.specs.short_forms import parse_key_value, parse_ports
+from hivemind.cli.specs.mount_syntax import parse_mounts
+from hivemind.cli.specs.short_syntax import parse_key_value, parse_ports
 
 _EXCLUDED_FIELDS = {"init_containers", "labels", "name", "sidecars"}
 _MOUNTS = ("volumes", "binds", "scratch", "anonymous_volumes")
@@ -83,7 +83,7 @@ class RunFlags(Struct, frozen=True, kw_only=True):
     def has_terminal(self) -> bool:
         return not self.no_tty and sys.stdin.isatty() and sys.stdout.isatty()
 
-    def make_app(self, spec: Mapping[str, Any]) -> dict[str, Any]:
+    def make_one_off_spec(self, spec: Mapping[str, Any]) -> dict[str, Any]:
         """Return the request body for a one-off app based on the service's `spec`. Raises click.UsageError."""
         from consensus.model.workload import WorkloadSpec
         from hivemind.cli.commands.apps.run_once import make_unique_name
@@ -109,11 +109,11 @@ class RunFlags(Struct, frozen=True, kw_only=True):
         ):
             body[field] = [each for each in dict.fromkeys([*body.get(field, ()), *added]) if each not in removed]
         body |= {name: value for name, value in given.items() if value}
-        self._set_mounts(body)
-        self._set_command(body)
+        self._apply_mount_flags(body)
+        self._apply_command_flags(body)
         return body
 
-    def _set_mounts(self, body: dict[str, Any]) -> None:
+    def _apply_mount_flags(self, body: dict[str, Any]) -> None:
         """Add the mounts from the flags. Each replaces any mount that the service has at the same path."""
 
         def find_path(mount: Mapping[str, Any] | str) -> str:
@@ -127,7 +127,7 @@ class RunFlags(Struct, frozen=True, kw_only=True):
                 *added.get(field, ()),
             ]
 
-    def _set_command(self, body: dict[str, Any]) -> None:
+    def _apply_command_flags(self, body: dict[str, Any]) -> None:
         """Apply the command flags, and normalize the result to `entrypoint` and `args`.
 
         These two fields correspond to Docker's entrypoint and command.

@@ -16,33 +16,38 @@ from hivemind.cli.commands.stacks import deploys, git
 from hivemind.cli.commands.stacks.dockerfile import dockerfile
 from hivemind.cli.commands.stacks.previews import previews
 from hivemind.cli.commands.stacks.run import compose_run, run
-from hivemind.cli.commands.volumes.losses import add_ignored_yes_option, track_deleted_volumes
+from hivemind.cli.commands.volumes.losses import add_ignored_yes_option, make_deleted_volume_reporter
 from hivemind.cli.connection.session import Session, pass_session, pass_session_with_name_output
+from hivemind.cli.inputs.duration_type import DurationType
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.output.replication import describe_durability
+from hivemind.cli.output.replication import describe_durable_responses
 from hivemind.cli.templates.list_view import as_list_command
-from hivemind.cli.templates.logs import LogSource, add_log_options, print_all_logs, print_logs
-from hivemind.cli.templates.verbs import run_for_each_name
+from hivemind.cli.templates.logs import LogSource, add_log_options, print_merged_logs, print_resource_log
+from hivemind.cli.templates.request_commands import run_for_each_name
 from hivemind.cli.waits.waiting_operations import describe_waiting_operations
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
-from hivemind.deploying.adoption import prepare_adoption
+from hivemind.deploying.compose_adoption import prepare_adoption
 from hivemind.deploying.compose_files import resolve_stack_name
-from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.deploying.older_nodes import send_with_optional_param
-from hivemind.deploying.project import deploy_project, dry_run_project
-from hivemind.deploying.project_files import ApplicationOptions, read_project
-from hivemind.deploying.stack_deploy import FailureCause
+from hivemind.deploying.deploy_status import FailureCause
+from hivemind.deploying.folder_conflict_choices import FolderConflictChoices, make_deploy_command_line
+from hivemind.deploying.older_node_fallbacks import send_with_optional_param
+from hivemind.deploying.project_deploy import deploy_project, dry_run_project
+from hivemind.deploying.project_files import BuildWithoutComposeOptions, read_project
 from hivemind.deploying.submission import DeployMode
-from hivemind.progress.changes import show_changes, wait_for_app_change
+from hivemind.progress.deploy_changes import show_changes, wait_for_app_change
 from hivemind.progress.events import print_event
-from hivemind.progress.root_cause import describe_summary, has_root_cause, print_failure_details, print_next_step
+from hivemind.progress.root_cause import (
+    describe_stack_status_and_reason,
+    has_root_cause,
+    print_failure_details,
+    print_next_step,
+)
+from hivemind.terminal.control_escaping import escape_control_sequences
 from hivemind.terminal.failure_impact import print_failure_impact
-from hivemind.terminal.printing import format_status, show
-from hivemind.terminal.remarks import print_note, warn
-from hivemind.terminal.terminal_text import escape_controls
+from hivemind.terminal.notes_and_exit_codes import print_note, warn
+from hivemind.terminal.printing import format_status, print_in_output_format
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
@@ -74,19 +79,19 @@ def _add_summary_columns(row: dict[str, Any]) -> dict[str, Any]:
     requested version.
     """
     if summary := row.get("summary"):
-        status, text = describe_summary(summary)
+        status, text = describe_stack_status_and_reason(summary)
         return {**git.add_git_columns(row), "status": status, "problem": None if summary["tone"] == "good" else text}
     failed = row.get("failed_updates") and f"deploy failed: {', '.join(row['failed_updates'])}"
-    problems = (row.get("message"), failed, deploys.describe_last_deploy(row))
+    problems = (row.get("message"), failed, deploys.describe_unsuccessful_last_deploy(row))
     return {**git.add_git_columns(row), "problem": "; ".join(filter(None, problems)) or None}
 
 
 def _list_status_lines(row: dict[str, Any], cause: FailureCause | None) -> Iterator[str]:
     """Yield the lines that show the stack's status, its reason, and the details of any failure."""
     if not (summary := row.get("summary")):
-        yield deploys.describe_last_deploy(row) or ""
+        yield deploys.describe_unsuccessful_last_deploy(row) or ""
         return
-    status, text = describe_summary(summary)
+    status, text = describe_stack_status_and_reason(summary)
     details = cause.details if cause is not None and has_root_cause(summary) else ""
     yield "; ".join(filter(None, (f"{format_status(status)}: {text}", details)))
     if has_root_cause(summary):
@@ -109,17 +114,21 @@ def _list_drift_lines(row: dict[str, Any], cause: FailureCause | None) -> Iterat
         yield f"manual changes of {each['service']}, which the next deploy reverts: {', '.join(each['fields'])}"
 
 
-def _explain_other_failure(session: Session, stack: str, row: dict[str, Any], cause: FailureCause | None) -> None:
+def _print_additional_service_failure(
+    session: Session, stack: str, row: dict[str, Any], cause: FailureCause | None
+) -> None:
     """Print the failure of the first failed service that the root cause (`cause`) does not already cover.
 
     The output is the failure reason and the last log lines of one of the service's containers.
     """
-    from hivemind.progress.diagnosis import explain_containers
+    from hivemind.progress.diagnosis import explain_non_serving_containers
 
     covered = () if cause is None else (cause.service, *cause.also_failed)
     failed = [each["name"] for each in row["services"] if each["status"] == "failed" and each["name"] not in covered]
     if failed:
-        for text in session.in_namespace(stack).ask(lambda client: explain_containers(client, failed[0]))[:1]:
+        for text in session.with_namespace(stack).ask(lambda client: explain_non_serving_containers(client, failed[0]))[
+            :1
+        ]:
             click.echo(text.lstrip("\n"), err=True)
 
 
@@ -228,29 +237,29 @@ def deploy(
     """
     if adopt and (only or git.has_git_options(source_options)):
         raise click.UsageError("--adopt takes over a whole project from its folder: omit --only and --repository")
-    check = _make_adoption_check(session, env_files, build, adopt=adopt, allow_disconnect=allow_disconnect)
-    is_build = not files and git.is_folder_build(session, name, source_options)
+    check = _make_compose_adoption_preparer(session, env_files, build, adopt=adopt, allow_disconnect=allow_disconnect)
+    is_build = not files and git.is_working_directory_build(session, name, source_options)
     if git.has_git_options(source_options) and not is_build:
         git.deploy_from_repository(session, name, files, profiles, source_options, detach=detach)
         return
-    from hivemind.deploying import services as stack_services
+    from hivemind.deploying import service_selection as stack_services
 
     if pull == "never":
         warn("--pull never is ignored: nodes pull the images that they lack, unless a service has `pull_policy: never`")
-    application = ApplicationOptions(
+    application = BuildWithoutComposeOptions(
         is_chosen=is_build, flags="" if files or adopt else "--type dockerfile --prune", may_replace=bool(prune)
     )
     project, source = read_project(
         name, files, profiles, env_files, session, report=print_event, check=check, application=application
     )
-    project = whole = stack_services.scale_services(project, scale)
+    project = whole = stack_services.override_replica_counts(project, scale)
     if only:
         project, prune = stack_services.select_services(project, only, with_needed=not no_deps), False
-    choices = ConflictChoices(
-        make_deploy_command(name, files, profiles, env_files, only=only, prune=prune), overwrite, keep
+    choices = FolderConflictChoices(
+        make_deploy_command_line(name, files, profiles, env_files, only=only, prune=prune), overwrite, keep
     )
     mode = DeployMode.from_flags(detach=detach, atomic=atomic or adopt, timeout_s=timeout)
-    with deploys.explain_lost_response(session, project.name):
+    with deploys.warn_if_submission_interrupted(session, project.name):
         submission = deploy_project(
             session,
             project,
@@ -265,10 +274,10 @@ def deploy(
             force_recreate=force_recreate,
             adopt=adopt,
         )
-    deploys.show_result(session, deploys.finish_deploy(session, submission, mode), mode)
+    deploys.show_deploy_changes(session, deploys.await_deploy_if_requested(session, submission, mode), mode)
 
 
-def _make_adoption_check(
+def _make_compose_adoption_preparer(
     session: Session, env_files: Sequence[Path], build: bool | None, *, adopt: bool, allow_disconnect: bool
 ) -> Callable[[Project, Path], Project]:
     if allow_disconnect and not adopt:
@@ -323,7 +332,7 @@ def config(
         for text in found if services else [each["image"] for each in found.values() if each.get("image")]:
             click.echo(text)
     elif not quiet:
-        show("yaml" if session.output == "table" else session.output, document)
+        print_in_output_format("yaml" if session.output == "table" else session.output, document)
 
 
 @stack.command()
@@ -345,9 +354,9 @@ def diff(
     allow_disconnect: bool,
 ) -> None:
     """Show what a deploy would change, with old and new values."""
-    check = _make_adoption_check(session, env_files, build, adopt=adopt, allow_disconnect=allow_disconnect)
+    check = _make_compose_adoption_preparer(session, env_files, build, adopt=adopt, allow_disconnect=allow_disconnect)
     project, _ = read_project(name, files, profiles, env_files, session, report=print_event, check=check)
-    choices = ConflictChoices(make_deploy_command(name, files, profiles, env_files, prune=prune))
+    choices = FolderConflictChoices(make_deploy_command_line(name, files, profiles, env_files, prune=prune))
     show_changes(
         session, dry_run_project(session, project, choices, print_event, prune=prune, build=build, adopt=adopt)
     )
@@ -372,7 +381,9 @@ def _add_lifecycle_command(verb: str, path: str, text: str) -> None:
     @stack.command(verb, help=f"{text} NAME defaults to the current compose project.")
     @click.argument("name", required=False)
     @click.option("--detach", "-d", is_flag=True, help="Do not wait for the services.")
-    @click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Time to wait for each service.")
+    @click.option(
+        "--timeout", type=DurationType(), default=300.0, show_default=True, help="Time to wait for each service."
+    )
     @pass_session
     def command(session: Session, name: str | None, detach: bool, timeout: float) -> None:
         name = resolve_stack_name(name or ".")
@@ -405,7 +416,7 @@ def info(session: Session, name: str | None) -> None:
     if session.output == "table" and answer.get("source"):
         git.print_git_source(answer["source"], explained_run=None if cause is None else cause.run_id)
     for line in filter(None, _list_status_lines(answer, cause)) if session.output == "table" else ():
-        print_note(escape_controls(line))
+        print_note(escape_control_sequences(line))
     if cause is not None:
         print_failure_details(name, cause)
         print_next_step(name, cause)
@@ -413,14 +424,14 @@ def info(session: Session, name: str | None) -> None:
             if service["name"] in cause.blocked and service["status"] == "deploying":
                 service["status"] = "blocked"
     if session.output == "table":
-        _explain_other_failure(session, name, answer, cause)
+        _print_additional_service_failure(session, name, answer, cause)
     for line in _list_drift_lines(answer, cause) if session.output == "table" else ():
-        print_note(escape_controls(line))
+        print_note(escape_control_sequences(line))
     for each in (answer.get("data_outside_volumes") or ()) if session.output == "table" else ():
-        print_note(escape_controls(f"warning: {each['message']}"))
+        print_note(escape_control_sequences(f"warning: {each['message']}"))
     if session.output == "table" and (status := answer.get("durable_responses")):
-        print_note(describe_durability(status))
-    show(session.output, answer["services"] if session.output == "table" else answer, _APP_COLUMNS)
+        print_note(describe_durable_responses(status))
+    print_in_output_format(session.output, answer["services"] if session.output == "table" else answer, _APP_COLUMNS)
     print_stack_jobs(session.output, answer)
     for line in (
         session.ask(lambda client: describe_waiting_operations(client, name)) if session.output == "table" else ()
@@ -439,7 +450,7 @@ def export(session: Session, name: str, directory: Path | None) -> None:
     import msgspec
 
     from api.formats.compose.files import ComposeFiles
-    from api.formats.compose.loader.sources import write
+    from api.formats.compose.loader.source_files import write
 
     path = f"/stacks/{path_part(name)}/file"
     found = send_with_optional_param(lambda **flag: session.ask(lambda client: client.get(path, **flag)), "settings")
@@ -449,7 +460,7 @@ def export(session: Session, name: str, directory: Path | None) -> None:
         except OSError as error:
             raise click.ClickException(f"{error.filename}: {error.strerror}") from None
     elif session.output != "table":
-        show(session.output, found, {})
+        print_in_output_format(session.output, found, {})
     else:
         click.echo(found["file"], nl=not found["file"].endswith("\n"))
 
@@ -478,7 +489,9 @@ def rm(session: Session, name: Sequence[str], volumes: bool) -> None:
         return (await client.request("DELETE", path, params=params)).data
 
     stacks = [resolve_stack_name(each) for each in name or ["."]]
-    run_for_each_name(session, stacks, work, before_output=track_deleted_volumes(session, stacks if volumes else ()))
+    run_for_each_name(
+        session, stacks, work, before_output=make_deleted_volume_reporter(session, stacks if volumes else ())
+    )
 
 
 @stack.command()
@@ -494,15 +507,17 @@ def logs(session: Session, name: str | None, service: Sequence[str], entry: str 
     name = resolve_stack_name(name or ".")
     own = replace(session, namespace=name)
     if entry is not None:
-        from hivemind.cli.commands.apps.pipeline import print_log
+        from hivemind.cli.commands.apps.pipeline import print_run_or_history_log
 
         if service:
             raise click.UsageError("give either SERVICE or --entry")
-        print_log(session, f"/stacks/{path_part(name)}/history/{path_part(entry)}", follow=options["follow"])
+        print_run_or_history_log(
+            session, f"/stacks/{path_part(name)}/history/{path_part(entry)}", follow=options["follow"]
+        )
         return
     if options["container"] is not None and not service:
         raise click.UsageError("--container needs SERVICE")
     if service:
-        print_all_logs(own, [LogSource(("apps", each)) for each in service], **options)
+        print_merged_logs(own, [LogSource(("apps", each)) for each in service], **options)
     else:
-        print_logs(session, "stacks", name, **options)
+        print_resource_log(session, "stacks", name, **options)

@@ -17,12 +17,12 @@ from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.secret_options import secret_file_option
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
 from hivemind.cli.specs.app_spec import merge_into_field, pick_given_options
-from hivemind.cli.templates.verbs import add_list_command, add_request
+from hivemind.cli.templates.request_commands import add_list_command, add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.secret_files import read_secret_file
-from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import warn
+from hivemind.terminal.notes_and_exit_codes import warn
+from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -107,10 +107,10 @@ def _apply_schedule_flags(body: dict[str, Any], options: dict[str, Any]) -> dict
     body |= pick_given_options(options, _DIRECT_FIELDS)
     merge_into_field(body, "keep", pick_given_options(options, ("count", "age"), prefix="keep_"))
     _apply_dump_flags(body, options)
-    return apply_target_flags(body, options)
+    return apply_backup_target_flags(body, options)
 
 
-def apply_target_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
+def apply_backup_target_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
     """Apply the flags for the target and the passphrase to `body`, and return it. Raises click.UsageError."""
     s3 = pick_given_options(options, _S3_FIELDS, prefix="s3_")
     if options["s3_secret_key"] is not None:
@@ -152,7 +152,7 @@ def create(session: Session, name: str, file: Path | None, **options: Any) -> No
             flag = "--directory or --s3-bucket" if required == "target" else f"--{required}"
             raise click.UsageError(f"{flag} is required (or `{required}` in the file)")
     answer = session.ask(lambda client: client.post("/backup-schedules", body))
-    show(session.output, print_warnings(session.output, answer))
+    print_in_output_format(session.output, extract_and_print_warnings(session.output, answer))
 
 
 @backup_schedule.command()
@@ -186,7 +186,7 @@ def update(
         changed |= {"verify_schedule": None} if no_verify else {}
         return await client.put(f"/backup-schedules/{path_part(name)}", changed)
 
-    show(session.output, print_warnings(session.output, session.ask(work)))
+    print_in_output_format(session.output, extract_and_print_warnings(session.output, session.ask(work)))
 
 
 add_list_command(
@@ -215,10 +215,10 @@ def run(session: Session, name: str, wait: bool) -> None:
     path = f"/backup-schedules/{path_part(name)}"
 
     async def work(client: AsyncRequests) -> Any:
-        started = print_warnings(session.output, await _start_backup(client, path))
+        started = extract_and_print_warnings(session.output, await _start_backup(client, path))
         return await _wait_for_run_result(client, path, "last", started["number"], "backup") if wait else started
 
-    show(session.output, session.run(work))
+    print_in_output_format(session.output, session.run(work))
 
 
 async def _start_backup(client: AsyncRequests, path: str) -> Any:
@@ -257,7 +257,7 @@ def verify(session: Session, name: str) -> None:
         result = await _wait_for_run_result(client, path, "last_verification", number, "verification")
         return {field: value for field, value in result.items() if field != "deleted"}
 
-    show(session.output, session.run(work))
+    print_in_output_format(session.output, session.run(work))
 
 
 async def _wait_for_run_result(client: AsyncRequests, path: str, field: str, number: int, noun: str) -> dict[str, Any]:
@@ -287,7 +287,7 @@ async def _wait_for_run_result(client: AsyncRequests, path: str, field: str, num
 def backups(session: Session, name: str, node: str | None) -> None:
     """List stored backups, newest first."""
     rows = fetch_all_rows(session, f"/backup-schedules/{path_part(name)}/backups", "backups", node=node)
-    show(session.output, rows, {"NAME": "name", "BYTES": "bytes"})
+    print_in_output_format(session.output, rows, {"NAME": "name", "BYTES": "bytes"})
 
 
 @backup_schedule.command()
@@ -298,9 +298,9 @@ def backups(session: Session, name: str, node: str | None) -> None:
 @pass_session
 def download(session: Session, name: str, file: Path, backup: str | None, node: str | None) -> None:
     """Download a stored backup to FILE, compressed and unencrypted."""
-    from hivemind.cli.commands.volumes.files import write_backup
-    from runtime.volumes.backups.dump_format import check_dump
-    from runtime.volumes.backups.names import parse_name
+    from hivemind.cli.commands.volumes.files import download_backup
+    from runtime.volumes.backups.dump_format import verify_dump_and_get_size
+    from runtime.volumes.backups.naming_and_retention import parse_backup_name
 
     if backup is None:
         rows = fetch_all_rows(session, f"/backup-schedules/{path_part(name)}/backups", "backups", node=node)
@@ -309,10 +309,10 @@ def download(session: Session, name: str, file: Path, backup: str | None, node: 
         if doubt := rows[0].get("warning"):
             warn(f"{doubt}; --backup chooses another one")
     chosen: str = rows[0]["name"] if backup is None else backup
-    parsed = parse_name(chosen)
-    check = check_dump if parsed is not None and parsed.dump else None
+    parsed = parse_backup_name(chosen)
+    check = verify_dump_and_get_size if parsed is not None and parsed.dump else None
     size = session.run(
-        lambda client: write_backup(client.read_stored_backup(name, chosen, node=node), file, None, check)
+        lambda client: download_backup(client.read_stored_backup(name, chosen, node=node), file, None, check)
     )
     click.echo(f"{file}: {size} bytes of {chosen}")
 
@@ -339,7 +339,7 @@ def restore(session: Session, name: str, backup: str | None, volume: str | None,
             schedule = await run_with_namespace_guard(client, path, lambda: client.get(path))
             target = schedule["volume"] if target is None else target
             target = f"{schedule['namespace']}/{target}" if "namespace" in schedule else target
-        body: dict[str, Any] = {"schedule": session.add_namespace(name), "backup": backup, "node": node}
+        body: dict[str, Any] = {"schedule": session.prefix_with_namespace(name), "backup": backup, "node": node}
         preview = await confirm_data_loss(client, target, "Restore it?", yes=yes, first="", **body)
         # Pin the backup that the user approved, because the schedule may have made a newer one during the prompt.
         body["backup"] = backup or preview.get("source")
@@ -347,4 +347,4 @@ def restore(session: Session, name: str, backup: str | None, volume: str | None,
             body["require_undo"] = True
         return await post_with_long_timeout(client, f"/volumes/{path_part(target)}/restore", body)
 
-    show(session.output, session.ask(work))
+    print_in_output_format(session.output, session.ask(work))

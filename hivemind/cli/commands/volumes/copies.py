@@ -9,13 +9,13 @@ import click
 
 from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.duration_type import DurationType
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.cli.inputs.seconds import Seconds
-from hivemind.cli.output.replication import describe_failover, format_copy_status
+from hivemind.cli.output.replication import describe_failover_data_loss, format_copy_status
 from hivemind.cli.templates.list_view import Row
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import ExitCode, explain_interrupt, print_note, warn
+from hivemind.terminal.notes_and_exit_codes import ExitCode, exit_with_note_on_ctrl_c, print_note, warn
+from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -58,12 +58,12 @@ def update(session: Session, name: str, detach: bool, **options: Any) -> None:
         return await client.patch(path, body), client.namespace
 
     answer, namespace = session.ask(lambda client: run_with_namespace_guard(client, path, lambda: change(client)))
-    answer = print_warnings(session.output, answer)
+    answer = extract_and_print_warnings(session.output, answer)
     if not detach and (body.get("pooled") or body.get("copies", 1) > 1):
-        from hivemind.progress.replication import wait_for_replication
+        from hivemind.progress.replication_progress import wait_for_replication
 
-        wait_for_replication(session if namespace is None else session.in_namespace(namespace), [name])
-    show(session.output, answer)
+        wait_for_replication(session if namespace is None else session.with_namespace(namespace), [name])
+    print_in_output_format(session.output, answer)
 
 
 @click.command()
@@ -71,7 +71,7 @@ def update(session: Session, name: str, detach: bool, **options: Any) -> None:
 @click.argument("node", required=False)
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 @click.option("--dry-run", is_flag=True, help="Only show what would be lost.")
-@click.option("--timeout", "timeout_s", type=Seconds(), default=120.0, show_default=True, help="Time to wait.")
+@click.option("--timeout", "timeout_s", type=DurationType(), default=120.0, show_default=True, help="Time to wait.")
 @pass_session
 def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: bool, timeout_s: float) -> None:
     """Fail over to a copy of a volume whose node or data is lost.
@@ -89,7 +89,7 @@ def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: b
 
     plan = session.ask(preview)
     if dry_run and session.output != "table":
-        show(session.output, plan)
+        print_in_output_format(session.output, plan)
         return
     for copy in plan["copies"]:
         print_note(f"{copy['role']} on {format_copy_status(copy)}")
@@ -105,17 +105,17 @@ def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: b
     path = "/volumes/" + path_part(f"{plan['namespace']}/{plan['name']}")
     former = session.ask(lambda client: client.post(f"{path}/promote", body))["former_node_id"]
     follow = f"`hivemind volume info {plan['name']} -n {plan['namespace']}` shows the result"
-    with explain_interrupt(f"The promotion continues: {follow}"):
+    with exit_with_note_on_ctrl_c(f"The promotion continues: {follow}"):
         volume = session.run(lambda client: _wait_for_promotion(client, path, former, timeout_s))
     if volume is None or volume["node_id"] == former:
         print_note(f"hivemind: {_explain_failed_promotion(volume, former, follow)}")
         sys.exit(ExitCode.GENERAL)
     if session.output == "table":
         last = (volume["replication"] or {}).get("last_failover")
-        result = "" if last is None else f": {describe_failover(last)}"
+        result = "" if last is None else f": {describe_failover_data_loss(last)}"
         click.echo(f"Volume {plan['name']} is on node {volume['node_id']} now{result}")
     else:
-        show(session.output, volume)
+        print_in_output_format(session.output, volume)
 
 
 async def _wait_for_promotion(client: Client, path: str, former: str, timeout_s: float) -> Row | None:

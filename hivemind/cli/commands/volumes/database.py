@@ -8,20 +8,20 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
-from hivemind.cli.commands.stacks.databases import add, fetch_login, password, rm, show_database_login
-from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, confirm_data_loss, may_ask
+from hivemind.cli.commands.stacks.databases import add, fetch_database_login, password, rm, show_database_login
+from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_data_loss, confirm_if_interactive, may_ask
 from hivemind.cli.commands.volumes.requests import post_with_long_timeout
 from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
 from hivemind.cli.connection.session import Session, pass_session, pass_session_with_name_output
 from hivemind.cli.templates.list_view import Row
-from hivemind.cli.templates.verbs import add_list_command
-from hivemind.cli.waits.waiting_operations import run_showing_blockers
+from hivemind.cli.templates.request_commands import add_list_command
+from hivemind.cli.waits.waiting_operations import run_request_showing_blockers
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.readable import format_size
-from hivemind.terminal.remarks import ExitCode, explain_interrupt, print_note, warn
-from hivemind.terminal.table import escape_controls
+from hivemind.terminal.human_formats import format_size
+from hivemind.terminal.notes_and_exit_codes import ExitCode, exit_with_note_on_ctrl_c, print_note, warn
+from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
+from hivemind.terminal.table import escape_control_characters
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -56,12 +56,12 @@ database.add_command(password)
 database.add_command(rm)
 
 
-def _format_row(row: Row) -> Row:
+def _format_database_row(row: Row) -> Row:
     lag = None if row["lag_bytes"] is None else format_size(row["lag_bytes"])
     return {**row, "lag": lag, "archive": list(dict.fromkeys(each["state"] for each in row["archives"]))}
 
 
-add_list_command(database, "/databases", "databases", _COLUMNS, "List databases.", row=_format_row)
+add_list_command(database, "/databases", "databases", _COLUMNS, "List databases.", row=_format_database_row)
 
 
 @database.command()
@@ -70,7 +70,7 @@ add_list_command(database, "/databases", "databases", _COLUMNS, "List databases.
 @pass_session_with_name_output
 def info(session: Session, name: str, show_url: bool) -> None:
     """Show how to connect to a database, and its replication, archives and recovery window."""
-    login = fetch_login(session, name, show_url=show_url)
+    login = fetch_database_login(session, name, show_url=show_url)
     if login is not None and login["engine"] != "postgres":
         show_database_login(session, login)
         return
@@ -98,7 +98,7 @@ def info(session: Session, name: str, show_url: bool) -> None:
         show_database_login(session, login)
         return
     if session.output != "table":
-        show(session.output, row | (login or {}))
+        print_in_output_format(session.output, row | (login or {}))
         return
     problems = row.pop("problems")
     row["ranges"] = [
@@ -115,13 +115,13 @@ def info(session: Session, name: str, show_url: bool) -> None:
         for each in row["ranges"]
     ]
     if row["volume"] is not None and not row["archives"]:
-        row["archives"] = _explain_no_archives(session, row)
+        row["archives"] = _explain_missing_wal_archive(session, row)
     show_database_login(session, row | (login or {}))
     for problem in problems:
-        warn(f"the recovery window may be incomplete: {escape_controls(problem)}")
+        warn(f"the recovery window may be incomplete: {escape_control_characters(problem)}")
 
 
-def _explain_no_archives(session: Session, database: Row) -> str:
+def _explain_missing_wal_archive(session: Session, database: Row) -> str:
     """Return the message that says what the database needs for WAL archiving.
 
     The message mentions the storage pool only if the database's volume is not in the pool.
@@ -165,13 +165,13 @@ def _fetch_app(session: Session, name: str) -> Row:
     return app
 
 
-def _wait_for_server(session: Session, name: str) -> None:
+def _wait_for_database_start(session: Session, name: str) -> None:
     from hivemind.progress.app_progress import wait_for_replicas
 
     wait_for_replicas(session, name, _START_TIMEOUT_S)
 
 
-async def _wait_for_first_start(client: Client, name: str) -> None:
+async def _wait_for_database_init(client: Client, name: str) -> None:
     """Wait until the database server has reported its volume. A deploy returns before `initdb` finishes."""
     from hivemind.progress.polling import poll_until
 
@@ -182,7 +182,7 @@ async def _wait_for_first_start(client: Client, name: str) -> None:
     await poll_until(look, _FIRST_START_TIMEOUT_S)
 
 
-def _wait_after_data_replaced(session: Session, before: Row, answer: Row) -> None:
+def _await_restart_with_new_data(session: Session, before: Row, answer: Row) -> None:
     """Wait for the database to restart with its replaced data, and print `answer`.
 
     Also print which lines the user must update in the app's spec file. `before` is the app as it was before the
@@ -197,13 +197,13 @@ def _wait_after_data_replaced(session: Session, before: Row, answer: Row) -> Non
         if (mount["name"], mount["mount_path"]) not in paths
     ]
     try:
-        _wait_for_server(session, before["name"])
-        show(session.output, answer)
+        _wait_for_database_start(session, before["name"])
+        print_in_output_format(session.output, answer)
     finally:
         # Print this even if the app does not start, because its spec has changed.
         if lines:
             print_note(f"If a file describes {before['name']}, change these lines in it before the next deploy:")
-            click.echo("\n".join(f"  {escape_controls(line)}" for line in lines), err=True)
+            click.echo("\n".join(f"  {escape_control_characters(line)}" for line in lines), err=True)
 
 
 @database.command()
@@ -244,11 +244,11 @@ def restore(
     """
     if replaces and new_name is not None:
         raise click.UsageError("expected --replace or --name, not both: the database keeps its name")
-    schedule = schedule and session.add_namespace(schedule)
+    schedule = schedule and session.prefix_with_namespace(schedule)
     session, row = _find_database_to_change(session, name)
     if row["volume"] is None and row["protection"] != "stopped":
         print_note(f"Waiting for the first start of {row['name']}.")
-        session.run(lambda client: _wait_for_first_start(client, row["name"]))
+        session.run(lambda client: _wait_for_database_init(client, row["name"]))
     path = f"/databases/{path_part(row['name'])}/restore"
     body = {
         "to": "latest" if to is None else to.isoformat(),
@@ -261,28 +261,28 @@ def restore(
     if to is not None:
         print_note(f"The time is {to.replace(tzinfo=None).isoformat(' ')} UTC.")
     if dry_run or replaces:
-        plan = print_warnings(
+        plan = extract_and_print_warnings(
             session.output, session.ask(lambda client: post_with_long_timeout(client, path, {**body, "dry_run": True}))
         )
         if dry_run:
-            show(session.output, plan)
+            print_in_output_format(session.output, plan)
             return
         if plan.get("history"):
             # Pin the WAL history (the line of archived data) that the user approves, because the default could change
             # during the prompt.
             body["history"] = plan["history"]
-        print_note(escape_controls(plan["message"]))
-        confirm("Replace the data?", yes=yes)
+        print_note(escape_control_characters(plan["message"]))
+        confirm_if_interactive("Replace the data?", yes=yes)
     before = _fetch_app(session, row["name"]) if replaces else None
-    answer = print_warnings(
+    answer = extract_and_print_warnings(
         session.output,
-        run_showing_blockers(session, row["name"], lambda client: post_with_long_timeout(client, path, body)),
+        run_request_showing_blockers(session, row["name"], lambda client: post_with_long_timeout(client, path, body)),
     )
     if before is not None:
-        _wait_after_data_replaced(session, before, answer)
+        _await_restart_with_new_data(session, before, answer)
     else:
-        _wait_for_server(session, answer["name"])
-        show(session.output, answer)
+        _wait_for_database_start(session, answer["name"])
+        print_in_output_format(session.output, answer)
 
 
 @database.command()
@@ -306,22 +306,24 @@ def upgrade(session: Session, name: str, image: str | None, check: bool, cancel:
     session, row = _find_database_to_change(session, name)
     name, path = row["name"], f"/databases/{path_part(row['name'])}/upgrade"
     if cancel:
-        show(session.output, session.ask(lambda client: client.delete(path)))
+        print_in_output_format(session.output, session.ask(lambda client: client.delete(path)))
         return
     warned: set[str] = set()
 
     def begin(*, is_trial: bool) -> Row:
         begun = session.ask(lambda client: client.post(path, {"image": image, "check": is_trial}))
-        return print_warnings(session.output, begun)
+        return extract_and_print_warnings(session.output, begun)
 
     if not check and may_ask(yes=yes):
         trial = _wait_for_upgrade(session, row, begin(is_trial=True)["id"], "check", warned)
-        print_note(f"{escape_controls(trial['message'])}.")
-        confirm(f"Stop {name} and upgrade it to {image}{', despite these warnings' if warned else ''}?", yes=yes)
+        print_note(f"{escape_control_characters(trial['message'])}.")
+        confirm_if_interactive(
+            f"Stop {name} and upgrade it to {image}{', despite these warnings' if warned else ''}?", yes=yes
+        )
     before = _fetch_app(session, name)
-    begun, argument = begin(is_trial=check), session.qualify(name)
+    begun, argument = begin(is_trial=check), session.format_name_for_command(name)
     if detach:
-        show(session.output, begun)
+        print_in_output_format(session.output, begun)
         print_note(f"`hivemind database info {argument}` shows the progress, and what the upgrade drops.")
         if not check:
             print_note(
@@ -331,9 +333,9 @@ def upgrade(session: Session, name: str, image: str | None, check: bool, cancel:
         return
     answer = _wait_for_upgrade(session, row, begun["id"], "check" if check else "upgrade", warned)
     if check:
-        show(session.output, answer)
+        print_in_output_format(session.output, answer)
     else:
-        _wait_after_data_replaced(session, before, answer)
+        _await_restart_with_new_data(session, before, answer)
 
 
 def _wait_for_upgrade(session: Session, row: Row, upgrade_id: str, what: str, warned: set[str]) -> Row:
@@ -341,8 +343,8 @@ def _wait_for_upgrade(session: Session, row: Row, upgrade_id: str, what: str, wa
 
     `warned` collects the warnings that were already printed.
     """
-    name, argument = row["name"], session.qualify(row["name"])
-    with explain_interrupt(
+    name, argument = row["name"], session.format_name_for_command(row["name"])
+    with exit_with_note_on_ctrl_c(
         f"The {what} continues: `hivemind database info {argument}` shows it, and `hivemind database upgrade"
         f" {argument} --cancel` cancels it"
     ):
@@ -352,8 +354,10 @@ def _wait_for_upgrade(session: Session, row: Row, upgrade_id: str, what: str, wa
         answer = {key: answer[key] for key in ("name", "image", "stage", "message")}
     if result["stage"] == "failed":
         if session.output != "table":
-            show(session.output, answer)
-        click.echo(f"hivemind: the {what} of {name} has failed: {escape_controls(result['message'])}", err=True)
+            print_in_output_format(session.output, answer)
+        click.echo(
+            f"hivemind: the {what} of {name} has failed: {escape_control_characters(result['message'])}", err=True
+        )
         raise SystemExit(ExitCode.GENERAL)
     return answer
 
@@ -379,9 +383,9 @@ async def _follow_upgrade(client: Client, name: str, upgrade_id: str, warned: se
         for text in found.get("warnings", ()):
             if text not in warned:
                 warned.add(text)
-                warn(escape_controls(text))
+                warn(escape_control_characters(text))
         if found["finished_at"] is None and found["message"] and found["message"] != seen.get("message"):
-            print_note(escape_controls(f"{name}: {found['message']}"))
+            print_note(escape_control_characters(f"{name}: {found['message']}"))
         if found["stage"] != seen.get("stage") and found["stage"] in _STAGES:
             print_note(f"{name}: {_STAGES[found['stage']]}")
         seen = found
@@ -411,4 +415,4 @@ def undo(session: Session, name: str, yes: bool) -> None:
         )
 
     before = _fetch_app(session, row["name"])
-    _wait_after_data_replaced(session, before, run_showing_blockers(session, volume, send))
+    _await_restart_with_new_data(session, before, run_request_showing_blockers(session, volume, send))

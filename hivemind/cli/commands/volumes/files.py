@@ -13,13 +13,13 @@ from typing import IO, Any, BinaryIO, cast
 import click
 import trio
 
-from consensus.durable import open_private_file
+from consensus.atomic_files import open_private_replacement
 from hivemind.client import Client
 from hivemind.client.address import path_part
 from hivemind.client.errors import ClientError
-from hivemind.terminal.remarks import warn
-from runtime.volumes.archives.archive import ArchiveError, check_archive
-from runtime.volumes.archives.sealing import (
+from hivemind.terminal.notes_and_exit_codes import warn
+from runtime.volumes.archives.archive import ArchiveError, verify_archive_checksum
+from runtime.volumes.archives.encryption import (
     CHUNK_BYTES,
     MAGIC,
     KeyUnavailable,
@@ -28,13 +28,13 @@ from runtime.volumes.archives.sealing import (
     decrypt_chunks,
 )
 from runtime.volumes.results import FAILURE_MARK
-from runtime.volumes.thread_streams import ThreadReader, iterate_in_thread
+from runtime.volumes.thread_streams import BlockingChunkReader, iterate_in_thread
 
 _TAIL_BYTES = 16 * 1024
 """How much of the end of a download to keep, because a failed archive may end with the error message."""
 
 
-async def write_backup(
+async def download_backup(
     archive: AbstractAsyncContextManager[AsyncIterator[bytes]],
     file: Path,
     passphrase: bytes | None,
@@ -52,10 +52,10 @@ async def write_backup(
     except KeyUnavailable as error:
         raise click.ClickException(f"{file} was not written: {error}") from error
     tail = b""
-    with open_private_file(file) as out:
+    with open_private_replacement(file) as out:
 
         def write(piece: bytes) -> None:
-            out.write(piece if sealer is None else sealer.seal(piece))
+            out.write(piece if sealer is None else sealer.encrypt(piece))
 
         async def written(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
             nonlocal tail
@@ -70,7 +70,7 @@ async def write_backup(
                 # Verify the data, because a proxy may end a truncated response as if it were complete.
                 try:
                     result = await trio.to_thread.run_sync(
-                        check or check_archive, cast(IO[bytes], ThreadReader(passed))
+                        check or verify_archive_checksum, cast(IO[bytes], BlockingChunkReader(passed))
                     )
                 except ArchiveError as error:
                     damage = str(error)

@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.commands.volumes.losses import add_ignored_yes_option
-from hivemind.cli.commands.volumes.requests import add_backup_options, post_with_long_timeout
+from hivemind.cli.commands.volumes.requests import add_backup_file_options, post_with_long_timeout
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.list_view import Row, as_list_command
-from hivemind.cli.templates.verbs import add_list_command, add_request
-from hivemind.cli.waits.waiting_operations import run_showing_blockers
+from hivemind.cli.templates.request_commands import add_list_command, add_request
+from hivemind.cli.waits.waiting_operations import run_request_showing_blockers
 from hivemind.client.address import path_part
-from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import warn
+from hivemind.terminal.notes_and_exit_codes import warn
+from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -56,14 +56,14 @@ add_ignored_yes_option(kept.commands["delete"])
 @kept.command()
 @click.argument("id")
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
-@add_backup_options
+@add_backup_file_options
 @pass_session
 def backup(session: Session, id: str, file: Path, compression: str, passphrase: bytes | None) -> None:
     """Back up a kept copy to FILE, a compressed tar archive."""
-    from hivemind.cli.commands.volumes.files import write_backup
+    from hivemind.cli.commands.volumes.files import download_backup
 
     size = session.run(
-        lambda client: write_backup(client.backup_kept_copy(id, compression=compression), file, passphrase)
+        lambda client: download_backup(client.backup_kept_copy(id, compression=compression), file, passphrase)
     )
     click.echo(f"{file}: {size} bytes")
 
@@ -81,7 +81,7 @@ def restore(session: Session, id: str, volume: str | None) -> None:
     async def work(client: AsyncRequests) -> Any:
         return await post_with_long_timeout(client, f"/kept-copies/{path_part(id)}/restore", {"volume": volume})
 
-    show(session.output, run_showing_blockers(session, id, work))
+    print_in_output_format(session.output, run_request_showing_blockers(session, id, work))
 
 
 @kept.command()
@@ -107,9 +107,9 @@ def files(session: Session, id: str, directory: str | None) -> list[Row]:
 @pass_session
 def fetch(session: Session, id: str, file: Path, path: str | None) -> None:
     """Download the missing and modified files to FILE, a .tar.gz archive."""
-    from hivemind.cli.commands.volumes.files import write_backup
+    from hivemind.cli.commands.volumes.files import download_backup
 
-    size = session.run(lambda client: write_backup(client.fetch_kept_files(id, under=path), file, None))
+    size = session.run(lambda client: download_backup(client.fetch_kept_files(id, under=path), file, None))
     click.echo(f"{file}: {size} bytes")
 
 
@@ -123,7 +123,7 @@ def recover(session: Session, id: str, paths: Sequence[str]) -> None:
     The apps keep running. No file is overwritten; database and lock files are skipped.
     """
     path, body = f"/kept-copies/{path_part(id)}/recover", {"paths": list(paths)}
-    show(
+    print_in_output_format(
         session.output,
         session.ask(lambda client: client.request("POST", path, body=body, timeout_s=_RECOVER_TIMEOUT_S)).data,
     )

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.client.address import path_part
-from hivemind.terminal.remarks import print_note
+from hivemind.terminal.notes_and_exit_codes import print_note
 
 if TYPE_CHECKING:
     from hivemind.cli.connection.session import Session
@@ -30,7 +30,7 @@ def may_ask(*, yes: bool) -> bool:
     return not yes and sys.stdin.isatty() and sys.stderr.isatty()
 
 
-def confirm(question: str, *, yes: bool) -> None:
+def confirm_if_interactive(question: str, *, yes: bool) -> None:
     """Prompt for confirmation, unless --yes was given or the session is not interactive.
 
     Raises click.Abort if the user declines.
@@ -39,7 +39,7 @@ def confirm(question: str, *, yes: bool) -> None:
         click.confirm(question, abort=True, err=True)
 
 
-def track_deleted_volumes(session: Session, namespaces: Sequence[str]) -> Callable[[], None]:
+def make_deleted_volume_reporter(session: Session, namespaces: Sequence[str]) -> Callable[[], None]:
     """List the volumes in `namespaces`, and return a function that prints those that have been deleted since.
 
     The server decides which volumes belong to a stack or tenant, so the CLI reports the observed difference.
@@ -91,10 +91,10 @@ async def confirm_data_loss(
         if error.status == 401:
             raise
         if error.status >= 500 or "/replacement" in error.message:
-            confirm(f"The amount of data loss is unknown ({error.message}). {question}", yes=yes)
+            confirm_if_interactive(f"The amount of data loss is unknown ({error.message}). {question}", yes=yes)
         return {}
     if preview["loses_data"]:
         for remark in filter(None, (first, preview["message"])):
             print_note(remark)
-        confirm(question, yes=yes)
+        confirm_if_interactive(question, yes=yes)
     return preview

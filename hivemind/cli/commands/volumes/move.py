@@ -11,8 +11,8 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.list_view import Row
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError, ClientError
-from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.remarks import print_note
+from hivemind.terminal.notes_and_exit_codes import print_note
+from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -36,16 +36,16 @@ def move(session: Session, name: str, node: str | None, cancel: bool) -> None:
     if cancel == (node is not None):
         raise click.UsageError("expected either NODE or --cancel")
     if node is None:
-        show(session.output, session.ask(lambda client: client.delete(f"{path}/move")))
+        print_in_output_format(session.output, session.ask(lambda client: client.delete(f"{path}/move")))
         return
-    if session.ask(lambda client: _is_in_pool(client, path)):
+    if session.ask(lambda client: _is_in_storage_pool(client, path)):
         answer = session.run(lambda client: _move_with_progress(client, path, node))
     else:
         answer = session.ask(lambda client: post_with_long_timeout(client, f"{path}/move", {"node": node}))
-    show(session.output, print_warnings(session.output, answer))
+    print_in_output_format(session.output, extract_and_print_warnings(session.output, answer))
 
 
-async def _is_in_pool(client: AsyncRequests, path: str) -> bool:
+async def _is_in_storage_pool(client: AsyncRequests, path: str) -> bool:
     """Return whether the volume is in the storage pool, in which case its move reports progress."""
     try:
         return bool((await client.get(path)).get("in_pool"))
@@ -60,7 +60,7 @@ async def _move_with_progress(client: Client, path: str, node: str) -> Any:
 
     answer, refusal = None, None
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_show_progress, client, path)
+        nursery.start_soon(_print_move_steps, client, path)
         try:
             answer = await post_with_long_timeout(client, f"{path}/move", {"node": node})
         except ClientError as error:
@@ -71,7 +71,7 @@ async def _move_with_progress(client: Client, path: str, node: str) -> Any:
     return answer
 
 
-async def _show_progress(client: Client, path: str) -> None:
+async def _print_move_steps(client: Client, path: str) -> None:
     """Print each step of the volume's move."""
     import trio
 
@@ -85,7 +85,7 @@ async def _show_progress(client: Client, path: str) -> None:
             volume = await client.get(path)
         except ClientError:
             return True  # Stop polling. The move request itself will report the result or the error.
-        line = _describe_move(volume)
+        line = _describe_current_move_step(volume)
         if line and not shown:
             where = f"{volume['name']} -n {volume['namespace']}"
             print_note(f"The move continues after Ctrl-C: `hivemind volume move {where} --cancel` cancels it")
@@ -98,7 +98,7 @@ async def _show_progress(client: Client, path: str) -> None:
     await poll_until(look)
 
 
-def _describe_move(volume: Row) -> str:
+def _describe_current_move_step(volume: Row) -> str:
     """Describe the current step of the volume's move, or return "" if it is not moving."""
     replication = volume.get("replication") or {}
     ongoing = replication.get("move")

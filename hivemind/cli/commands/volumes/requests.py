@@ -19,7 +19,7 @@ Few volumes can be copied in 30 s. A long timeout is safe, because the connectio
 """
 
 
-def add_backup_options(command: Any) -> Any:
+def add_backup_file_options(command: Any) -> Any:
     """Add the compression and passphrase options for writing a backup to a file."""
     compression = click.option(
         "--compression",

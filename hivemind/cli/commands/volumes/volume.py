@@ -11,28 +11,28 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from consensus.model.quantity import format_duration
+from consensus.model.sizes_and_durations import format_duration
 from hivemind.cli.commands.volumes.backup_schedule import backup_schedule
 from hivemind.cli.commands.volumes.copies import add_replication_options, promote, update
 from hivemind.cli.commands.volumes.kept_copies import kept
-from hivemind.cli.commands.volumes.losses import add_yes_option, confirm, confirm_data_loss, may_ask
+from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_data_loss, confirm_if_interactive, may_ask
 from hivemind.cli.commands.volumes.move import move
-from hivemind.cli.commands.volumes.requests import add_backup_options, post_with_long_timeout
+from hivemind.cli.commands.volumes.requests import add_backup_file_options, post_with_long_timeout
 from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.secret_options import secret_file_option
-from hivemind.cli.output.replication import add_replication_columns, format_volume, list_replication_notes
-from hivemind.cli.specs.short_forms import parse_key_value
+from hivemind.cli.output.replication import add_replication_columns, format_volume_details, list_replication_notes
+from hivemind.cli.specs.short_syntax import parse_key_value
 from hivemind.cli.templates.list_view import Row, as_list_command
-from hivemind.cli.templates.verbs import MULTIPLE_NAMES, add_request, run_for_each_name
-from hivemind.cli.waits.waiting_operations import await_showing_blockers, run_showing_blockers
+from hivemind.cli.templates.request_commands import MULTIPLE_NAMES, add_request, run_for_each_name
+from hivemind.cli.waits.waiting_operations import await_request_showing_blockers, run_request_showing_blockers
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.secret_files import list_passphrase_candidates
-from hivemind.terminal.printing import print_warnings, show
-from hivemind.terminal.readable import format_size
-from hivemind.terminal.remarks import warn
+from hivemind.terminal.human_formats import format_size
+from hivemind.terminal.notes_and_exit_codes import warn
+from hivemind.terminal.printing import extract_and_print_warnings, print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.client import Client
@@ -65,7 +65,7 @@ volume.add_command(promote)
 volume.add_command(update)
 
 
-def _choose_columns(usage: bool = False) -> dict[str, str]:
+def _choose_volume_columns(usage: bool = False) -> dict[str, str]:
     """Return the table columns for volumes.
 
     When the output is piped, the limit column keeps the header SIZE, because scripts may depend on it.
@@ -85,14 +85,14 @@ def _choose_list_columns(usage: bool) -> dict[str, str]:
     The replication columns come last when the output is piped. On a terminal they come earlier, because a narrow
     terminal drops the last columns.
     """
-    columns = _choose_columns(usage)
+    columns = _choose_volume_columns(usage)
     if not sys.stdout.isatty():
         return columns | _REPLICATION_COLUMNS
     early = dict(takewhile(lambda column: column[0] != "USED BY", columns.items()))
     return early | _REPLICATION_COLUMNS | columns
 
 
-def _format_row(row: Row) -> Row:
+def _format_volume_row(row: Row) -> Row:
     row = add_replication_columns(row)
     return row if row.get("bytes") is None else {**row, "bytes": format_size(row["bytes"])}
 
@@ -101,7 +101,7 @@ def _format_row(row: Row) -> Row:
 @click.option("--usage", is_flag=True, help="Add the column USED, measured by the nodes for local volumes.")
 @as_list_command(
     _COLUMNS,
-    readable=_format_row,
+    readable=_format_volume_row,
     notes=list_replication_notes,
     qualified=True,
     choose_columns=_choose_list_columns,
@@ -135,7 +135,7 @@ async def _fetch_disk_usage(client: AsyncRequests, row: Row) -> int | None:
         return None
 
 
-add_request(volume, "info", "GET", "/volumes/{name}", "Show a volume.", readable=format_volume)
+add_request(volume, "info", "GET", "/volumes/{name}", "Show a volume.", readable=format_volume_details)
 
 
 @volume.command()
@@ -171,7 +171,7 @@ def create(session: Session, name: str, kind: str, labels: Sequence[str], **opti
     if labels:
         body["labels"] = dict(parse_key_value("--label", text) for text in labels)
     answer = session.ask(lambda client: client.post("/volumes/create", body))
-    show(session.output, print_warnings(session.output, answer))
+    print_in_output_format(session.output, extract_and_print_warnings(session.output, answer))
 
 
 @volume.command()
@@ -214,11 +214,11 @@ async def _confirm_deletion(client: AsyncRequests, path: str) -> None:
     except ApiError as error:
         if error.status != 403:
             raise
-        return confirm("Permanently delete the volume and its data?", yes=False)
+        return confirm_if_interactive("Permanently delete the volume and its data?", yes=False)
     if row["type"] == "local" and row["node_id"] is not None and row.get("status") in (None, "present", "unknown"):
         size_bytes = await _fetch_disk_usage(client, row)
         data = "its data" if size_bytes is None else f"its {format_size(size_bytes)} of data"
-        confirm(f"Permanently delete volume {row['namespace']}/{row['name']} with {data}?", yes=False)
+        confirm_if_interactive(f"Permanently delete volume {row['namespace']}/{row['name']} with {data}?", yes=False)
     return None
 
 
@@ -245,14 +245,14 @@ add_request(volume, "usage", "GET", "/volumes/{name}/usage", "Show a volume's di
 @volume.command()
 @click.argument("name")
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
-@add_backup_options
+@add_backup_file_options
 @pass_session
 def backup(session: Session, name: str, file: Path, compression: str, passphrase: bytes | None) -> None:
     """Back up a volume to FILE, a compressed tar archive."""
-    from hivemind.cli.commands.volumes.files import write_backup
+    from hivemind.cli.commands.volumes.files import download_backup
 
     size = session.run(
-        lambda client: write_backup(client.backup_volume(name, compression=compression), file, passphrase)
+        lambda client: download_backup(client.backup_volume(name, compression=compression), file, passphrase)
     )
     click.echo(f"{file}: {size} bytes")
 
@@ -283,11 +283,11 @@ def restore(
 
     async def work(client: Client) -> Any:
         path = f"/volumes/{path_part(name)}"
-        return await await_showing_blockers(
+        return await await_request_showing_blockers(
             client, name, lambda _: run_with_namespace_guard(client, path, lambda: send(client))
         )
 
-    show(session.output, session.run(work))
+    print_in_output_format(session.output, session.run(work))
 
 
 @volume.command()
@@ -305,7 +305,9 @@ def reset(session: Session, name: str, yes: bool) -> None:
         await confirm_data_loss(client, name, "Continue with an empty volume?", yes=yes, by="reset")
         return await client.post(f"{path}/reset")
 
-    show(session.output, session.ask(lambda client: run_with_namespace_guard(client, path, lambda: send(client))))
+    print_in_output_format(
+        session.output, session.ask(lambda client: run_with_namespace_guard(client, path, lambda: send(client)))
+    )
 
 
 @volume.command()
@@ -325,9 +327,9 @@ def undo(session: Session, name: str, kept_copy: str | None, yes: bool) -> None:
         preview = await confirm_data_loss(client, name, "Revert to it?", yes=yes, by="undo", **chosen)
         return await post_with_long_timeout(client, f"{path}/undo", {"kept_copy": kept_copy or preview.get("source")})
 
-    show(
+    print_in_output_format(
         session.output,
-        run_showing_blockers(
+        run_request_showing_blockers(
             session, name, lambda client: run_with_namespace_guard(client, path, lambda: send(client))
         ),
     )
@@ -340,7 +342,7 @@ def undo(session: Session, name: str, kept_copy: str | None, yes: bool) -> None:
 def clone(session: Session, name: str, new_name: str) -> None:
     """Copy a volume to the new volume NEW_NAME on the same node."""
     body = {"name": new_name}
-    show(
+    print_in_output_format(
         session.output,
         session.ask(lambda client: post_with_long_timeout(client, f"/volumes/{path_part(name)}/clone", body)),
     )
@@ -353,7 +355,7 @@ def clone(session: Session, name: str, new_name: str) -> None:
 def snapshot(session: Session, name: str, snapshot_name: str) -> None:
     """Create SNAPSHOT_NAME, a read-only snapshot of a volume."""
     body = {"name": snapshot_name}
-    show(
+    print_in_output_format(
         session.output,
         session.ask(lambda client: post_with_long_timeout(client, f"/volumes/{path_part(name)}/snapshots", body)),
     )
@@ -365,7 +367,7 @@ def snapshot(session: Session, name: str, snapshot_name: str) -> None:
 def snapshots(session: Session, name: str) -> None:
     """List a volume's snapshots, oldest first."""
     rows = fetch_all_rows(session, f"/volumes/{path_part(name)}/snapshots", "snapshots")
-    show(session.output, rows, _choose_columns())
+    print_in_output_format(session.output, rows, _choose_volume_columns())
 
 
 @volume.command()
@@ -381,4 +383,6 @@ def rollback(session: Session, name: str, snapshot_name: str, yes: bool) -> None
         await confirm_data_loss(client, name, "Roll back?", yes=yes, by="rollback", snapshot=snapshot_name)
         return await post_with_long_timeout(client, f"{path}/rollback", {"snapshot": snapshot_name})
 
-    show(session.output, session.ask(lambda client: run_with_namespace_guard(client, path, lambda: send(client))))
+    print_in_output_format(
+        session.output, session.ask(lambda client: run_with_namespace_guard(client, path, lambda: send(client)))
+    )

@@ -2,7 +2,7 @@
 
 export const HIDDEN = "••••••••";
 
-/** The same as in `hivemind.progress.changes`, and a test compares them. */
+/** The same as in `hivemind.progress.deploy_changes`, and a test compares them. */
 const CREDENTIAL = /(^|\.)env\.[^=]*(pass|pwd|secret|token|key|auth|credential|salt)[^=]*=|:\/\/[^\s/@]*:[^\s/@]*@/i;
 
 /** Whether a changed field looks like a password, which is shown only when the user asks for it. @param {{field: string, before?: string | null, after?: string | null}} row */

@@ -3,18 +3,18 @@
 crypto      encrypts blobs and files, and writes key files
 packs       the formats of pack files and index files
 trees       the format of directories
-labels      the time, host, paths and tags of snapshots
+snapshot_metadata  the time, host, paths and tags of snapshots
 store       the objects of one restic repository
 index       the location of each blob, in a temporary database
 index_cache caches the index on the node between operations
-catalog     lists the objects, and loads the index files
+object_listing  lists the objects, and loads the index files
 blobs       reads, checks and copies blobs
-walk        converts a directory into blobs
-project     converts a compose project into blobs
+directory_writer  converts a directory into blobs
+compose_project  converts a compose project into blobs
 backup      stores volumes and dumps
-reading     reads a snapshot in order, as entries, a tar or a dump
+snapshot_reader  reads a snapshot in order, as entries, a tar or a dump
 restoring   writes a snapshot to a directory, and can resume that
-losses      finds the snapshots that have lost blobs
+lost_blobs  finds the snapshots that have lost blobs
 pruning     deletes the data that no recovery point needs
 
 Backups and prunes can run concurrently. Neither a lock nor a clock could protect the data, because a former leader can

@@ -13,21 +13,21 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.model.recovery_point import SNAPSHOT_PREFIX, StoredData, parse_id_time
-from runtime.backups.repository.restic.blobs import Blobs
-from runtime.backups.repository.restic.crypto import compute_id
-from runtime.backups.repository.restic.index import run_blocking
-from runtime.backups.repository.restic.packs import Blob, NewPack, make_blob_key
-from runtime.backups.repository.restic.project import write_project
+from consensus.model.recovery_point import SNAPSHOT_PREFIX, BackupDataReference, parse_time_from_point_id
+from runtime.backups.repository.restic.blobs import BlobStore
+from runtime.backups.repository.restic.compose_project import write_project_as_blobs
+from runtime.backups.repository.restic.crypto import compute_content_id
+from runtime.backups.repository.restic.directory_writer import BLOCK_BYTES, BlobWriter, DirectoryWriter, PassResult
+from runtime.backups.repository.restic.index import run_index_call_in_thread
+from runtime.backups.repository.restic.packs import NewPack, PackBlobEntry, make_blob_key
 from runtime.backups.repository.restic.store import SNAPSHOTS
-from runtime.backups.repository.restic.trees import DUMP, Node, TreeBuilder, format_time
-from runtime.backups.repository.restic.walk import BLOCK_BYTES, BlobWriter, DirectoryWriter, Pass
-from runtime.volumes.archives.archive import require_same_directory
+from runtime.backups.repository.restic.trees import DUMP, TreeBuilder, TreeEntry, format_time
+from runtime.volumes.archives.archive import fail_if_directory_replaced
 from runtime.volumes.backups import increment_format
 from runtime.volumes.backups.dump_format import unpack_dump
 from runtime.volumes.backups.retries import Backoff, StoreUnavailable
 from runtime.volumes.backups.store import StoreError
-from runtime.volumes.thread_streams import ThreadReader, rechunk
+from runtime.volumes.thread_streams import BlockingChunkReader, rechunk
 from runtime.waiting import open_first_error_nursery, wait_all
 
 T = TypeVar("T")
@@ -40,10 +40,10 @@ class _StagedPack(Struct, frozen=True):
 
     offset: int
     length: int
-    blobs: list[Blob]
+    blobs: list[PackBlobEntry]
 
 
-class SnapshotBackup:
+class ResticVolumeBackup:
     """One volume's backup in progress. Methods raise StoreError, and OSError or ArchiveError for local files.
 
     Attributes:
@@ -56,7 +56,7 @@ class SnapshotBackup:
 
     def __init__(
         self,
-        blobs: Blobs,
+        blobs: BlobStore,
         stack: str,
         volume: str,
         point_id: str,
@@ -68,19 +68,19 @@ class SnapshotBackup:
         self._blobs, self._stack, self._volume, self._point_id = blobs, stack, volume, point_id
         self._open_scratch, self._progress, self._is_excluded = open_scratch, progress, is_excluded
         self._digest_key = secrets.token_bytes(32)
-        self._uploaded: Pass | None = None
-        self._staged: tuple[Pass, IO[bytes], list[_StagedPack]] | None = None
+        self._uploaded: PassResult | None = None
+        self._staged: tuple[PassResult, IO[bytes], list[_StagedPack]] | None = None
         self._has_repaired = False
         self.is_incomplete = False
 
-    def use_as_base(self, previous: StoredData) -> None:
+    def use_as_base(self, previous: BackupDataReference) -> None:
         """Use `previous` as the parent snapshot, so that unchanged files are skipped."""
         if previous.tree:
-            self._uploaded = Pass(tree=previous.tree, settled_s=previous.settled_s)
+            self._uploaded = PassResult(tree=previous.tree, settled_s=previous.settled_s)
 
     async def upload(self, root: Path, began_s: float | None = None) -> None:
         """Read `root` and upload its new blobs. For a snapshot, `began_s` must be a time before it was taken."""
-        read = partial(self._read, root, time.time() if began_s is None else began_s, is_frozen=False)
+        read = partial(self._read_directory, root, time.time() if began_s is None else began_s, is_frozen=False)
         self._uploaded, self._staged = await self._run_and_upload_packs(read), None
 
     async def stage(self, root: Path) -> None:
@@ -95,13 +95,15 @@ class SnapshotBackup:
             file.write(pack.data)
 
         try:
-            read = partial(self._read, root, time.time(), BlobWriter(self._blobs, keep, is_frozen=True), is_frozen=True)
-            self._staged = await run_blocking(read), file, packs
+            read = partial(
+                self._read_directory, root, time.time(), BlobWriter(self._blobs, keep, is_frozen=True), is_frozen=True
+            )
+            self._staged = await run_index_call_in_thread(read), file, packs
         except BaseException:
             file.close()
             raise
 
-    async def finish(self) -> StoredData:
+    async def finish(self) -> BackupDataReference:
         """Upload the staged packs, and write the snapshot for the last pass."""
         if self._staged is not None:
             staged, file, packs = self._staged
@@ -111,19 +113,19 @@ class SnapshotBackup:
                 return NewPack(file.read(pack.length), pack.blobs)
 
             for pack in packs:
-                await self._blobs.write_pack(await run_blocking(read, pack), self._point_id)
+                await self._blobs.write_pack(await run_index_call_in_thread(read, pack), self._point_id)
             self._uploaded, self._staged = staged, None
         assert self._uploaded is not None, "no pass has been completed"
         assert self._uploaded.is_local, "no pass has been completed"
         return await self._commit_snapshot(self._uploaded, is_dump=False)
 
-    async def write_dump(self, pieces: AsyncIterator[bytes]) -> StoredData:
+    async def write_dump(self, pieces: AsyncIterator[bytes]) -> BackupDataReference:
         """Store a database dump from the chunks in `pieces`, which are in the format of `dump_format`."""
-        source = ThreadReader(pieces)
+        source = BlockingChunkReader(pieces)
 
-        def write(writer: BlobWriter) -> Pass:
-            at = format_time(int(parse_id_time(self._point_id)) * 10**9)
-            node, content = Node(DUMP, "file", 0o600, at, at, at, links=1), list[str]()
+        def write(writer: BlobWriter) -> PassResult:
+            at = format_time(int(parse_time_from_point_id(self._point_id)) * 10**9)
+            node, content = TreeEntry(DUMP, "file", 0o600, at, at, at, links=1), list[str]()
             for block in rechunk(unpack_dump(cast(IO[bytes], source)), BLOCK_BYTES):
                 content.append(writer.add_data(block))
                 node.size += len(block)
@@ -131,19 +133,19 @@ class SnapshotBackup:
             (tree := TreeBuilder()).add(node)
             root = writer.add_tree(tree)
             writer.flush()
-            return Pass(tree=root, settled_s=0.0)
+            return PassResult(tree=root, settled_s=0.0)
 
         done = await self._run_and_upload_packs(write)
         return await self._commit_snapshot(replace(done, size_bytes=source.received_bytes), is_dump=True)
 
-    async def write_project(self, files: Mapping[str, bytes]) -> StoredData:
+    async def write_compose_project(self, files: Mapping[str, bytes]) -> BackupDataReference:
         """Store a compose project. `files` maps relative paths to contents."""
         return await self._commit_snapshot(
-            await self._run_and_upload_packs(partial(write_project, self._point_id, files)), is_dump=False
+            await self._run_and_upload_packs(partial(write_project_as_blobs, self._point_id, files)), is_dump=False
         )
 
-    def _read(self, root: Path, began_s: float, writer: BlobWriter, *, is_frozen: bool) -> Pass:
-        with require_same_directory(root):
+    def _read_directory(self, root: Path, began_s: float, writer: BlobWriter, *, is_frozen: bool) -> PassResult:
+        with fail_if_directory_replaced(root):
             return DirectoryWriter(
                 str(root),
                 self._blobs,
@@ -172,11 +174,11 @@ class SnapshotBackup:
 
         writer = BlobWriter(self._blobs, lambda pack: trio.from_thread.run(begin_upload, pack))
         async with open_first_error_nursery() as nursery:
-            result = await run_blocking(write, writer)
+            result = await run_index_call_in_thread(write, writer)
         self._has_repaired |= writer.has_repaired
         return result
 
-    async def _commit_snapshot(self, done: Pass, *, is_dump: bool) -> StoredData:
+    async def _commit_snapshot(self, done: PassResult, *, is_dump: bool) -> BackupDataReference:
         """Write the snapshot, and make sure that all its blobs are safe from concurrent prunes.
 
         Once the snapshot exists, every prune keeps its data. Blobs in packs that a prune marked earlier are copied to
@@ -189,16 +191,16 @@ class SnapshotBackup:
 
         async def publish() -> None:
             await store.add(SNAPSHOTS, sealed)
-            while problem := await store.explain_lock(exclusive_only=True):
-                await backoff.pause(StoreUnavailable(problem))
+            while problem := await store.describe_held_restic_lock(exclusive_only=True):
+                await backoff.sleep_or_raise(StoreUnavailable(problem))
             await blobs.refresh()
 
         # This backup has kept all its trees locally, so reading them does not depend on the listings.
-        await wait_all(publish, partial(run_blocking, blobs.mark_tree_needed, done.tree))
-        if not (survey := await blobs.secure(self._point_id)).is_safe:
+        await wait_all(publish, partial(run_index_call_in_thread, blobs.mark_tree_needed, done.tree))
+        if not (survey := await blobs.rescue_needed_blobs(self._point_id)).are_all_in_usable_packs:
             raise StoreError(f"data in {store} was deleted or damaged during the backup; the next one uploads it again")
-        return StoredData(
-            name=SNAPSHOT_PREFIX + compute_id(sealed),
+        return BackupDataReference(
+            name=SNAPSHOT_PREFIX + compute_content_id(sealed),
             tree=done.tree,
             settled_s=done.settled_s,
             stored_bytes=survey.stored_bytes,

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 from msgspec import Meta, Struct
 
-from runtime.volumes.archives import key_derivation, sealing
+from runtime.volumes.archives import encryption, key_derivation
 
 T = TypeVar("T")
 Id = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
@@ -31,11 +31,11 @@ class Corrupt(Exception):
     """The stored bytes differ from what was written."""
 
 
-def compute_id(data: bytes | memoryview) -> str:
+def compute_content_id(data: bytes | memoryview) -> str:
     return hashlib.sha256(data).hexdigest()
 
 
-class Passkey(Struct, frozen=True):
+class PassphraseHash(Struct, frozen=True):
     """The scrypt hash of the passphrase, which lets key files be written without a user entering the passphrase."""
 
     cost: int
@@ -43,16 +43,16 @@ class Passkey(Struct, frozen=True):
     secret: bytes
 
 
-def derive_passkey(passphrase: bytes) -> Passkey:
+def derive_passphrase_hash(passphrase: bytes) -> PassphraseHash:
     """Hash the passphrase with scrypt. Raises KeyUnavailable.
 
     This blocks for about a second, and uses as much memory as unlocking the repository's own key file.
     """
-    cost, salt = sealing.MEMORY_BYTES >> 10, os.urandom(_SALT_BYTES)
+    cost, salt = encryption.MEMORY_BYTES >> 10, os.urandom(_SALT_BYTES)
     try:
-        return Passkey(cost, salt, key_derivation.derive_scrypt(passphrase, salt, cost))
+        return PassphraseHash(cost, salt, key_derivation.derive_scrypt(passphrase, salt, cost))
     except key_derivation.DerivationFailed as error:
-        raise sealing.KeyUnavailable(str(error)) from error
+        raise encryption.KeyUnavailable(str(error)) from error
 
 
 class _AesCounterMode(threading.local):
@@ -84,7 +84,7 @@ class Key:
         # The first block of the counter mode's key stream is the encrypted nonce.
         return self._secret[48:] + self._mac_cipher.apply(nonce, bytes(_NONCE_BYTES))
 
-    def seal(self, plain: bytes | memoryview, nonce: bytes = b"") -> bytes:
+    def encrypt(self, plain: bytes | memoryview, nonce: bytes = b"") -> bytes:
         nonce = nonce or os.urandom(_NONCE_BYTES)
         encrypted = self._cipher.apply(nonce, plain)
         return b"".join((nonce, encrypted, Poly1305.generate_tag(self._derive_mac_key(nonce), encrypted)))
@@ -100,10 +100,12 @@ class Key:
             raise Corrupt from None
         return self._cipher.apply(nonce, encrypted)
 
-    def seal_json(self, value: object) -> bytes:
-        return self._seal_file(_COMPRESSED + zstandard.ZstdCompressor().compress(msgspec.json.encode(value)))
+    def encrypt_json(self, value: object) -> bytes:
+        return self._encrypt_with_derived_nonce(
+            _COMPRESSED + zstandard.ZstdCompressor().compress(msgspec.json.encode(value))
+        )
 
-    def open_json(self, sealed: bytes, kind: type[T]) -> T:
+    def decrypt_json(self, sealed: bytes, kind: type[T]) -> T:
         """Decrypt, decompress and decode a JSON file. Raises Corrupt."""
         plain = self.open(sealed)
         try:
@@ -115,28 +117,32 @@ class Key:
         except (zstandard.ZstdError, msgspec.DecodeError, UnicodeError, RecursionError) as error:
             raise Corrupt from error
 
-    def seal_deterministically(self, value: object) -> bytes:
+    def encrypt_json_deterministically(self, value: object) -> bytes:
         """Encrypt JSON deterministically.
 
         It is not compressed, so the result does not depend on a library's version.
         """
-        return self._seal_file(msgspec.json.encode(value))
+        return self._encrypt_with_derived_nonce(msgspec.json.encode(value))
 
-    def _seal_file(self, plain: bytes) -> bytes:
+    def _encrypt_with_derived_nonce(self, plain: bytes) -> bytes:
         """Encrypt with a nonce that is derived from the plaintext.
 
         Nodes that write the same file therefore produce the same bytes.
         """
         nonce = hashlib.blake2b(plain, key=self._secret, digest_size=_NONCE_BYTES, person=b"hivemind-nonce").digest()
-        return self.seal(plain, nonce)
+        return self.encrypt(plain, nonce)
 
-    def encode_config(self) -> bytes:
+    def encode_repository_config(self) -> bytes:
         repository_id = hashlib.blake2b(key=self._secret, digest_size=32, person=b"hivemind-id").hexdigest()
-        return self.seal_deterministically({"version": 2, "id": repository_id, "chunker_polynomial": _POLYNOMIAL})
+        return self.encrypt_json_deterministically(
+            {"version": 2, "id": repository_id, "chunker_polynomial": _POLYNOMIAL}
+        )
 
-    def encode_key_file(self, passkey: Passkey) -> bytes:
+    def encode_key_file(self, passkey: PassphraseHash) -> bytes:
         """Return the restic key file that unlocks this key with the passphrase."""
         master = {"mac": {"k": self._secret[32:48], "r": self._secret[48:]}, "encrypt": self._secret[:32]}
         origin = {"created": "1970-01-01T00:00:00Z", "username": "hivemind", "hostname": "hivemind"}
         derivation = {"kdf": "scrypt", "N": passkey.cost, "r": 8, "p": 1, "salt": passkey.salt}
-        return msgspec.json.encode(origin | derivation | {"data": Key(passkey.secret).seal_deterministically(master)})
+        return msgspec.json.encode(
+            origin | derivation | {"data": Key(passkey.secret).encrypt_json_deterministically(master)}
+        )

@@ -21,7 +21,7 @@ import trio
 
 from runtime.backups.repository.restic import index_cache
 from runtime.backups.repository.restic.crypto import OVERHEAD_BYTES
-from runtime.backups.repository.restic.packs import PackList, compute_pack_size, join_data_keys, make_blob_key
+from runtime.backups.repository.restic.packs import PackBlobList, compute_pack_size, join_data_blob_keys, make_blob_key
 from runtime.volumes.backups.store import StoreError
 
 T = TypeVar("T")
@@ -68,7 +68,7 @@ CREATE TABLE seen (digest BLOB PRIMARY KEY, id TEXT) WITHOUT ROWID;
 """
 
 
-async def run_blocking(function: Callable[..., T], *arguments: object) -> T:
+async def run_index_call_in_thread(function: Callable[..., T], *arguments: object) -> T:
     """Run a function that uses an index in a worker thread. SQLite errors are raised as StoreError."""
     import sqlite3
 
@@ -125,11 +125,11 @@ class BlobLocation(NamedTuple):
         return self.key[:-1].hex()
 
     @property
-    def plain_bytes(self) -> int:
+    def uncompressed_bytes(self) -> int:
         return self.size or self.length - OVERHEAD_BYTES
 
     @property
-    def exists(self) -> bool:
+    def is_within_stored_pack(self) -> bool:
         return self.offset + self.length <= (self.pack.stored_bytes or 0)
 
 
@@ -153,16 +153,16 @@ class BlobUsage:
         self.weights[pack] += _compute_pruning_weight(pack.is_tree, length, size)
 
     @property
-    def is_safe(self) -> bool:
+    def are_all_in_usable_packs(self) -> bool:
         return not self.endangered and not self.unknown
 
 
 def _rank_blob_copy(place: BlobLocation) -> tuple[bool, bool, str, str]:
     """Return a sort key that puts the best copy first. It is deterministic, so concurrent prunes agree."""
-    return not place.pack.is_usable, not place.exists, place.pack.run, place.pack.id
+    return not place.pack.is_usable, not place.is_within_stored_pack, place.pack.run, place.pack.id
 
 
-class Index:
+class BlobIndex:
     """The SQLite index of a repository's blobs. The methods block, and may be called from several threads.
 
     Args:
@@ -190,7 +190,7 @@ class Index:
             self._database.close()
             self._spool.close()
 
-    def attach(self, cache: Path | None) -> None:
+    def attach_cached_index(self, cache: Path | None) -> None:
         """Open the saved index in the directory `cache`, if there is one. Call this first."""
         database = self._database
         if cache is None or not index_cache.load(cache, lambda uri: database.execute("ATTACH ? AS saved", (uri,))):
@@ -228,11 +228,11 @@ class Index:
         )
         with self._lock:
             self._database.commit()
-            if index_cache.save(cache, lambda uri: self._write(uri, rows)):
+            if index_cache.save(cache, lambda uri: self._write_cache_database(uri, rows)):
                 self.saved_files, self._saved_cost = {name for name in sizes if files.get(name)}, sum(costs.values())
             self._database.execute("BEGIN")
 
-    def _write(self, uri: str, packs: Iterable[tuple[object, ...]]) -> None:
+    def _write_cache_database(self, uri: str, packs: Iterable[tuple[object, ...]]) -> None:
         database, kept = self._database, "SELECT * FROM {}.blobs WHERE pack IN (SELECT number FROM fresh.packs)"
         database.execute("ATTACH ? AS fresh", (uri,))
         try:
@@ -245,7 +245,7 @@ class Index:
         finally:
             database.execute("DETACH fresh")
 
-    def add(self, listed: PackList, run: str) -> Pack:
+    def add(self, listed: PackBlobList, run: str) -> Pack:
         with self._lock:
             if (known := self.packs.get(listed.id)) is not None:
                 # A pack that was listed before its index file is not yet attributed to a backup.
@@ -277,10 +277,10 @@ class Index:
         places = [BlobLocation(key, pack, *row[2:]) for row in rows if (pack := self._numbered.get(row[1]))]
         return places if len(places) <= 1 else sorted(places, key=_rank_blob_copy)
 
-    def locate_usable(self, blob_ids: Sequence[str]) -> dict[str, BlobLocation]:
+    def locate_in_usable_packs(self, blob_ids: Sequence[str]) -> dict[str, BlobLocation]:
         """Return the location in a usable pack of each of these data blobs that has one."""
         row = "printf('[%d,%d,%d,%d,%d]', n, pack, offset, length, size)"
-        query, keys = f"{_WITH_KEYS} SELECT group_concat({row}) FROM {_COPIES}", join_data_keys(blob_ids)
+        query, keys = f"{_WITH_KEYS} SELECT group_concat({row}) FROM {_COPIES}", join_data_blob_keys(blob_ids)
         with self._lock:
             ((rows,),) = self._database.execute(query, {"keys": keys})
         return {
@@ -289,16 +289,16 @@ class Index:
             if (pack := self._numbered.get(number)) and pack.is_usable
         }
 
-    def find_packs(self, blob_ids: Sequence[str]) -> list[Pack] | None:
+    def find_packs_holding_blobs(self, blob_ids: Sequence[str]) -> list[Pack] | None:
         """Return all packs that hold any of these data blobs, or None if a blob or one of its packs is unknown."""
         query = f"{_WITH_KEYS} SELECT count(DISTINCT n), group_concat(DISTINCT pack) FROM {_COPIES}"
         with self._lock:
-            ((count, listed),) = self._database.execute(query, {"keys": join_data_keys(blob_ids)})
+            ((count, listed),) = self._database.execute(query, {"keys": join_data_blob_keys(blob_ids)})
         numbers = msgspec.json.decode(f"[{listed or ''}]")
         packs = [self._numbered[each] for each in numbers if each in self._numbered]
         return packs if (count, len(packs)) == (len(blob_ids), len(numbers)) else None
 
-    def require(self, keys: Iterable[bytes]) -> bool:
+    def mark_needed(self, keys: Iterable[bytes]) -> bool:
         """Add blobs to the needed set that `survey` examines, and return whether any was new."""
         statement = f"INSERT OR IGNORE INTO needed {_WITH_KEYS} SELECT key FROM wanted"
         with self._lock:
@@ -326,7 +326,7 @@ class Index:
                     found.unknown += 1
         return found
 
-    def spool(self, data: bytes) -> int:
+    def append_to_spool(self, data: bytes) -> int:
         """Append bytes to the local spool file, and return their offset. Raises StoreError."""
         with self._lock:
             try:
@@ -344,18 +344,18 @@ class Index:
 
     def cache_tree(self, tree_id: str, packed: bytes, size: int) -> None:
         """Cache a compressed tree that this backup wrote, so that the next pass needs no network."""
-        if self._find_tree(tree_id) is None:
-            row = tree_id, self.spool(packed), len(packed), size
+        if self._find_cached_tree_position(tree_id) is None:
+            row = tree_id, self.append_to_spool(packed), len(packed), size
             with self._lock:
                 self._database.execute("INSERT INTO trees VALUES (?, ?, ?, ?)", row)
 
-    def _find_tree(self, tree_id: str) -> tuple[int, int, int] | None:
+    def _find_cached_tree_position(self, tree_id: str) -> tuple[int, int, int] | None:
         with self._lock:
             rows = self._database.execute("SELECT offset, length, size FROM trees WHERE id = ?", (tree_id,)).fetchall()
         return rows[0] if rows else None
 
     def get_cached_tree(self, tree_id: str) -> tuple[bytes, int] | None:
-        row = self._find_tree(tree_id)
+        row = self._find_cached_tree_position(tree_id)
         return None if row is None else (self.read_spooled(*row[:2]), row[2])
 
     def cache_digest(self, digest: bytes, blob_id: str) -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import structlog
 
-from runtime.folders import list_folder, read_entries
+from runtime.directory_listing import list_folder, read_entries
 
 log = structlog.get_logger()
 

@@ -15,7 +15,7 @@ from typing import Annotated, Literal
 import zstandard
 from msgspec import Meta, Struct
 
-from runtime.backups.repository.restic.crypto import OVERHEAD_BYTES, Corrupt, Id, Key, compute_id
+from runtime.backups.repository.restic.crypto import OVERHEAD_BYTES, Corrupt, Id, Key, compute_content_id
 
 PACK_BYTES = 16 << 20
 MAX_DATA_BYTES = 8 << 20
@@ -29,7 +29,7 @@ Kind = Literal["data", "tree"]
 _Length = Annotated[int, Meta(ge=0, lt=1 << 32)]
 
 
-class Blob(Struct, frozen=True, omit_defaults=True, gc=False):
+class PackBlobEntry(Struct, frozen=True, omit_defaults=True, gc=False):
     """One blob's entry in a pack. `uncompressed_length` is 0 if the blob is not compressed."""
 
     id: Id
@@ -39,9 +39,9 @@ class Blob(Struct, frozen=True, omit_defaults=True, gc=False):
     uncompressed_length: _Length = 0
 
 
-class PackList(Struct, frozen=True):
+class PackBlobList(Struct, frozen=True):
     id: Id
-    blobs: list[Blob]
+    blobs: list[PackBlobEntry]
 
 
 class IndexFile(Struct, frozen=True, omit_defaults=True):
@@ -52,14 +52,14 @@ class IndexFile(Struct, frozen=True, omit_defaults=True):
         complete: the full list of blobs, if `packs` omits blobs of a damaged pack that have another copy.
     """
 
-    packs: list[PackList]
+    packs: list[PackBlobList]
     run: str = ""
-    complete: list[PackList] = []
+    complete: list[PackBlobList] = []
 
 
 class NewPack(Struct, frozen=True):
     data: bytes
-    blobs: list[Blob]
+    blobs: list[PackBlobEntry]
 
 
 def make_blob_key(kind: Kind, blob_id: str) -> bytes:
@@ -67,37 +67,37 @@ def make_blob_key(kind: Kind, blob_id: str) -> bytes:
     return bytes.fromhex(blob_id) + (b"t" if kind == "tree" else b"d")
 
 
-def join_data_keys(blob_ids: Sequence[str]) -> bytes:
+def join_data_blob_keys(blob_ids: Sequence[str]) -> bytes:
     """Return the concatenated keys of data blobs."""
     return bytes.fromhex(b"d".hex().join([*blob_ids, ""]))
 
 
 @lru_cache(maxsize=1024)
 def compute_zero_blob_id(size: int) -> str:
-    return compute_id(bytes(size))
+    return compute_content_id(bytes(size))
 
 
-def compute_pack_size(blobs: Iterable[Blob]) -> int:
+def compute_pack_size(blobs: Iterable[PackBlobEntry]) -> int:
     entries = (each.length + (_PACKED if each.uncompressed_length else _PLAIN).size for each in blobs)
     return sum(entries) + OVERHEAD_BYTES + LENGTH_BYTES
 
 
-def _encode_entry(blob: Blob) -> bytes:
+def _encode_entry(blob: PackBlobEntry) -> bytes:
     kind, digest = _TREE if blob.type == "tree" else 0, bytes.fromhex(blob.id)
     if blob.uncompressed_length:
         return _PACKED.pack(kind | _COMPRESSED, blob.length, blob.uncompressed_length, digest)
     return _PLAIN.pack(kind, blob.length, digest)
 
 
-def decode_header(key: Key, sealed: bytes) -> list[Blob]:
+def decode_header(key: Key, sealed: bytes) -> list[PackBlobEntry]:
     """Decrypt and parse a pack's header into its list of blobs. Raises Corrupt."""
-    plain, at, offset, blobs = key.open(sealed), 0, 0, list[Blob]()
+    plain, at, offset, blobs = key.open(sealed), 0, 0, list[PackBlobEntry]()
     while at < len(plain):
         layout = _PACKED if plain[at] & _COMPRESSED else _PLAIN
         if plain[at] > _TREE | _COMPRESSED or at + layout.size > len(plain):
             raise Corrupt
         kind, length, *size, digest = layout.unpack_from(plain, at)
-        blobs.append(Blob(digest.hex(), "tree" if kind & _TREE else "data", offset, length, *size))
+        blobs.append(PackBlobEntry(digest.hex(), "tree" if kind & _TREE else "data", offset, length, *size))
         at, offset = at + layout.size, offset + length
     return blobs
 
@@ -118,7 +118,7 @@ def decompress_blob(packed: bytes, size: int, decompressor: zstandard.ZstdDecomp
         raise Corrupt
 
 
-def check_id(blob_id: str, pieces: Iterable[bytes]) -> None:
+def verify_content_id(blob_id: str, pieces: Iterable[bytes]) -> None:
     """Raise Corrupt unless the SHA-256 of the chunks equals `blob_id`."""
     checksum = hashlib.sha256()
     for piece in pieces:
@@ -135,18 +135,18 @@ class PackBuilder:
 
     def __init__(self, key: Key, kind: Kind, emit: Callable[[NewPack], object]) -> None:
         self._key, self._kind, self._emit = key, kind, emit
-        self._data, self._blobs = io.BytesIO(), list[Blob]()
+        self._data, self._blobs = io.BytesIO(), list[PackBlobEntry]()
 
     def add(self, blob_id: str, sealed: bytes, uncompressed_length: int) -> None:
         header_bytes = (len(self._blobs) + 1) * _PACKED.size + OVERHEAD_BYTES + LENGTH_BYTES
         if self._data.tell() + len(sealed) + header_bytes > PACK_BYTES or len(self._blobs) == _MAX_BLOBS:
             self.flush()
-        self._blobs.append(Blob(blob_id, self._kind, self._data.tell(), len(sealed), uncompressed_length))
+        self._blobs.append(PackBlobEntry(blob_id, self._kind, self._data.tell(), len(sealed), uncompressed_length))
         self._data.write(sealed)
 
     def flush(self) -> None:
         if self._blobs:
-            header = self._key.seal(b"".join(map(_encode_entry, self._blobs)))
+            header = self._key.encrypt(b"".join(map(_encode_entry, self._blobs)))
             self._data.write(header + len(header).to_bytes(LENGTH_BYTES, "little"))
             pack = NewPack(self._data.getvalue(), self._blobs)
             self._data, self._blobs = io.BytesIO(), []

@@ -11,10 +11,10 @@ from contextlib import suppress
 
 from consensus.model.recovery_point import RecoveryPoint
 from runtime.backups.repository.errors import RepositoryDamaged
-from runtime.backups.repository.restic.blobs import Blobs
+from runtime.backups.repository.restic.blobs import BlobStore
 from runtime.backups.repository.restic.crypto import Corrupt
-from runtime.backups.repository.restic.index import BlobUsage, Pack, run_blocking
-from runtime.backups.repository.restic.packs import PACK_BYTES, IndexFile, PackList, make_blob_key
+from runtime.backups.repository.restic.index import BlobUsage, Pack, run_index_call_in_thread
+from runtime.backups.repository.restic.packs import PACK_BYTES, IndexFile, PackBlobList, make_blob_key
 from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, SNAPSHOTS, run_each_concurrently
 from runtime.volumes.backups.retries import ignore_rejected_write
 from runtime.volumes.backups.store import ObjectMissing, StoreError
@@ -29,7 +29,7 @@ _REPACK_BATCH_SIZE = 64
 """The number of packs to repack in one batch. This bounds the space that a prune needs before it frees any."""
 
 
-class Pruner:
+class PackPruner:
     """Deletes the unneeded packs of one stack's restic repository. Methods raise StoreError.
 
     Attributes:
@@ -43,7 +43,7 @@ class Pruner:
             backup.
     """
 
-    def __init__(self, blobs: Blobs, list_points: Callable[[], Awaitable[list[RecoveryPoint]]], run: str) -> None:
+    def __init__(self, blobs: BlobStore, list_points: Callable[[], Awaitable[list[RecoveryPoint]]], run: str) -> None:
         self.freed_bytes, self.blocker, self.is_whole = 0, "", False
         self._is_held: Callable[[str], bool] = lambda _run: False
         self._kept: Sequence[RecoveryPoint] = ()
@@ -60,11 +60,13 @@ class Pruner:
         point's data.
         """
         await self._write_missing_index_files()
-        await self._mark_trees_needed(_map_root_trees([point]))
+        await self._mark_trees_needed(_map_root_trees_to_points([point]))
         if self.blocker:
             raise RepositoryDamaged(self.blocker)
-        if not (survey := await self._blobs.secure("")).is_safe:
-            what = self._store.describe(DATA, survey.endangered[0].pack.id) if survey.endangered else self._store
+        if not (survey := await self._blobs.rescue_needed_blobs("")).are_all_in_usable_packs:
+            what = (
+                self._store.describe_location(DATA, survey.endangered[0].pack.id) if survey.endangered else self._store
+            )
             raise RepositoryDamaged(f"recovery point {point.id} needs missing or damaged data in {what}")
 
     async def prune(
@@ -84,10 +86,10 @@ class Pruner:
         """
         self._kept, self._is_held = kept, is_held
         await self._store.clear()
-        await self._mark_all_needed()
+        await self._mark_referenced_blobs_needed()
         await self._write_missing_index_files()
-        survey = await run_blocking(self._blobs.index.survey)
-        self.is_whole = survey.is_safe and not self.blocker
+        survey = await run_index_call_in_thread(self._blobs.index.survey)
+        self.is_whole = survey.are_all_in_usable_packs and not self.blocker
         packs = [each for each in self._blobs.index.list_packs() if each.is_intact_and_unmarked and not self.blocker]
         packs = [each for each in packs if is_released(each.run) and not is_held(each.run)]
         spared = {each for each in packs if each.run and is_resumable(each.run)}
@@ -101,22 +103,22 @@ class Pruner:
         for start in range(0, len(wasteful), _REPACK_BATCH_SIZE):
             await self._repack(wasteful[start : start + _REPACK_BATCH_SIZE])
         with ignore_rejected_write(str(self._store)):
-            await self._hide_damaged_copies()
+            await self._unindex_damaged_blob_copies()
 
     async def repair_index(self) -> None:
         """Make restic's index point at the intact copies of blobs, without deleting any pack."""
-        if problem := await self._store.explain_lock(exclusive_only=False):
+        if problem := await self._store.describe_held_restic_lock(exclusive_only=False):
             raise StoreError(problem)
-        await self._blobs.adopt(self._run)
+        await self._blobs.write_missing_index_files(self._run)
         await self._store.remove_many(INDEX, sorted(self._blobs.index_files.keys() & self._blobs.marks))
-        await self._hide_damaged_copies()
+        await self._unindex_damaged_blob_copies()
 
     async def _write_missing_index_files(self) -> None:
         # The prune must continue even on a full target. A pack without an index file never counts as a copy.
         with ignore_rejected_write(str(self._store)):
-            await self._blobs.adopt(self._run)
+            await self._blobs.write_missing_index_files(self._run)
 
-    async def _hide_damaged_copies(self) -> None:
+    async def _unindex_damaged_blob_copies(self) -> None:
         """For each damaged pack that must be kept, remove the blobs that have a good copy from restic's index.
 
         `restic restore` tries only one copy of a data blob, so it could otherwise fail even for intact points. For a
@@ -127,39 +129,46 @@ class Pruner:
         unsound = (each for each in blobs.index.list_packs() if not each.is_intact_and_unmarked)
         damaged = {each.id: each for each in unsound if not each.is_tree or each.stored_bytes != each.size_bytes}
 
-        def narrow(listed: PackList) -> PackList:
+        def narrow(listed: PackBlobList) -> PackBlobList:
             if listed.id not in damaged:
                 return listed
             copies = ((each, blobs.index.locate(make_blob_key(each.type, each.id))) for each in listed.blobs)
-            return PackList(listed.id, [each for each, places in copies if not any(p.pack.is_usable for p in places)])
+            return PackBlobList(
+                listed.id, [each for each, places in copies if not any(p.pack.is_usable for p in places)]
+            )
 
         async def rewrite(name: str) -> None:
             try:
-                file = await run_blocking(store.key.open_json, await store.read(INDEX, name, 0, sizes[name]), IndexFile)
+                file = await run_index_call_in_thread(
+                    store.key.decrypt_json, await store.read(INDEX, name, 0, sizes[name]), IndexFile
+                )
             except ObjectMissing:
                 return
             except Corrupt:
                 await blobs.record_damage(INDEX, name)
                 return
             complete = file.complete or file.packs
-            narrowed = [left for listed in complete if (left := await run_blocking(narrow, listed)).blobs]
+            narrowed = [left for listed in complete if (left := await run_index_call_in_thread(narrow, listed)).blobs]
             if narrowed != file.packs:
                 # If a missing pack reappears, backups must not rely on blobs that restic cannot find.
                 await run_each_concurrently(
-                    store.mark, {each.id for each in complete if each.id in damaged} - blobs.marks
+                    store.mark_unreliable, {each.id for each in complete if each.id in damaged} - blobs.marks
                 )
-                await store.add(INDEX, await run_blocking(store.key.seal_json, IndexFile(narrowed, file.run, complete)))
+                await store.add(
+                    INDEX,
+                    await run_index_call_in_thread(store.key.encrypt_json, IndexFile(narrowed, file.run, complete)),
+                )
                 await store.remove_many(INDEX, [name])
 
         if names := {name for each in damaged.values() for name in each.index_files}:
             sizes = await store.list_sizes(INDEX)
             await run_each_concurrently(rewrite, sorted(names & sizes.keys()), 2)
 
-    async def _mark_all_needed(self) -> None:
+    async def _mark_referenced_blobs_needed(self) -> None:
         """Refresh the index, and mark everything that the current snapshots and manifests refer to as needed."""
         names = await self._store.list_sizes(SNAPSHOTS)
         points = [*self._kept, *await self._list_points()]
-        trees, known = _map_root_trees(points), _list_snapshots(points)
+        trees, known = _map_root_trees_to_points(points), _list_snapshots(points)
 
         async def add(name: str) -> None:
             if (snapshot := await self._store.read_snapshot(name)) is not None:
@@ -174,7 +183,7 @@ class Pruner:
     async def _mark_trees_needed(self, trees: dict[str, str]) -> None:
         for tree, owner in trees.items():
             try:
-                await run_blocking(self._blobs.mark_tree_needed, tree)
+                await run_index_call_in_thread(self._blobs.mark_tree_needed, tree)
             except Corrupt:
                 self._block_deletion(f"a directory in {owner} is damaged")
 
@@ -188,7 +197,7 @@ class Pruner:
         """
         for pack in packs:
             pack.is_marked = True
-        await self._blobs.copy((await run_blocking(self._blobs.index.survey)).endangered, "")
+        await self._blobs.copy((await run_index_call_in_thread(self._blobs.index.survey)).endangered, "")
         await self._remove(packs)
 
     async def _remove(self, unwanted: Collection[Pack]) -> None:
@@ -199,17 +208,17 @@ class Pruner:
         marked = blobs.marks | new
         if not marked and not any(each.index_files and each.stored_bytes is None for each in packs):
             return
-        await run_each_concurrently(self._store.mark, sorted(new))
+        await run_each_concurrently(self._store.mark_unreliable, sorted(new))
         # Only a listing taken after a pack was marked can show that the pack may be deleted.
-        await self._mark_all_needed()
+        await self._mark_referenced_blobs_needed()
         # Delete unused packs first, since the copies need free space.
-        await self._delete(marked, survey := await run_blocking(blobs.index.survey))
+        await self._delete(marked, survey := await run_index_call_in_thread(blobs.index.survey))
         if survey.endangered:
-            await self._delete(marked, await blobs.secure(""))
+            await self._delete(marked, await blobs.rescue_needed_blobs(""))
 
     async def _delete(self, marked: set[str], survey: BlobUsage) -> None:
         blobs, store = self._blobs, self._store
-        if problem := await store.explain_lock(exclusive_only=False):
+        if problem := await store.describe_held_restic_lock(exclusive_only=False):
             raise StoreError(problem)
         kept = {each.pack.id for each in survey.endangered}
         kept.update(each.id for each in blobs.index.list_packs() if self.blocker or self._is_held(each.run))
@@ -225,7 +234,9 @@ class Pruner:
             # Only restic writes an index file for several packs.
             if pack.stored_bytes is not None and set(files).issuperset(pack.index_files):
                 with suppress(Corrupt):
-                    await blobs.write_index(await blobs.read_header(pack.id, pack.stored_bytes), pack.run)
+                    await blobs.write_pack_index_file(
+                        await blobs.read_pack_header(pack.id, pack.stored_bytes), pack.run
+                    )
         await store.remove_many(INDEX, files)
         await store.remove_many(DATA, sorted(doomed & blobs.pack_sizes.keys()))
         await store.remove_many(MARKS, sorted(doomed & marked))
@@ -233,7 +244,7 @@ class Pruner:
         await blobs.refresh()
 
 
-def _map_root_trees(points: Iterable[RecoveryPoint]) -> dict[str, str]:
+def _map_root_trees_to_points(points: Iterable[RecoveryPoint]) -> dict[str, str]:
     return {each.tree: f"recovery point {point.id}" for point in points for each in point.snapshots.values()}
 
 

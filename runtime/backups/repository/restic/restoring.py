@@ -11,14 +11,20 @@ from pathlib import Path
 import msgspec
 import trio
 
-from consensus.model.recovery_point import StoredData
+from consensus.model.recovery_point import BackupDataReference
 from runtime.backups.repository.errors import RepositoryDamaged
-from runtime.backups.repository.restic.blobs import Blobs
-from runtime.backups.repository.restic.crypto import compute_id
-from runtime.backups.repository.restic.index import Index, run_blocking
-from runtime.backups.repository.restic.reading import Chunk, Entry, Item, list_entries, stream_entries_with_data
-from runtime.backups.repository.restic.trees import FORMATS, Node
-from runtime.volumes.archives.attributes import set_attributes
+from runtime.backups.repository.restic.blobs import BlobStore
+from runtime.backups.repository.restic.crypto import compute_content_id
+from runtime.backups.repository.restic.index import BlobIndex, run_index_call_in_thread
+from runtime.backups.repository.restic.snapshot_reader import (
+    FileChunk,
+    Item,
+    SnapshotEntry,
+    list_entries,
+    stream_entries_with_data,
+)
+from runtime.backups.repository.restic.trees import FORMATS, TreeEntry
+from runtime.volumes.archives.xattrs import set_attributes
 from runtime.volumes.backups.store import StoreError
 
 _MARKER = ".hivemind-restoring-"
@@ -28,7 +34,7 @@ While that file exists, nothing else has written to the directory.
 """
 
 
-def is_resumable(directory: Path) -> bool:
+def holds_interrupted_restore(directory: Path) -> bool:
     """Return whether the directory holds an interrupted restore. Blocks."""
     with suppress(OSError), os.scandir(directory) as entries:
         return any(each.name.startswith(_MARKER) for each in entries)
@@ -36,22 +42,28 @@ def is_resumable(directory: Path) -> bool:
 
 
 async def restore_snapshot(
-    blobs: Blobs, data: StoredData, directory: Path, progress: Callable[[int], object] | None, lost: list[str] | None
+    blobs: BlobStore,
+    data: BackupDataReference,
+    directory: Path,
+    progress: Callable[[int], object] | None,
+    lost: list[str] | None,
 ) -> None:
     """Restore a snapshot into a directory that is empty or holds an interrupted restore of the same data.
 
     Raises StoreError and OSError.
     """
     marker = directory / (_MARKER + data.tree)
-    writer = _Writer(str(directory), blobs.index, is_resumed=await run_blocking(_begin, marker))
+    writer = _SnapshotExtractor(
+        str(directory), blobs.index, is_resumed=await run_index_call_in_thread(_create_or_resume_marker, marker)
+    )
     entries = list_entries(blobs, data)
     async with stream_entries_with_data(blobs, writer.skip_restored_chunks(entries, progress), progress, lost) as items:
-        await run_blocking(writer.write_all, items)
-    await run_blocking(marker.unlink)
-    await run_blocking(writer.apply_directory_metadata)
+        await run_index_call_in_thread(writer.write_all, items)
+    await run_index_call_in_thread(marker.unlink)
+    await run_index_call_in_thread(writer.apply_directory_metadata)
 
 
-def _begin(marker: Path) -> bool:
+def _create_or_resume_marker(marker: Path) -> bool:
     if marker.exists():
         return True
     for other in marker.parent.glob(f"{_MARKER}*"):
@@ -62,13 +74,13 @@ def _begin(marker: Path) -> bool:
     return False
 
 
-class _Writer:
+class _SnapshotExtractor:
     """Writes a snapshot's entries to disk. The methods block.
 
     No path can lead through a symlink, because `walk_tree` never yields a name twice.
     """
 
-    def __init__(self, root: str, index: Index, *, is_resumed: bool) -> None:
+    def __init__(self, root: str, index: BlobIndex, *, is_resumed: bool) -> None:
         self._root, self._is_resumed = root, is_resumed
         self._is_root = os.geteuid() == 0
         self._index = index
@@ -81,8 +93,8 @@ class _Writer:
         """
 
     def skip_restored_chunks(
-        self, entries: Iterable[Entry], progress: Callable[[int], object] | None
-    ) -> Iterator[Entry]:
+        self, entries: Iterable[SnapshotEntry], progress: Callable[[int], object] | None
+    ) -> Iterator[SnapshotEntry]:
         """Filter out the chunks that are already on disk.
 
         Each chunk's hash is checked, since a power cut may have lost any of them.
@@ -96,11 +108,11 @@ class _Writer:
             yield entry if lacking is entry.chunks else entry._replace(chunks=lacking)
 
     def write_all(self, items: Iterable[Item]) -> None:
-        current: tuple[int, Entry] | None = None
+        current: tuple[int, SnapshotEntry] | None = None
         end = 0
         try:
             for item, data in items:
-                if isinstance(item, Chunk):
+                if isinstance(item, FileChunk):
                     assert current is not None
                     written = 0
                     while written < len(data):
@@ -110,7 +122,7 @@ class _Writer:
                 if current is not None:
                     finished, current = current, None
                     self._finish_file(*finished, end)
-                descriptor, end = self._create(item), 0
+                descriptor, end = self._create_on_disk(item), 0
                 current = None if descriptor is None else (descriptor, item)
         except BaseException:
             if current is not None:
@@ -119,12 +131,12 @@ class _Writer:
         if current is not None:
             self._finish_file(*current, end)
 
-    def _create(self, entry: Entry) -> int | None:
+    def _create_on_disk(self, entry: SnapshotEntry) -> int | None:
         """Create an entry on disk. For a regular file, return the descriptor to write its contents to."""
         path, node = self._root + entry.path[1:], entry.node
         if node.type == "dir":
             record = msgspec.msgpack.encode((os.fsencode(path), node))
-            self._folders.append((self._index.spool(record), len(record)))
+            self._folders.append((self._index.append_to_spool(record), len(record)))
         if entry.path == ".":
             if node.type != "dir":
                 raise RepositoryDamaged("the snapshot of a volume is not a directory")
@@ -152,7 +164,7 @@ class _Writer:
             self._set_metadata(path, node)
         return None
 
-    def _finish_file(self, descriptor: int, entry: Entry, end: int) -> None:
+    def _finish_file(self, descriptor: int, entry: SnapshotEntry, end: int) -> None:
         try:
             if end != entry.node.size:
                 os.ftruncate(descriptor, entry.node.size)
@@ -164,10 +176,10 @@ class _Writer:
         """Set the directories' metadata. This is done last, since it would affect the files in them."""
         for place in reversed(self._folders):
             trio.from_thread.check_cancelled()
-            path, node = msgspec.msgpack.decode(self._index.read_spooled(*place), type=tuple[bytes, Node])
+            path, node = msgspec.msgpack.decode(self._index.read_spooled(*place), type=tuple[bytes, TreeEntry])
             self._set_metadata(os.fsdecode(path), node)
 
-    def _has_owner(self, node: Node, descriptor: int | None) -> bool:
+    def _already_has_right_owner(self, node: TreeEntry, descriptor: int | None) -> bool:
         if descriptor is None or self._is_resumed:
             return False
         if self._creator is None:
@@ -175,11 +187,11 @@ class _Writer:
             self._creator = status.st_uid, status.st_gid
         return self._creator == (node.uid, node.gid)
 
-    def _set_metadata(self, path: str, node: Node, descriptor: int | None = None) -> None:
+    def _set_metadata(self, path: str, node: TreeEntry, descriptor: int | None = None) -> None:
         file, follows = path if descriptor is None else descriptor, node.type != "symlink"
         # A file system without owners or modes does not fail the restore.
         with suppress(OSError):
-            if self._is_root and not self._has_owner(node, descriptor):
+            if self._is_root and not self._already_has_right_owner(node, descriptor):
                 os.chown(file, node.uid, node.gid, follow_symlinks=follows)
         # Attributes come after the owner, which clears capabilities, and before a mode that forbids writing them.
         if node.extended_attributes:
@@ -190,9 +202,9 @@ class _Writer:
         os.utime(file, ns=(node.mtime_ns,) * 2, follow_symlinks=follows)
 
 
-def _is_chunk_on_disk(descriptor: int, chunk: Chunk, progress: Callable[[int], object] | None) -> bool:
+def _is_chunk_on_disk(descriptor: int, chunk: FileChunk, progress: Callable[[int], object] | None) -> bool:
     trio.from_thread.check_cancelled()
-    if chunk.place is None or compute_id(os.pread(descriptor, chunk.size, chunk.at)) != chunk.place.blob_id:
+    if chunk.place is None or compute_content_id(os.pread(descriptor, chunk.size, chunk.at)) != chunk.place.blob_id:
         return False
     if progress is not None:
         progress(chunk.size)

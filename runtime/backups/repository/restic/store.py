@@ -24,12 +24,17 @@ from msgspec import Struct
 
 from consensus import clock
 from consensus.model.recovery_point import POINT_ID, SNAPSHOT_PREFIX, RecoveryPoint
+from runtime.backups.repository.damage_or_outage import read_and_confirm_damage
 from runtime.backups.repository.errors import RepositoryDamaged
-from runtime.backups.repository.restic.crypto import Corrupt, Id, Key, Passkey, compute_id
-from runtime.backups.repository.restic.labels import describe_snapshot, list_candidate_documents
-from runtime.backups.repository.unreadable import read_and_confirm_damage
+from runtime.backups.repository.restic.crypto import Corrupt, Id, Key, PassphraseHash, compute_content_id
+from runtime.backups.repository.restic.snapshot_metadata import list_possible_snapshot_documents, make_snapshot_document
 from runtime.volumes.backups.location import Location
-from runtime.volumes.backups.retries import ReadFailed, StoreUnavailable, fail_fast, ignore_rejected_write
+from runtime.volumes.backups.retries import (
+    ReadFailed,
+    StoreUnavailable,
+    ignore_rejected_write,
+    limit_retries_to_seconds,
+)
 from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError
 from runtime.waiting import open_first_error_nursery
 
@@ -106,7 +111,7 @@ class ResticStore:
     def __str__(self) -> str:
         return f"{self._location}/{self._path}"
 
-    def describe(self, folder: str, name: str) -> str:
+    def describe_location(self, folder: str, name: str) -> str:
         return "/".join(filter(None, (str(self), _get_object_folder(folder, name), name)))
 
     async def list_sizes(self, folder: str) -> dict[str, int]:
@@ -126,7 +131,7 @@ class ResticStore:
             return await read_and_confirm_damage(self._location, partial(read, start, size))
         except ObjectUnreadable as error:
             self.read_errors[name] = str(error)
-        return await _read_around_errors(read, start, size) if folder == DATA and size > _SALVAGE_BYTES else b""
+        return await _read_skipping_bad_sectors(read, start, size) if folder == DATA and size > _SALVAGE_BYTES else b""
 
     async def read_cached(self, folder: str, name: str, size: int) -> bytes:
         """Return a whole object, from the local cache if possible. Raises ObjectMissing."""
@@ -138,13 +143,13 @@ class ResticStore:
 
     async def write_to_cache(self, name: str, data: bytes) -> None:
         if self.cache is not None:
-            await trio.to_thread.run_sync(_write_copy, self.cache / name, data)
+            await trio.to_thread.run_sync(_write_cache_file, self.cache / name, data)
 
     async def trim_cache(self, kept: Collection[str]) -> None:
         if self.cache is not None:
-            await trio.to_thread.run_sync(_remove_copies, self.cache, kept)
+            await trio.to_thread.run_sync(_remove_cache_files, self.cache, kept)
 
-    async def prepare(self) -> None:
+    async def prepare_for_writing(self) -> None:
         """Check the location and create the folder, once. Every write calls this first."""
         if self._check is None:
             raise StoreError(f"{self} is read-only for this cluster")
@@ -155,31 +160,35 @@ class ResticStore:
             self._is_prepared = True
 
     async def _put(self, folder: str, name: str, data: bytes) -> None:
-        await self.prepare()
+        await self.prepare_for_writing()
         store = self._location.open(self._path).open_folder(folder)
         await store.create_folder()
         await store.put(name, data)
 
     async def add(self, folder: str, data: bytes) -> str:
         """Store an object under its content hash, and return that id."""
-        name = await trio.to_thread.run_sync(compute_id, data) if len(data) > _MAX_SMALL_BYTES else compute_id(data)
+        name = (
+            await trio.to_thread.run_sync(compute_content_id, data)
+            if len(data) > _MAX_SMALL_BYTES
+            else compute_content_id(data)
+        )
         await self._put(_get_object_folder(folder, name), name, data)
         return name
 
-    async def mark(self, name: str) -> None:
+    async def mark_unreliable(self, name: str) -> None:
         """Permanently record that no backup may rely on a pack or an index file."""
         await self._put(MARKS, name, b"")
 
     async def remove_many(self, folder: str, names: Sequence[str]) -> None:
         if names:
-            await self.prepare()
+            await self.prepare_for_writing()
             paths = [f"{name[:2]}/{name}" for name in names] if folder == DATA else names
             await self._location.open(self._path, folder).remove_many(paths)
 
     async def clear(self) -> None:
         """Remove the leftovers of interrupted writes."""
-        await self.prepare()
-        await self._location.open(self._path).clear_nested()
+        await self.prepare_for_writing()
+        await self._location.open(self._path).clear_nested_leftovers()
 
     async def has_room(self, size_bytes: int) -> bool:
         """Return whether the store accepts a test object of this size."""
@@ -194,85 +203,88 @@ class ResticStore:
         await self._location.open(self._path).remove_many([name])
         return True
 
-    async def initialize(self, passkey: Passkey | None) -> None:
+    async def initialize(self, passkey: PassphraseHash | None) -> None:
         """Write the config and key file that restic needs to open the repository, unless they are already intact."""
-        await self.prepare()
-        await self._write_unless_intact("", _CONFIG, self.key.encode_config())
+        await self.prepare_for_writing()
+        await self._write_unless_intact("", _CONFIG, self.key.encode_repository_config())
         if passkey is not None:
             key_file = self.key.encode_key_file(passkey)
-            await self._write_unless_intact(_KEYS, compute_id(key_file), key_file)
+            await self._write_unless_intact(_KEYS, compute_content_id(key_file), key_file)
 
     async def _write_unless_intact(self, folder: str, name: str, data: bytes) -> None:
         try:
             if await self.read(folder, name) != data:
                 # A locked bucket refuses to overwrite the object. Only restic needs it, so backups continue.
-                with ignore_rejected_write(self.describe(folder, name)):
+                with ignore_rejected_write(self.describe_location(folder, name)):
                     await self._put(folder, name, data)
         except ObjectMissing:
             await self._put(folder, name, data)
 
-    async def check_files(self, snapshots: Iterable[str]) -> None:
+    async def check_config_keys_and_snapshots(self, snapshots: Iterable[str]) -> None:
         """Raise RepositoryDamaged unless the config, the key files and these snapshots are intact."""
         wanted = [(SNAPSHOTS, name, name) for name in snapshots] + [
             (_KEYS, name, name) for name in await self.list_sizes(_KEYS)
         ]
-        for folder, name, checksum in [("", _CONFIG, compute_id(self.key.encode_config())), *wanted]:
+        for folder, name, checksum in [("", _CONFIG, compute_content_id(self.key.encode_repository_config())), *wanted]:
             with suppress(ObjectMissing):
-                if compute_id(await self.read(folder, name)) == checksum:
+                if compute_content_id(await self.read(folder, name)) == checksum:
                     continue
             raise RepositoryDamaged(
-                f"Hivemind can read all files, but {self.describe(folder, name)} is missing or damaged"
+                f"Hivemind can read all files, but {self.describe_location(folder, name)} is missing or damaged"
             )
 
-    async def replace_keys(self, passkey: Passkey) -> None:
+    async def replace_key_files(self, passkey: PassphraseHash) -> None:
         await self.initialize(passkey)
-        await self.remove_many(_KEYS, await self.list_other_keys(passkey))
+        await self.remove_many(_KEYS, await self.list_foreign_key_files(passkey))
 
-    async def list_other_keys(self, passkey: Passkey | None) -> list[str]:
+    async def list_foreign_key_files(self, passkey: PassphraseHash | None) -> list[str]:
         """Return the key files that are not known to belong to the repository's passphrase."""
-        current = None if passkey is None else compute_id(self.key.encode_key_file(passkey))
+        current = None if passkey is None else compute_content_id(self.key.encode_key_file(passkey))
         return [name for name in await self.list_sizes(_KEYS) if name != current]
 
     def encode_snapshot(
         self, stack: str, point_id: str, volume: str, tree: str, *, is_dump: bool, is_incomplete: bool = False
     ) -> bytes:
         """Encode a snapshot file deterministically, so that a lost snapshot can be recreated from its manifest."""
-        document = describe_snapshot(stack, point_id, volume, tree, is_dump=is_dump, is_incomplete=is_incomplete)
-        return self.key.seal_deterministically(document)
+        document = make_snapshot_document(stack, point_id, volume, tree, is_dump=is_dump, is_incomplete=is_incomplete)
+        return self.key.encrypt_json_deterministically(document)
 
     async def write_missing_snapshots(self, points: Iterable[RecoveryPoint], stored: Collection[str]) -> None:
         """Write the snapshots of these points that are not among `stored`."""
         for point in points:
-            for data, document in list_candidate_documents(point):
+            for data, document in list_possible_snapshot_documents(point):
                 name = data.name.removeprefix(SNAPSHOT_PREFIX)
-                if name not in stored and compute_id(sealed := self.key.seal_deterministically(document)) == name:
+                if (
+                    name not in stored
+                    and compute_content_id(sealed := self.key.encrypt_json_deterministically(document)) == name
+                ):
                     await self.add(SNAPSHOTS, sealed)
 
     async def read_snapshot(self, name: str) -> Snapshot | None:
         """Read a snapshot file, or return None if it is missing or damaged."""
         try:
-            return self.key.open_json(await self.read(SNAPSHOTS, name, size=1 << 22), Snapshot)
+            return self.key.decrypt_json(await self.read(SNAPSHOTS, name, size=1 << 22), Snapshot)
         except (ObjectMissing, Corrupt):
             return None
 
-    async def explain_lock(self, *, exclusive_only: bool) -> str:
+    async def describe_held_restic_lock(self, *, exclusive_only: bool) -> str:
         """Return a message if a restic process holds a lock on the repository, otherwise ""."""
         for name in await self.list_sizes(_LOCKS):
             # restic also ignores locks that it cannot read.
             with suppress(ObjectMissing, Corrupt):
-                lock = self.key.open_json(await self.read(_LOCKS, name), _Lock)
+                lock = self.key.decrypt_json(await self.read(_LOCKS, name), _Lock)
                 if (lock.exclusive or not exclusive_only) and clock.now_s() < lock.time.timestamp() + _STALE_LOCK_S:
                     return f"restic on {lock.hostname!r:.80} has locked {self}; if it has ended, run `restic unlock`"
         return ""
 
 
-async def _read_around_errors(read: Callable[[int, int], Awaitable[bytes]], start: int, size: int) -> bytes:
+async def _read_skipping_bad_sectors(read: Callable[[int, int], Awaitable[bytes]], start: int, size: int) -> bytes:
     """Read a range in small chunks, so that a bad sector loses only the blobs near it."""
     data, failures = bytearray(), 0
     for offset in range(0, size, _SALVAGE_BYTES):
         length = min(_SALVAGE_BYTES, size - offset)
         try:
-            with fail_fast():
+            with limit_retries_to_seconds():
                 data += await read(start + offset, length)
             failures = 0
         except (ObjectUnreadable, ReadFailed):
@@ -291,10 +303,10 @@ def _read_cache_file(path: Path) -> bytes | None:
         data = path.read_bytes()
     except OSError:
         return None
-    return data if compute_id(data) == path.name else None
+    return data if compute_content_id(data) == path.name else None
 
 
-def _write_copy(path: Path, data: bytes) -> None:
+def _write_cache_file(path: Path, data: bytes) -> None:
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         path.write_bytes(data)
@@ -302,7 +314,7 @@ def _write_copy(path: Path, data: bytes) -> None:
         log.info("backup_cache_not_written", reason=str(error))
 
 
-def _remove_copies(cache: Path, kept: Collection[str]) -> None:
+def _remove_cache_files(cache: Path, kept: Collection[str]) -> None:
     try:
         for name in os.listdir(cache) if cache.exists() else ():
             if name not in kept:

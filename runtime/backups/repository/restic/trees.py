@@ -19,7 +19,7 @@ import zstandard
 from msgspec import Meta, Struct
 
 from runtime.backups.repository.restic.crypto import Corrupt, Id
-from runtime.volumes.thread_streams import open_chunks
+from runtime.volumes.thread_streams import open_chunks_as_file
 
 T = TypeVar("T")
 VOLUME, DUMP = "volume", "dump"
@@ -50,7 +50,7 @@ _QUOTED = re.compile(rb"\\x([0-9a-f]{2})")
 _Number = Annotated[int, Meta(ge=0)]
 
 
-class Attribute(Struct, frozen=True, omit_defaults=True, gc=False):
+class ExtendedAttribute(Struct, frozen=True, omit_defaults=True, gc=False):
     """An extended attribute. `name_raw` holds a name that is not UTF-8, which restic does not support and ignores."""
 
     name: str
@@ -58,7 +58,7 @@ class Attribute(Struct, frozen=True, omit_defaults=True, gc=False):
     name_raw: bytes = b""
 
 
-class Node(Struct, omit_defaults=True, gc=False):
+class TreeEntry(Struct, omit_defaults=True, gc=False):
     """An entry of a directory, with restic's field names. `name` is quoted as in Go."""
 
     name: str
@@ -75,7 +75,7 @@ class Node(Struct, omit_defaults=True, gc=False):
     links: int = 0
     linktarget: str = ""
     linktarget_raw: bytes = b""
-    extended_attributes: tuple[Attribute, ...] = ()
+    extended_attributes: tuple[ExtendedAttribute, ...] = ()
     device: _Number = 0
     content: list[Id] | None = None
     subtree: Id | None = None
@@ -101,10 +101,10 @@ class Node(Struct, omit_defaults=True, gc=False):
 
 
 class _Tree(Struct, frozen=True):
-    nodes: list[Node] | None = None
+    nodes: list[TreeEntry] | None = None
 
 
-_ENCODER, _DECODER = msgspec.json.Encoder(), msgspec.json.Decoder(list[Node])
+_ENCODER, _DECODER = msgspec.json.Encoder(), msgspec.json.Decoder(list[TreeEntry])
 
 
 def _decode(name: bytes) -> str:
@@ -140,14 +140,14 @@ def format_time(time_ns: int) -> str:
     return f"{_format_second(time_ns // 10**9)}.{str(time_ns % 10**9).zfill(9)}Z"
 
 
-def describe_file(name: bytes, status: os.stat_result, attributes: Mapping[str, bytes], target: str) -> Node:
+def describe_file(name: bytes, status: os.stat_result, attributes: Mapping[str, bytes], target: str) -> TreeEntry:
     """Build a file's node, without its contents. The real access time is not stored, as it changes with each backup."""
     (kind, mode), mtime = TYPES[stat.S_IFMT(status.st_mode)], format_time(status.st_mtime_ns)
     mode |= status.st_mode & 0o777
     if status.st_mode & 0o7000:
         mode |= sum(theirs for ours, theirs in _SPECIAL_BITS if status.st_mode & ours)
     ctime = format_time(status.st_ctime_ns)
-    node = Node(quote_name(name), kind, mode, mtime, mtime, ctime, status.st_uid, status.st_gid, status.st_ino)
+    node = TreeEntry(quote_name(name), kind, mode, mtime, mtime, ctime, status.st_uid, status.st_gid, status.st_ino)
     if kind != "dir":
         node.links = status.st_nlink
     if kind in ("dev", "chardev"):
@@ -156,11 +156,11 @@ def describe_file(name: bytes, status: os.stat_result, attributes: Mapping[str, 
         node.linktarget, node.linktarget_raw = _to_unicode_and_raw(target)
     if attributes:
         named = ((_to_unicode_and_raw(key), value) for key, value in sorted(attributes.items()))
-        node.extended_attributes = tuple(Attribute(text, value, raw) for (text, raw), value in named)
+        node.extended_attributes = tuple(ExtendedAttribute(text, value, raw) for (text, raw), value in named)
     return node
 
 
-def is_unchanged(node: Node, status: os.stat_result) -> bool:
+def is_file_unchanged(node: TreeEntry, status: os.stat_result) -> bool:
     """Return whether a regular file still matches its node. A change of its extended attributes changes its ctime."""
     mode, inode, _, links, uid, gid, size = status[:7]
     if (inode, size, links, uid, gid) != (node.inode, node.size, node.links, node.uid, node.gid):
@@ -170,7 +170,7 @@ def is_unchanged(node: Node, status: os.stat_result) -> bool:
     return node.mtime == (node.ctime if status.st_mtime_ns == status.st_ctime_ns else format_time(status.st_mtime_ns))
 
 
-def batch_nodes(items: Iterable[T], get_node: Callable[[T], Node]) -> Iterator[list[T]]:
+def batch_nodes(items: Iterable[T], get_node: Callable[[T], TreeEntry]) -> Iterator[list[T]]:
     """Group items into batches whose blobs are looked up in one query. A large file ends its batch, to bound memory."""
     batch, weight = list[T](), 0
     for item in items:
@@ -190,7 +190,7 @@ class TreeBuilder:
         self._checksum, self._packed = hashlib.sha256(), bytearray()
         self._stream: Any = None
 
-    def add(self, node: Node) -> None:
+    def add(self, node: TreeEntry) -> None:
         self._plain += b"%s%s\n" % (self._separator, _ENCODER.encode(node))
         self._separator = b","
         if len(self._plain) > _BUFFERED_BYTES:
@@ -213,9 +213,9 @@ class TreeBuilder:
         return self._checksum.hexdigest(), packed, self._size
 
 
-def decode_tree(pieces: Iterable[bytes]) -> Iterator[Node]:
+def decode_tree(pieces: Iterable[bytes]) -> Iterator[TreeEntry]:
     """Yield the nodes of a tree from its plaintext chunks. Raises Corrupt."""
-    plain = open_chunks(pieces)
+    plain = open_chunks_as_file(pieces)
     try:
         if (first := plain.readline()) != _START:
             # This tree was written by restic itself.

@@ -7,15 +7,17 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from api.formats.compose.loader.canonical import canonicalise
-from api.formats.compose.loader.documents import parse_documents
+from api.formats.compose.loader.normalisation import normalise_compose_document
+from api.formats.compose.loader.yaml_parsing import parse_documents
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
 
 
 def translate(keys):
     (document,) = parse_documents(f"services: {{web: {{image: web, {keys}}}}}".encode())
-    return translate_project(msgspec.convert(canonicalise(document, Path("/p")), ComposeProject, strict=False), "shop")
+    return translate_project(
+        msgspec.convert(normalise_compose_document(document, Path("/p")), ComposeProject, strict=False), "shop"
+    )
 
 
 def reserve(request):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from api.formats.compose.loader.env_file import parse_imported_variables
+from api.formats.compose.loader.env_file import parse_env_file_for_import
 from api.formats.compose.loader.errors import ComposeError
 
 
@@ -36,8 +36,8 @@ from api.formats.compose.loader.errors import ComposeError
     ],
 )
 def test_values(line: str, value: str) -> None:
-    assert parse_imported_variables(line)["A"] == value
-    assert parse_imported_variables(f"Z=first\r\n{line}\r\nB=next")["B"] == "next"
+    assert parse_env_file_for_import(line)["A"] == value
+    assert parse_env_file_for_import(f"Z=first\r\n{line}\r\nB=next")["B"] == "next"
 
 
 @pytest.mark.parametrize(
@@ -53,14 +53,14 @@ def test_values(line: str, value: str) -> None:
 )
 def test_an_unclear_line_is_named_without_its_value(text: str, message: str) -> None:
     with pytest.raises(ComposeError) as caught:
-        parse_imported_variables(text)
+        parse_env_file_for_import(text)
     assert str(caught.value).startswith(message)
     assert "hunter2" not in str(caught.value)
 
 
 def test_references_are_inserted_or_kept_as_text() -> None:
     text = 'USER=bob\nURL="postgres://${USER}:$USER@db"\n'
-    assert parse_imported_variables(text, expand=True)["URL"] == "postgres://bob:bob@db"
-    assert parse_imported_variables(text, expand=False)["URL"] == "postgres://${USER}:$USER@db"
+    assert parse_env_file_for_import(text, expand=True)["URL"] == "postgres://bob:bob@db"
+    assert parse_env_file_for_import(text, expand=False)["URL"] == "postgres://${USER}:$USER@db"
     with pytest.raises(ComposeError, match=r"line 1: A refers to \$NONE, which the file does not set before"):
-        parse_imported_variables("A=$NONE", expand=True)
+        parse_env_file_for_import("A=$NONE", expand=True)

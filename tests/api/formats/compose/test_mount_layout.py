@@ -8,14 +8,14 @@ from itertools import combinations, product
 import msgspec
 import pytest
 
-from api.deploy_engine.older_mounts import downgrade_mounts
+from api.deploy_engine.mount_downgrade import downgrade_mounts
 from api.formats.compose.files import FileAccess
 from api.formats.compose.loader.loading import load
 from api.formats.compose.loader.local_files import embed_local_files
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
 from consensus.commands import DeployApp
-from consensus.log.features import compute_required_level
+from consensus.log.feature_levels import compute_required_feature_level
 from consensus.model.mounts import DataDirectory
 
 
@@ -157,5 +157,5 @@ def test_older_nodes_get_none_of_the_new_fields(tmp_path):
     write(tmp_path, {"site/a": "x", "x.conf": "x"})
     wanted = translate(embed(tmp_path, {"a": ["./site:/www:ro", "./x.conf:/x.conf", "./none:/none:ro"]}))
     older = downgrade_mounts(wanted)
-    assert [compute_required_level(DeployApp(spec=each.apps["a"])) for each in (wanted, older)] == [4, 3]
+    assert [compute_required_feature_level(DeployApp(spec=each.apps["a"])) for each in (wanted, older)] == [4, 3]
     assert "its mounted files are read-only" in str(older.notes[-1])

@@ -13,11 +13,11 @@ import pytest
 import yaml
 
 from api.deploy_engine.desired_state import DesiredObjects
-from api.deploy_engine.missing_secrets import find_unresolved
+from api.deploy_engine.missing_secrets import find_unresolved_secret_references
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import Project, load
 from api.formats.compose.loader.local_files import embed_local_files
-from api.formats.compose.loader.references import FieldPath, format_path
+from api.formats.compose.loader.secret_references import FieldPath, format_field_path
 from api.formats.compose.model import ComposeService
 from api.formats.compose.translation import translate_stack
 from api.http.errors import UnresolvedReference
@@ -98,7 +98,7 @@ def read(text: str, variables: Mapping[str, str], secret_values: Mapping[str, st
 
 def translate(text: str, value: str, *, is_secret: bool) -> DesiredObjects:
     project = embed_local_files(read(text, {"V": REFERENCE if is_secret else value}), FOLDER)
-    document = json.loads(json.dumps(project.deployed_document))
+    document = json.loads(json.dumps(project.document_for_deploy))
     return translate_stack(State(cluster=CLUSTER), document, "shop", secret_values={"V": value} if is_secret else {})
 
 
@@ -161,7 +161,7 @@ def test_a_secret_variable_gives_the_same_objects_as_a_plain_one(sample: str) ->
     assert plain.apps
     assert not plain.refusals
     for path, changed, value in list_variants(document):
-        text, place = look_up(changed, path), f"{format_path(path)} ({value})"
+        text, place = look_up(changed, path), f"{format_field_path(path)} ({value})"
         # A reference in a command line is one word.
         if path[-1] == "command" and " " in value:
             continue
@@ -175,7 +175,7 @@ def test_a_secret_variable_gives_the_same_objects_as_a_plain_one(sample: str) ->
                 failures.append(f"{place}: {problems}")
         elif problems or describe(secret, value) != describe(plain, value):
             failures.append(f"{place}: {problems or 'differs'}")
-        elif left := [each for each in find_unresolved(secret) if not each.is_expandable]:
+        elif left := [each for each in find_unresolved_secret_references(secret) if not each.is_expandable]:
             failures.append(f"{place}: {left}")
         else:
             compared += 1

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from api.formats.helm.charts.assignments import AssignmentKind, apply_set_assignments
+from api.formats.helm.charts.set_flags import AssignmentKind, apply_set_assignments
 
 
 @pytest.mark.parametrize(

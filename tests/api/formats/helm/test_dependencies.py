@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from api.formats.helm.charts.chart import read_archive
+from api.formats.helm.charts.chart_archive import read_archive
 from api.formats.helm.charts.dependencies import add_missing_subcharts
 from api.formats.helm.charts.folder import pack_folder, read_files
 from api.formats.helm.charts.model import ChartError, ChartRepository

@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from api.formats.helm.charts.index import (
-    choose_version,
+from api.formats.helm.charts.model import ChartError, ChartSearchCriteria
+from api.formats.helm.charts.repository_index import (
+    choose_newest_matching_version,
     convert_json_index_to_lines,
     find_chart_entries,
     parse_entry,
     search,
 )
-from api.formats.helm.charts.model import ChartError, ChartSearch
 
 INDEX = b"""apiVersion: v1
 entries:
@@ -53,7 +53,7 @@ generated: now
     ],
 )
 def test_search(wanted: dict[str, Any], found: list[str]) -> None:
-    assert [f"{each.name} {each.version}" for each in search(INDEX, ChartSearch(**wanted))] == found
+    assert [f"{each.name} {each.version}" for each in search(INDEX, ChartSearchCriteria(**wanted))] == found
 
 
 def test_an_index_in_json() -> None:
@@ -62,21 +62,21 @@ def test_an_index_in_json() -> None:
     index = convert_json_index_to_lines(
         json.dumps({"apiVersion": "v1", "entries": {"web": items, "other": []}}).encode()
     )
-    assert [each.version for each in search(index, ChartSearch(all_versions=True))] == ["1.2.0", "1.1.0"]
-    assert choose_version(index, "web", "") == ("1.2.0", items[0])
+    assert [each.version for each in search(index, ChartSearchCriteria(all_versions=True))] == ["1.2.0", "1.1.0"]
+    assert choose_newest_matching_version(index, "web", "") == ("1.2.0", items[0])
     assert convert_json_index_to_lines(INDEX) == INDEX
     with pytest.raises(ChartError, match=r"index.yaml: Expected `object`, got `array` - at `\$.entries`"):
         convert_json_index_to_lines(b'{"entries": []}')
 
 
 def test_the_entry_of_a_version() -> None:
-    version, item = choose_version(INDEX, "web", "") or ("", {})
+    version, item = choose_newest_matching_version(INDEX, "web", "") or ("", {})
     assert (version, item["dependencies"], item["appVersion"]) == ("1.2.0", [{"name": "db", "version": "9.0.0"}], 1.1)
     assert parse_entry(find_chart_entries(INDEX, "web-extra")["3.0.0"])["deprecated"] is True
-    assert choose_version(INDEX, "none", "") is None
+    assert choose_newest_matching_version(INDEX, "none", "") is None
     with pytest.raises(ChartError, match=r"chart 'web' has no version 9; there are: 2.0.0-rc.1, 1.2.0, 1.0.0"):
-        choose_version(INDEX, "web", "9")
-    assert list(search(b"entries: {}\n", ChartSearch())) == []
+        choose_newest_matching_version(INDEX, "web", "9")
+    assert list(search(b"entries: {}\n", ChartSearchCriteria())) == []
 
 
 def large_index(charts: int, versions: int) -> bytes:
@@ -118,9 +118,9 @@ def test_the_time_for_a_large_index_grows_with_what_is_asked_for() -> None:
             times.append(time.process_time() - started)
         return min(times)
 
-    wanted = ChartSearch(keyword="number 7 ")
+    wanted = ChartSearchCriteria(keyword="number 7 ")
     assert [each.name for each in search(large, wanted)] == ["chart007"]
-    whole = seconds(lambda: list(search(large, ChartSearch(all_versions=True, keyword="number 11"))))
-    assert seconds(lambda: choose_version(large, "chart119", "^3")) < whole
+    whole = seconds(lambda: list(search(large, ChartSearchCriteria(all_versions=True, keyword="number 11"))))
+    assert seconds(lambda: choose_newest_matching_version(large, "chart119", "^3")) < whole
     assert seconds(lambda: list(search(large, wanted))) < whole
-    assert [each.version for each in search(small, ChartSearch(keyword="chart003"))] == ["200.0.0"]
+    assert [each.version for each in search(small, ChartSearchCriteria(keyword="chart003"))] == ["200.0.0"]

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from api.formats.helm.charts.lookup import make_lookup
+from api.formats.helm.charts.lookup_function import make_lookup
 
 SECRET = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "db"}}
 PASSWORD = {"password": "cHc="}

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import yaml
 
-from api.formats.helm.charts.chart import Chart, make_chart, read_archive
+from api.formats.helm.charts.chart_archive import Chart, make_chart, read_archive
 from api.formats.helm.charts.folder import read_files
 from api.formats.helm.charts.model import ChartError
 from api.formats.helm.charts.rendering import Release, render

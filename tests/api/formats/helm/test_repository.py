@@ -10,16 +10,16 @@ from typing import Any
 import httpx2
 import pytest
 
-from api.formats.helm.charts.index import find_chart_entries
 from api.formats.helm.charts.model import ChartError, ChartRepository
 from api.formats.helm.charts.repository import RepositoryClient, fetch
-from api.formats.helm.charts.service import HelmCharts
-from runtime.engine.registry_login import NoLogins, RegistryLogin, find_longest_prefix
-from runtime.user_urls import UserUrls
+from api.formats.helm.charts.repository_index import find_chart_entries
+from api.formats.helm.charts.service import HelmChartService
+from runtime.engine.registry_login import NoLogins, RegistryLogin, find_longest_registry_prefix
+from runtime.ssrf_protection import UserUrlGuard
 from tests.support.docker_registry import DockerRegistry
 from tests.support.hosted_registries import ALL, BASIC, LOGIN, Acr, DockerHub
 
-URLS = UserUrls([ip_network("127.0.0.0/8")])
+URLS = UserUrlGuard([ip_network("127.0.0.0/8")])
 INDEX = b"""apiVersion: v1
 entries:
   # comment
@@ -89,7 +89,7 @@ async def test_charts_from_a_registry_with_tokens(tmp_path: Path) -> None:
         ):
             with pytest.raises(ChartError, match=message):
                 await fetch(URLS, source, chart, version)
-        charts = HelmCharts(SimpleNamespace(logins=Logins(registry.host), urls=URLS))
+        charts = HelmChartService(SimpleNamespace(logins=Logins(registry.host), urls=URLS))
         assert await charts.fetch(repository(namespace="shop"), "web", devel=True) == b"2.0.0-rc.1"
         with pytest.raises(ChartError, match="refused access without credentials"):
             await charts.fetch(repository(namespace="other"), "web")
@@ -105,7 +105,7 @@ class Logins:
     async def login_for(self, image: str, namespace: str) -> RegistryLogin | None:
         if namespace != "shop":
             return None
-        assert find_longest_prefix(image, [f"{self._host}/team/web"])
+        assert find_longest_registry_prefix(image, [f"{self._host}/team/web"])
         return RegistryLogin(place=self._host, username="ann", password=self._password, source="secret 'x'")
 
 

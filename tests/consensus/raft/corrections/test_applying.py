@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pysyncobj import FAIL_REASON
 
+from consensus.cooperative_steps import run_steps_to_completion
 from consensus.raft import ApplyFailed
-from consensus.steps import run_steps
 
 
 def commit(bench, commands):
@@ -44,7 +44,7 @@ def test_applying_is_sliced(bench):
 
     def slow(index, entry):
         bench.now_s += 0.003
-        return run_steps(original(index, entry))
+        return run_steps_to_completion(original(index, entry))
         yield
 
     bench.fsm.apply_in_steps = slow

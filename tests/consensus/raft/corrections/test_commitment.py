@@ -31,7 +31,7 @@ def test_entries_queued_during_a_sync_do_not_count_yet(bench):
     journal.flushed(flush)
     bench.receive("b", "next_node_idx", **(ACK | {"next_node_idx": 4}))
     assert bench.core.raftCommitIndex == 2
-    assert journal.dirty
+    assert journal.has_unflushed_changes
 
 
 def test_entries_of_earlier_terms_are_not_committed_by_counting(bench):
@@ -61,7 +61,7 @@ def test_a_former_leaders_last_contact_is_that_with_its_quorum(bench):
         bench.tick(1.0)
     bench.tick(bench.settings.leader_fallback_s + 0.1)
     assert not bench.core._isLeader()
-    assert bench.core.contact_age_s <= bench.settings.leader_fallback_s + 0.1
+    assert bench.core.leader_contact_age_s <= bench.settings.leader_fallback_s + 0.1
 
 
 def test_a_node_with_a_full_disk_does_not_lead(bench):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.raft.voter_set import VoterChange, encode_change
+from consensus.raft.voter_set import VoterChange, encode_voter_change
 
 LAST = {"last_log_index": 1, "last_log_term": 0}
 
@@ -70,7 +70,7 @@ def test_a_request_for_votes_is_sent_once_the_term_is_durable(bench):
 def test_a_vote_counts_once(bench):
     """Stock PySyncObj counts answers instead of voters."""
     bench.core.voter_history.append(1, ["a", "b", "c", "d", "e"])
-    bench.core.sync_voters()
+    bench.core.sync_peers_with_voter_set()
     bench.tick(2.0)
     for voter in "bc":
         bench.receive(voter, "pre_vote_answer", term=1, granted=True, current=0)
@@ -92,7 +92,7 @@ def test_a_learner_votes_but_never_campaigns(bench):
     """A new voter may not know of its promotion yet, but the cluster may need its vote."""
     bench.core.voter_history.append(2, ["b", "c"])
     bench.core.committed_voters_index = 2
-    bench.core.sync_voters()
+    bench.core.sync_peers_with_voter_set()
     bench.tick(10.0)
     assert not bench.take("pre_vote")
     bench.receive("c", "request_vote", term=1, transfer=False, **LAST)
@@ -113,7 +113,7 @@ def test_a_sole_voter_leads_only_when_its_vote_is_durable(sole_bench):
 
 def test_a_removed_voter_may_lead_until_its_removal_is_committed(bench):
     """It may be the only node with the entry. The other voters have shorter logs, so none of them could be elected."""
-    bench.append("b", 1, (1, 0), [[encode_change(VoterChange("rem", "a", ("b", "c"))), 2, 1]])
+    bench.append("b", 1, (1, 0), [[encode_voter_change(VoterChange("rem", "a", ("b", "c"))), 2, 1]])
     bench.flush()
     bench.take("pre_vote")
     bench.tick(5.0)

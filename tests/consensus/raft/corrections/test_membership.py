@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from pysyncobj import FAIL_REASON
 
-from consensus.raft.voter_set import VoterChange, encode_change
+from consensus.raft.voter_set import VoterChange, encode_voter_change
 
 ACK = {"next_node_idx": 3, "reset": False, "success": True, "exchange": 1}
 
 
 def change(bench, kind, node_id):
     reasons = []
-    bench.core.propose_change(kind, node_id, lambda result, reason: reasons.append(reason))
+    bench.core.propose_voter_change(kind, node_id, lambda result, reason: reasons.append(reason))
     bench.tick()
     return reasons
 
@@ -66,7 +66,7 @@ def test_replaying_the_log_does_not_restore_old_voters(bench):
     bench.storage.close()
     again = type(bench)(bench.data_dir)
     bench.storage = again.storage
-    older = encode_change(VoterChange("add", "b", ("b", "c")))
+    older = encode_voter_change(VoterChange("add", "b", ("b", "c")))
     again.append("b", 1, (1, 0), [[older, 2, 1]], commit=2)
     assert again.core.raftLastApplied == 2
     assert again.core.committed_voters == ("a", "b", "c")

@@ -53,7 +53,7 @@ class _Node(SimulatedNode):
     tick_at_s = 0.0
 
     def begin_flush(self) -> None:
-        if self.flush is None and self.core.journal.dirty:
+        if self.flush is None and self.core.journal.has_unflushed_changes:
             flush = self.flush = self.core.journal.begin_flush()
             # The vote file is replaced with two syncs.
             syncs = 2 * (flush._votes is not None) + bool(flush._changes)
@@ -157,7 +157,9 @@ class DegradedWorld(World):
             self.write(_WRITES, 10.0)
         if (leader := self.find_leader()) is not None:
             log = leader.core.journal
-            kept = all(log.holds(at) and log.at(at).command[1:] == each for at, each in self.acknowledged.items())
+            kept = all(
+                log.has_index(at) and log.entry_at(at).command[1:] == each for at, each in self.acknowledged.items()
+            )
             must(kept, "an acknowledged entry is lost")
 
     def _check_service(self) -> None:

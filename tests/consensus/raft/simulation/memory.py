@@ -8,12 +8,12 @@ from typing import Any
 
 import msgpack
 
-from consensus.raft.journal import Flush, Journal, _Append
-from consensus.raft.record import NO_OP, Entry
+from consensus.raft.journal import FlushBatch, Journal, _AppendEntries
+from consensus.raft.log_record import NO_OP, Entry
 from consensus.raft.snapshot import Snapshot, SnapshotHeader, make_snapshot_base_entry
 from consensus.raft.storage import _build_voter_history
+from consensus.raft.vote_file import TermAndVote
 from consensus.raft.voter_set import Identity, VoterHistory
-from consensus.raft.votes import Votes
 
 _SEGMENT_ENTRIES = 6
 
@@ -24,7 +24,7 @@ class Disk:
     def __init__(self, name: str, voters: Sequence[str]) -> None:
         self.identity = Identity(name, tuple(sorted(voters)))
         self.entries = [Entry(NO_OP, 1, 0)]
-        self.votes = Votes()
+        self.votes = TermAndVote()
         self.snapshot: bytes | None = None
 
     def append(self, entries: Sequence[Entry]) -> None:
@@ -44,20 +44,20 @@ class Disk:
     def sync(self) -> None:
         pass
 
-    def keep_votes(self, votes: Votes) -> None:
+    def keep_votes(self, votes: TermAndVote) -> None:
         self.votes = votes
 
-    def tear(self, flush: Flush, rng: random.Random) -> None:
+    def tear(self, flush: FlushBatch, rng: random.Random) -> None:
         """A crash in the middle of a flush: a part of it, in order."""
         if rng.random() < 0.3:
             return
         if flush._votes is not None:
             self.votes = flush._votes
         for change in flush._changes[: rng.randint(0, len(flush._changes))]:
-            if isinstance(change, _Append) and rng.random() < 0.5:
+            if isinstance(change, _AppendEntries) and rng.random() < 0.5:
                 self.append(change.entries[: rng.randint(0, len(change.entries))])
                 return
-            Flush(self, [change], self.keep_votes, None, 0).run()  # type: ignore[arg-type]
+            FlushBatch(self, [change], self.keep_votes, None, 0).run()  # type: ignore[arg-type]
 
     def open(self) -> tuple[Journal, VoterHistory, MemorySnapshots]:
         """As `open_storage` does it."""

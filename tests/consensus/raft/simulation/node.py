@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 import msgpack
 
 from consensus.raft.core import Core
-from consensus.raft.durability import Durability
-from consensus.raft.journal import Flush
+from consensus.raft.group_commit import GroupCommitter
+from consensus.raft.journal import FlushBatch
 from consensus.raft.transport import make_transport_factory
 from consensus.raft.voter_set import Identity
 from tests.consensus.raft.simulation.memory import Disk
@@ -84,13 +84,13 @@ class SimulatedNode:
         world = self.world
         self.run, self.up, self.full, self.looked_at = self.run + 1, True, False, 1
         self.linked: set[str] = set()
-        self.flush: Flush | None = None
+        self.flush: FlushBatch | None = None
         journal, voters, snapshots = self.disk.open()
         self.fsm = _Digest(world.properties, self.name)
         if self.disk.snapshot is not None:
             state = msgpack.unpackb(self.disk.snapshot)[3]
             self.fsm.load(memoryview(state))()
-        self.durability = Durability(journal)
+        self.durability = GroupCommitter(journal)
         header = snapshots.header
         applied = journal.first.index if header is None else header.index
         identity = self.disk.identity
@@ -113,7 +113,7 @@ class SimulatedNode:
         self.core.start_soon = self._start_soon
         self._watch_journal()
         self.core.transport.start()
-        self.core.transport.hint(set(world.nodes))
+        self.core.transport.add_leader_hints(set(world.nodes))
         for other in world.nodes.values():
             other.peer_started(self.name)
         world.tick(self, self.run)
@@ -144,12 +144,12 @@ class SimulatedNode:
             other.peer_crashed(self.name)
 
     def begin_flush(self) -> None:
-        if self.flush is None and self.core.journal.dirty:
+        if self.flush is None and self.core.journal.has_unflushed_changes:
             flush = self.flush = self.core.journal.begin_flush()
             slow = self.world.rng.random() < 0.02
             self.world.after(self.world.rng.uniform(0.001, 1.5 if slow else 0.1), lambda: self.end_flush(flush))
 
-    def end_flush(self, flush: Flush) -> None:
+    def end_flush(self, flush: FlushBatch) -> None:
         if not self.up or self.flush is not flush:
             return
         if self.full:
@@ -158,9 +158,9 @@ class SimulatedNode:
             return
         self.core.set_storage_full(False)
         flush.run()
-        self.core.journal.flushed(flush)
+        self.core.journal.mark_flushed(flush)
         self.flush = None
-        self.durability._release()
+        self.durability._release_held_messages()
         self.world.step(self)
 
     # Background work of the core.

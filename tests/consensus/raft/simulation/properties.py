@@ -5,7 +5,7 @@ from __future__ import annotations
 import zlib
 from typing import TYPE_CHECKING
 
-from consensus.raft.record import Entry
+from consensus.raft.log_record import Entry
 
 if TYPE_CHECKING:
     from tests.consensus.raft.simulation.world import SimulatedNode
@@ -68,9 +68,9 @@ class Properties:
             must(
                 index == len(self.committed), f"{node.name} committed {index} before anybody had {len(self.committed)}"
             )
-            self.committed.append(journal.at(index).term)
+            self.committed.append(journal.entry_at(index).term)
         for index in range(max(node.looked_at, journal.first.index), commit + 1):
-            must(journal.at(index).term == self.committed[index], f"{node.name} committed another entry {index}")
+            must(journal.entry_at(index).term == self.committed[index], f"{node.name} committed another entry {index}")
         node.looked_at = max(node.looked_at, commit)
         if core._isLeader() and self.leaders.get(term) != node.name:
             first = self.leaders.setdefault(term, node.name)
@@ -82,4 +82,4 @@ class Properties:
         journal = node.core.journal
         must(journal.last.index >= len(self.committed) - 1, f"{node.name} leads and lacks committed entries")
         for index in range(journal.first.index, len(self.committed)):
-            must(journal.at(index).term == self.committed[index], f"{node.name} leads with another entry {index}")
+            must(journal.entry_at(index).term == self.committed[index], f"{node.name} leads with another entry {index}")

@@ -99,7 +99,7 @@ class World:
             self._propose(node)
         elif chance < 0.52 and not self.calm:
             kind = self.rng.choice(["add", "rem"])
-            node.core.propose_change(kind, self.rng.choice(NAMES), lambda result, reason: None)  # type: ignore[arg-type]
+            node.core.propose_voter_change(kind, self.rng.choice(NAMES), lambda result, reason: None)  # type: ignore[arg-type]
         elif chance < 0.525 and not self.calm:
             core = node.core
             core.begin_transfer()

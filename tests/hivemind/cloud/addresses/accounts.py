@@ -208,7 +208,7 @@ class DigitalOceanAccount(Account):
 class AwsAccount(Account):
     """A machine has only its private address, and loses its Elastic IP when it gets another."""
 
-    provider_type, fault, driver = "aws", staticmethod(aws.parse_fault), aws.Ec2
+    provider_type, fault, driver = "aws", staticmethod(aws.parse_error_response), aws.Ec2Driver
 
     def __init__(self) -> None:
         super().__init__({"POST /": self._answer})

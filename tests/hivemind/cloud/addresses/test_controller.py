@@ -13,16 +13,16 @@ import trio
 from msgspec.structs import replace
 from trio.testing import MockClock
 
-from api.interfaces.cloud_instance import CloudRefusal
+from api.interfaces.cloud_types import CloudRefusal
 from consensus import commands as c
-from consensus.model.address import FloatingAddress
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.cloud_provider import CloudProvider
+from consensus.model.floating_address import FloatingAddress
 from consensus.model.node import NodeStatus
 from consensus.queries.nodes.drain import measure_drain_progress
 from consensus.replica.proposer import CommittedCommand
-from hivemind.cloud.addresses.controller import MAX_PAUSE_S, MAX_RETRY_PAUSE_S, AddressController
-from hivemind.cloud.addresses.hosts import NodeNetworkReport
+from hivemind.cloud.addresses.controller import MAX_PAUSE_S, MAX_RETRY_PAUSE_S, FloatingAddressController
+from hivemind.cloud.addresses.node_matching import NodeNetworkReport
 from hivemind.cloud.addresses.plan import RESTART_GRACE_S
 from hivemind.cloud.error_translation import ErrorTranslatingAddressDriver
 from runtime.container_access import NodeUnreachable
@@ -63,7 +63,7 @@ class World:
         await trio.sleep(0.01)
         return CommittedCommand(self.feed.fsm.index, self.feed(command, time_s=trio.current_time()))
 
-    def make_keeper(self) -> AddressController:
+    def make_keeper(self) -> FloatingAddressController:
         async def driver(provider: CloudProvider) -> ErrorTranslatingAddressDriver:
             return self._driver
 
@@ -75,7 +75,7 @@ class World:
                 **self.account.describe_node(int(node_id[1])), problem=self.problems.get(node_id, "")
             )
 
-        return AddressController(self.feed.fsm, self, Leadership(), driver, ask=ask, now_s=trio.current_time)
+        return FloatingAddressController(self.feed.fsm, self, Leadership(), driver, ask=ask, now_s=trio.current_time)
 
     @asynccontextmanager
     async def lead(self) -> AsyncIterator[None]:
@@ -90,7 +90,7 @@ class World:
         self.feed.accepted(c.CreateAddress(FloatingAddress(address=address, provider="cloud", **more)))
 
     async def check(self, address: str = ADDRESS, **more: Any) -> None:
-        await self.make_keeper().check(FloatingAddress(address=address, provider="cloud", **more))
+        await self.make_keeper().check_address_usable(FloatingAddress(address=address, provider="cloud", **more))
 
     def set_status(self, node_id: str, status: NodeStatus) -> None:
         node = self.feed.state.nodes[node_id]
@@ -417,15 +417,15 @@ async def test_after_any_faults_the_addresses_settle_at_fit_nodes(
                 node = world.feed.state.nodes[f"n{rng.randint(1, 3)}"]
                 match rng.randrange(3):
                     case 0:
-                        world.set_status(node.id, NodeStatus.LOST if node.has_live_tasks else NodeStatus.READY)
+                        world.set_status(node.id, NodeStatus.LOST if node.tasks_count_as_alive else NodeStatus.READY)
                     case 1:
                         world.feed(c.SetMaintenance(node.id, enable=not node.maintenance, drain=not node.maintenance))
                     case 2:
                         world.account.next.append(rng.choice([httpx2.Response(503), httpx2.ReadTimeout("lost")]))
                 await trio.sleep(rng.expovariate(0.5))
     for node in list(world.feed.state.nodes.values()):
-        if node.has_live_tasks != (node.id != "n1"):
-            world.set_status(node.id, NodeStatus.LOST if node.has_live_tasks else NodeStatus.READY)
+        if node.tasks_count_as_alive != (node.id != "n1"):
+            world.set_status(node.id, NodeStatus.LOST if node.tasks_count_as_alive else NodeStatus.READY)
     async with world.lead():
         await trio.sleep(MAX_PAUSE_S)
         assert {world.locate(), world.locate(SECOND)} <= {2, 3}

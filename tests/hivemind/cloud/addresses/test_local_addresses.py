@@ -14,8 +14,8 @@ import pytest
 import trio
 
 from consensus import commands as c
-from consensus.model.address import FloatingAddress
-from hivemind.cloud.addresses.local_addresses import LocalAddresses
+from consensus.model.floating_address import FloatingAddress
+from hivemind.cloud.addresses.local_addresses import LocalFloatingAddressSync
 from tests.consensus.making import Feed
 from tests.hivemind.cloud.addresses.accounts import ADDRESS, IPV6, SECOND, add_provider
 from tests.runtime.network.conftest import own_network  # noqa: F401
@@ -44,14 +44,14 @@ class Node:
         self.feed.accepted(c.CreateAddress(FloatingAddress(address=address, provider=provider, **more)))
 
     @asynccontextmanager
-    async def run(self, *, has_leader: bool = True, bind: str = "0.0.0.0") -> AsyncIterator[LocalAddresses]:
+    async def run(self, *, has_leader: bool = True, bind: str = "0.0.0.0") -> AsyncIterator[LocalFloatingAddressSync]:
         waits = trio.Event()
 
         async def caught_up() -> None:
             waits.set()
             await trio.sleep(0 if has_leader else float("inf"))
 
-        links = LocalAddresses("n1", self.feed.fsm, self.record, bind, caught_up)
+        links = LocalFloatingAddressSync("n1", self.feed.fsm, self.record, bind, caught_up)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(links.run)
             await waits.wait()

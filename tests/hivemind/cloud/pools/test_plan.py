@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from api.interfaces.cloud_instance import InstanceType
+from api.interfaces.cloud_types import InstanceType
 from consensus import commands as c
 from consensus.model.cloud_machine import MachinePhase
 from consensus.model.cloud_provider import CloudProvider
@@ -18,11 +18,11 @@ from consensus.model.job import JobSpec
 from consensus.model.node import NodeStatus
 from consensus.model.node_pool import NodePool
 from consensus.model.volume import Volume
-from consensus.queries.nodes.machine_request import make_machine_request
+from consensus.queries.nodes.machine_request import make_create_machine_command
 from hivemind.cloud.pools import failure_backoff
-from hivemind.cloud.pools.plan import AutoscalingPlan, PlannerInputs, PlannerMemory, make_plan
+from hivemind.cloud.pools.plan import AutoscalingPlan, PlannerInputs, PlannerMemory, plan_autoscaling
 from hivemind.orchestrator.placing import placement
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from tests.consensus.making import Feed, facts, running, spec
 
 TYPE = InstanceType(name="small", cpu_cores=4, memory_bytes=8 << 30, hourly_price=0.1, currency="EUR")
@@ -53,14 +53,14 @@ class World:
     def settle(self) -> None:
         """Place all tasks and let them run."""
         for _ in range(5):
-            for command in placement.plan(self.state, NodeMetrics()):
+            for command in placement.plan(self.state, NodeLoadAndCoordinates()):
                 self.do(command)
         for task in [task for task in self.state.tasks.values() if task.node_id is not None and not task.serving]:
             self.do(c.ReportTasks(task.node_id, [c.TaskReport(task.id, running())]))
         self.now_s += 30
 
     def plan(self, known: PlannerInputs = KNOWN) -> AutoscalingPlan:
-        plan = make_plan(self.state, known, self.memory, self.now_s)
+        plan = plan_autoscaling(self.state, known, self.memory, self.now_s)
         self.memory = plan.memory
         return plan
 
@@ -77,7 +77,7 @@ class World:
         name = f"{pool}-{self.ordered}"
         fields: Any = {"operation": f"op{self.ordered}", "key": b"key", "now_s": self.now_s, "scheme": "http"}
         row = self.state.node_pools[pool]
-        self.do(make_machine_request(self.state, name, row.machine_spec, pool=pool, **fields))
+        self.do(make_create_machine_command(self.state, name, row.machine_spec, pool=pool, **fields))
         machine = self.state.cloud_machines[name]
         report = c.ReportCloudMachine(
             name=name, operation=machine.operation, phase=MachinePhase.CREATED, instance_id=f"i-{name}"
@@ -168,7 +168,7 @@ def test_a_provider_that_does_not_answer_is_reported() -> None:
     machine = world.state.cloud_machines[name]
     waits = replace(machine, phase=MachinePhase.PENDING, message="AWS does not respond")
     state = replace(world.state, cloud_machines=world.state.cloud_machines.set(name, waits))
-    plan = make_plan(state, KNOWN, PlannerMemory(), world.now_s)
+    plan = plan_autoscaling(state, KNOWN, PlannerMemory(), world.now_s)
     assert not plan.creations
     assert world.message(plan) == f"machine {name} is not created yet: AWS does not respond"
     assert any(isinstance(each, c.RaiseAlert) for each in plan.commands)

@@ -10,9 +10,9 @@ import trio
 
 from hivemind.node.git import stack_deploys
 from runtime.backoff import Backoff
+from runtime.pipelines.deps import StepFailed
 from runtime.pipelines.logs import RunLogs
-from runtime.pipelines.progress import Progress
-from runtime.pipelines.tools import StepFailed
+from runtime.pipelines.progress import AttemptProgress
 from tests.api.conftest import Client, World
 from tests.api.test_run_credentials import begin_run
 
@@ -25,7 +25,7 @@ async def deploy(tmp_path, monkeypatch):
     run_id, _ = await begin_run(world, Client(world, await world.login()))
     run, (pipeline,) = world.fsm.state.pipeline_runs[run_id], world.fsm.state.pipelines.values()
     logs = RunLogs(tmp_path)
-    progress = Progress(run, SimpleNamespace(logs=logs, report=world.propose))
+    progress = AttemptProgress(run, SimpleNamespace(logs=logs, report=world.propose))
     monkeypatch.setattr(stack_deploys, "Backoff", lambda **_: Backoff(first_s=0.001, last_s=0.001))
 
     async def is_superseded():
@@ -33,7 +33,7 @@ async def deploy(tmp_path, monkeypatch):
 
     async def run_script(script):
         monkeypatch.setattr(stack_deploys, "COMMAND", ("/bin/sh", "-c", script))
-        deploys = stack_deploys.StackDeploys(world.fsm, world.deps.secret_values.open)
+        deploys = stack_deploys.GitStackDeployer(world.fsm, world.deps.secret_values.open)
         await deploys.deploy(pipeline, run, tmp_path / "source", {}, progress, is_superseded)
         return (await logs.read(run_id, 0)).lines
 

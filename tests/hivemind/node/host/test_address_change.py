@@ -10,11 +10,11 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from hivemind.advertise_address import LOOPBACK
 from hivemind.config import ConfigError, DaemonConfig, load
 from hivemind.node.host import address_change
 from hivemind.node.host.address_change import AddressChangeWatcher
-from hivemind.node.restart import Restart
-from hivemind.own_address import LOOPBACK
+from hivemind.node.restart import DaemonRestarter
 
 OLD, NEW, OTHER, FLOATING = "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.100"
 
@@ -24,7 +24,9 @@ def play(monkeypatch, tmp_path):
     """Return a function that plays steps of (seconds, addresses with the default first), and reports a restart."""
     present = []
     monkeypatch.setattr(address_change, "own_address", lambda _: next(iter(present), LOOPBACK))
-    monkeypatch.setattr(address_change, "find_interface", lambda each: "eth0" if each in [*present, LOOPBACK] else None)
+    monkeypatch.setattr(
+        address_change, "find_interface_with_address", lambda each: "eth0" if each in [*present, LOOPBACK] else None
+    )
 
     async def run(steps, *, advertise=OLD, original=OLD, peer=OTHER, is_automatic=True, expired_for_s=0):
         config = DaemonConfig(data_dir=tmp_path, advertise=advertise, is_address_automatic=is_automatic)
@@ -39,7 +41,7 @@ def play(monkeypatch, tmp_path):
                 present[:] = addresses
                 await trio.sleep(seconds)
             nursery.cancel_scope.cancel()
-        return SimpleNamespace(restarts=restart.is_set(), advice=watch.explain_loss())
+        return SimpleNamespace(restarts=restart.is_set(), advice=watch.explain_lost_address())
 
     return run
 
@@ -93,7 +95,7 @@ def test_invalid_settings_prevent_the_restart(tmp_path):
     def read():
         raise ConfigError("a typo")
 
-    restart = Restart(DaemonConfig(data_dir=tmp_path, advertise=OLD), read)
+    restart = DaemonRestarter(DaemonConfig(data_dir=tmp_path, advertise=OLD), read)
     restart.request()
     assert not restart.requested.is_set()
 
@@ -103,6 +105,6 @@ def test_a_restarted_daemon_knows_its_original_address_and_reaps_children(tmp_pa
     monkeypatch.setattr(psutil.Process, "children", lambda _: [child])
     monkeypatch.setenv("_HIVEMIND_ORIGINAL_ADDRESS", OLD)
     config = DaemonConfig(data_dir=tmp_path, advertise=NEW)
-    restart = Restart(config, lambda: config)
-    trio.run(restart.reap_children, clock=MockClock(autojump_threshold=0))
+    restart = DaemonRestarter(config, lambda: config)
+    trio.run(restart.reap_inherited_children, clock=MockClock(autojump_threshold=0))
     assert (restart.original_address, child.is_running()) == (OLD, False)

@@ -10,7 +10,7 @@ import pytest
 from hivemind.config import load
 from hivemind.lifecycle.errors import StartupError
 from hivemind.node import process
-from hivemind.node.host.data_dir import refuse_foreign_files
+from hivemind.node.host.data_dir import refuse_unrelated_files
 from hivemind.node.host.lockfile import locked
 
 
@@ -29,7 +29,7 @@ async def test_a_daemon_refuses_a_directory_whose_files_it_would_delete(
 def test_other_files_and_those_of_a_daemon_are_no_obstacle(tmp_path: Path) -> None:
     (tmp_path / "config.yaml").touch()
     (tmp_path / "registry/blobs").mkdir(parents=True)
-    refuse_foreign_files(tmp_path)
+    refuse_unrelated_files(tmp_path)
     with locked(tmp_path):
         (tmp_path / "pipelines/run-1").mkdir(parents=True)
-    refuse_foreign_files(tmp_path)
+    refuse_unrelated_files(tmp_path)

@@ -10,13 +10,18 @@ from msgspec.structs import replace
 
 from consensus import clock
 from consensus import commands as c
-from consensus.replica.proposer import LocalProposer
-from hivemind.node.monitors.backup_target_watch import CHECK_INTERVAL_S, RECENT_S, BackupTargetWatch, find_foreign_write
-from runtime.databases.catalog import Chunk, History
-from runtime.volumes.backups.names import backup_name
+from consensus.replica.proposer import RaftlessTestProposer
+from hivemind.node.monitors.backup_target_watch import (
+    CHECK_INTERVAL_S,
+    RECENT_S,
+    BackupTargetWatch,
+    find_other_cluster_write_time,
+)
+from runtime.databases.wal_catalog import Chunk, History
+from runtime.volumes.backups.naming_and_retention import make_backup_name
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import StoredBackup
-from tests.consensus.apply.test_backup import feed_with, spec
+from tests.consensus.apply.test_volume_backup import feed_with, spec
 
 OWN, OTHER, NOW_S = "aaaaaa", "bbbbbb", 1_800_000_000
 KINDS = {"archive": {}, "dump": {"dump": "redis"}, "incremental": {"base": 1}, "wal": None}
@@ -25,13 +30,13 @@ KINDS = {"archive": {}, "dump": {"dump": "redis"}, "incremental": {"base": 1}, "
 def make_name(kind: str, owner: str, at_s: float) -> str:
     if (options := KINDS[kind]) is None:
         return Chunk(History(owner, "c" * 10, "7"), 1, 0, 10, int(at_s * 1000)).name
-    return backup_name("v", began_s=at_s, number=1, compression="zstd", sealed=True, owner=owner, **options)
+    return make_backup_name("v", began_s=at_s, number=1, compression="zstd", sealed=True, owner=owner, **options)
 
 
 @pytest.mark.parametrize("kind", KINDS)
 def test_only_recent_writes_of_others_after_our_start_count(kind: str) -> None:
     def find(owner: str, age_s: float, since_s: float = 0) -> float | None:
-        return find_foreign_write(["notes.txt", make_name(kind, owner, NOW_S - age_s)], OWN, since_s, NOW_S)
+        return find_other_cluster_write_time(["notes.txt", make_name(kind, owner, NOW_S - age_s)], OWN, since_s, NOW_S)
 
     assert find(OTHER, 60) == NOW_S - 60
     assert find(OWN, 60) is None
@@ -69,7 +74,7 @@ async def test_the_alert_follows_the_target(
     monkeypatch.setattr(trio.to_thread, "run_sync", run_here)
     monkeypatch.setattr(clock, "now_s", lambda: NOW_S + trio.current_time())
     feed, target = feed_with(spec()), Target()
-    proposer = LocalProposer(feed.fsm, now_s=clock.now_s)
+    proposer = RaftlessTestProposer(feed.fsm, now_s=clock.now_s)
     nursery.start_soon(BackupTargetWatch("n1", feed.fsm, proposer, target, trio.lowlevel.checkpoint).run)
 
     async def is_raised(after_s: float = CHECK_INTERVAL_S, *, writes: bool = False) -> bool:

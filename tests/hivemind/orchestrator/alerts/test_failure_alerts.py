@@ -8,13 +8,13 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import AWAITED_REPLICAS, LEVEL
+from consensus.log.feature_levels import AWAITED_REPLICAS, LEVEL
 from consensus.model.alert import Alert, Severity
 from consensus.model.dependency import Dependency
-from consensus.model.deployment import Change, Move
+from consensus.model.deployment import Change, DeploymentAction
 from consensus.model.node import NodeStatus
-from consensus.model.strategy import RollingUpdate
 from consensus.model.task import Health, TaskState, TaskStatus
+from consensus.model.update_strategy import RollingUpdate
 from consensus.outcomes import Recorded
 from hivemind.orchestrator.alerts import failure_alerts
 from hivemind.orchestrator.nodes import rescheduling
@@ -32,9 +32,9 @@ def _app(replicas: int = 2) -> Feed:
 
 
 def _plan(feed: Feed, wall_s: float = 2000.0, apps: Sequence[str] = ("web",)) -> list[c.RaiseAlert | c.ResolveAlert]:
-    commands = failure_alerts.plan(feed.state, apps, wall_s)
+    commands = failure_alerts.plan_failure_alerts(feed.state, apps, wall_s)
     feed.accepted(*commands)
-    assert failure_alerts.plan(feed.state, apps, wall_s) == []
+    assert failure_alerts.plan_failure_alerts(feed.state, apps, wall_s) == []
     return commands
 
 
@@ -72,7 +72,7 @@ def test_the_message_of_a_raised_alert_is_updated() -> None:
     feed.accepted(c.AcknowledgeAlert("app-failing.web", "sue"))
     (seen,) = _alerts(feed)
     feed.report(replace(CRASHED, message="exited with code 2"), second.id)
-    assert failure_alerts.plan(feed.state, ["web"], 2001.0, refresh=False) == []
+    assert failure_alerts.plan_failure_alerts(feed.state, ["web"], 2001.0, refresh=False) == []
     before = feed.fsm.events.newest
     _plan(feed)
     (alert,) = _alerts(feed)
@@ -177,19 +177,19 @@ def test_the_alert_about_a_failed_rollout_stays_until_one_completes() -> None:
     outcome = feed.accepted(c.CreateDeployment("web", Change(image="bad"), RollingUpdate(), execute=True))
     assert isinstance(outcome, Recorded)
 
-    def advance(move: Move, message: str = "") -> None:
+    def advance(move: DeploymentAction, message: str = "") -> None:
         deployment = feed.state.deployments[feed.state.apps["web"].rollout]
         feed.accepted(c.AdvanceDeployment(deployment.id, deployment.version, move, message))
 
-    advance(Move.FAIL, "1 of 2 new replicas fail")
+    advance(DeploymentAction.FAIL, "1 of 2 new replicas fail")
     _plan(feed)
     (alert,) = _alerts(feed)
     assert (alert.id, alert.resource) == ("rollout-failed.web", f"deployment/{outcome.deployment_id}")
-    advance(Move.ROLLED_BACK, "1 of 2 new replicas fail")
+    advance(DeploymentAction.ROLLED_BACK, "1 of 2 new replicas fail")
     assert _plan(feed) == []
     feed.accepted(c.CreateDeployment("web", Change(image="good"), RollingUpdate(), execute=True))
-    advance(Move.PROMOTE)
-    advance(Move.COMPLETE)
+    advance(DeploymentAction.PROMOTE)
+    advance(DeploymentAction.COMPLETE)
     _plan(feed)
     assert _alerts(feed) == []
 

@@ -16,17 +16,17 @@ from consensus.model.deployment import Change
 from consensus.model.event import EventType
 from consensus.model.task import Task
 from consensus.outcomes import Refusal, RefusalCode
-from consensus.replica.events import EventGap
-from hivemind.orchestrator.apps import rollout
+from consensus.replica.event_history import EventGap
+from hivemind.orchestrator.apps import deployment_transitions
 from hivemind.orchestrator.apps.autoscaling import (
     Autoscaler,
-    Recommendation,
+    ReplicaCountRecommendation,
     apply_stabilisation_windows,
     compute_desired_replicas,
 )
 from hivemind.orchestrator.apps.cpu_use import MAX_READING_AGE_S, CpuUsageHistory
 from hivemind.orchestrator.placing import placement
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from runtime.engine.base import CpuTime
 from tests.consensus.making import Feed, running, spec
 
@@ -93,7 +93,7 @@ def test_the_number_stays_within_its_bounds(low: int, more: int, count: int, use
 def test_the_number_changes_only_as_far_as_all_recommendations_in_the_window_allow(
     recommended: list[tuple[float, int]], count: int, up_s: float, down_s: float
 ) -> None:
-    history = [Recommendation(at_s, number) for at_s, number in sorted(recommended)]
+    history = [ReplicaCountRecommendation(at_s, number) for at_s, number in sorted(recommended)]
     now_s = history[-1].at_s
     rule = Autoscale(min=1, max=50, cpu_target=50, up_window=up_s, down_window=down_s)
     found = apply_stabilisation_windows(history, count, rule, now_s)
@@ -112,15 +112,15 @@ def test_use_is_averaged_over_the_window_and_dropped_when_stale() -> None:
     use = CpuUsageHistory()
     for second in range(40):
         # Idle for 20 s, then one core.
-        use.note({"a": CpuTime(1e9 + second, max(0.0, second - 20.0))}, float(second))
-    assert use.cores(["a", "b"], 39.0) == {"a": pytest.approx(1.0)}
-    assert use.cores(["a"], 39.0 + MAX_READING_AGE_S + 1) == {}
-    use.note({"a": CpuTime(1e9 + 41, 0.5)}, 41.0)
-    assert use.cores(["a"], 41.0) == {}, "started again, it counts from nothing"
-    use.note({"a": CpuTime(1e9 + 43, 1.5)}, 43.0)
-    assert use.cores(["a"], 43.0) == {"a": pytest.approx(0.5)}
+        use.add_readings({"a": CpuTime(1e9 + second, max(0.0, second - 20.0))}, float(second))
+    assert use.compute_cores_by_task(["a", "b"], 39.0) == {"a": pytest.approx(1.0)}
+    assert use.compute_cores_by_task(["a"], 39.0 + MAX_READING_AGE_S + 1) == {}
+    use.add_readings({"a": CpuTime(1e9 + 41, 0.5)}, 41.0)
+    assert use.compute_cores_by_task(["a"], 41.0) == {}, "started again, it counts from nothing"
+    use.add_readings({"a": CpuTime(1e9 + 43, 1.5)}, 43.0)
+    assert use.compute_cores_by_task(["a"], 43.0) == {"a": pytest.approx(0.5)}
     use.keep_only(set())
-    assert use.cores(["a"], 43.0) == {}
+    assert use.compute_cores_by_task(["a"], 43.0) == {}
 
 
 def test_work_that_moves_to_a_new_replica_does_not_count_twice() -> None:
@@ -129,8 +129,8 @@ def test_work_that_moves_to_a_new_replica_does_not_count_twice() -> None:
         times = {"old": CpuTime(float(second), second - max(0, second - 10) / 2)}
         if second >= 10:
             times["new"] = CpuTime(500.0 + second, (second - 10) / 2)
-        use.note(times, float(second))
-    assert use.cores(["old", "new"], 12.0) == {"old": pytest.approx(0.5), "new": pytest.approx(0.5)}
+        use.add_readings(times, float(second))
+    assert use.compute_cores_by_task(["old", "new"], 12.0) == {"old": pytest.approx(0.5), "new": pytest.approx(0.5)}
 
 
 # -- the whole
@@ -158,7 +158,7 @@ class Watch:
         return self.feed.state.apps["web"].spec.replicas
 
     def settle(self) -> None:
-        self.feed.accepted(*placement.plan(self.feed.state, NodeMetrics()))
+        self.feed.accepted(*placement.plan(self.feed.state, NodeLoadAndCoordinates()))
         new = [task.id for task in self.tasks() if not task.serving]
         self.feed.report(running(), *new)
 
@@ -175,8 +175,8 @@ class Watch:
                 self.used_s[task.id] = self.used_s.get(task.id, 0.0) + 2 * total / len(tasks)
             if measured:
                 readings = {task.id: CpuTime(self.now_s, self.used_s[task.id]) for task in tasks}
-                self.autoscaling.use.note(readings, self.now_s)
-            self.autoscaling.check_once(self.feed.state, self.now_s)
+                self.autoscaling.use.add_readings(readings, self.now_s)
+            self.autoscaling.record_recommendations(self.feed.state, self.now_s)
             for command in self.autoscaling.plan(self.feed.state, self.now_s):
                 self.feed.accepted(command)
                 assert not self.autoscaling.plan(self.feed.state, self.now_s)
@@ -254,7 +254,7 @@ def test_a_scale_out_of_bounds_is_refused_and_a_stale_decision_too() -> None:
     assert isinstance(watch.feed(c.CreateDeployment("web", Change(replicas=9))), Refusal)
     assert isinstance(watch.feed(c.ScaleApp("web", 4, "busy", previous=3)), Refusal)
     watch.feed.accepted(c.ScaleApp("web", 4, "busy", previous=2))
-    events = watch.feed.fsm.events.read_after(watch.feed.fsm.events.before_oldest)
+    events = watch.feed.fsm.events.read_after(watch.feed.fsm.events.position_before_oldest)
     assert not isinstance(events, EventGap)
     scaled = [event.data for event in events if event.type is EventType.APP_SCALED]
     assert [(data["previous_replicas"], data["replicas"], data["reason"]) for data in scaled] == [(2, 4, "busy")]
@@ -271,7 +271,7 @@ def test_an_update_keeps_the_autoscaled_number_within_the_new_bounds() -> None:
         watch.feed.accepted(c.CreateDeployment("web", change, execute=True))
         state = watch.feed.state
         for _ in range(3):
-            watch.feed.accepted(*rollout.plan(state, 1e6))
+            watch.feed.accepted(*deployment_transitions.plan_transitions(state, 1e6))
             state = watch.feed.state
 
     update(2, max=10)

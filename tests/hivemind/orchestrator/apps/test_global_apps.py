@@ -9,14 +9,14 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Change
 from consensus.model.node import NodeStatus, Taint
 from consensus.outcomes import Refusal, RefusalCode
-from hivemind.orchestrator.apps import global_apps, replicas, rolling, rollout
+from hivemind.orchestrator.apps import deployment_transitions, global_apps, replicas, rolling_replacement
 from hivemind.orchestrator.nodes import rescheduling
 from hivemind.orchestrator.placing import placement
 from hivemind.orchestrator.placing.dry_run import dry_run
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from tests.consensus.making import Feed, facts, running, spec
 
-SILENCE = NodeMetrics()
+SILENCE = NodeLoadAndCoordinates()
 
 
 def agent(**more: Any) -> AppSpec:
@@ -29,15 +29,15 @@ def settle(feed: Feed) -> None:
         state, wall_s = feed.state, 1000.0 + feed.fsm.index + 10
         commands: list[c.AnyCommand] = [
             *rescheduling.plan(state, wall_s),
-            *global_apps.plan(state, state.apps),
-            *rollout.plan(state, wall_s),
+            *global_apps.plan_global_app_nodes(state, state.apps),
+            *deployment_transitions.plan_transitions(state, wall_s),
             *replicas.plan(state, state.apps),
         ]
-        commands = commands or [*rolling.plan(state, state.apps)]
+        commands = commands or [*rolling_replacement.plan(state, state.apps)]
         commands += placement.plan(state, SILENCE)
         for task in state.tasks.values():
             node = None if task.node_id is None else state.nodes[task.node_id]
-            if node is None or not node.has_live_tasks:
+            if node is None or not node.tasks_count_as_alive:
                 continue
             if not task.wanted:
                 commands.append(c.ReportTasks(node.id, [], [task.id]))
@@ -154,7 +154,7 @@ def test_a_pending_replica_says_why_its_node_does_not_fit() -> None:
     add_node(feed, 2)
     feed.accepted(c.DeployApp(spec("big", cpu=5)), c.DeployApp(agent(cpu=3)))
     feed.accepted(*placement.plan(feed.state, SILENCE))
-    feed.accepted(*global_apps.plan(feed.state, ["agent"]))
+    feed.accepted(*global_apps.plan_global_app_nodes(feed.state, ["agent"]))
     feed.accepted(*placement.plan(feed.state, SILENCE))
     (waiting,) = [task for task in feed.tasks("agent") if task.node_id is None]
     assert waiting.placement_message == f"bound to {waiting.bound_to}: no node fits: 1 node lacks cpu (need 3 cores)"

@@ -6,17 +6,17 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import CHECKED_ROLLBACKS, LEVEL
+from consensus.log.feature_levels import CHECKED_ROLLBACKS, LEVEL
 from consensus.model.app_spec import Port
 from consensus.model.deployment import Change, Deployment, DeploymentStatus
-from consensus.model.hook import Hook, Hooks
+from consensus.model.deployment_hook import Hook, Hooks
 from consensus.model.http_route import HttpRoute
+from consensus.model.job_run import JobRunStatus, Run
 from consensus.model.mounts import VolumeMount
-from consensus.model.run import JobRunStatus, Run
-from consensus.model.strategy import BlueGreen, RollingUpdate, Strategy
 from consensus.model.task import TaskState, TaskStatus
+from consensus.model.update_strategy import BlueGreen, RollingUpdate, Strategy
 from consensus.outcomes import Recorded, Refusal
-from hivemind.orchestrator.apps import hooks, replicas, rolling, rollout
+from hivemind.orchestrator.apps import deployment_transitions, hooks, replicas, rolling_replacement
 from hivemind.orchestrator.scheduled import runs
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
@@ -44,7 +44,7 @@ def _deployment(feed: Feed) -> Deployment:
 
 
 def _images(feed: Feed) -> list[str]:
-    return sorted(feed.state.resolve_spec(task).image for task in feed.tasks())
+    return sorted(feed.state.resolve_task_spec(task).image for task in feed.tasks())
 
 
 def _run(feed: Feed, name: str) -> Run:
@@ -66,10 +66,10 @@ def _settle(feed: Feed) -> None:
     """Run the leader and the agents until nothing is left to do. No hook ends."""
     for _ in range(30):
         commands = [
-            *rollout.plan(feed.state, 1000.0 + feed.fsm.index + PAUSE_S),
-            *runs.plan(feed.state, [_deployment(feed).id], 0.0),
+            *deployment_transitions.plan_transitions(feed.state, 1000.0 + feed.fsm.index + PAUSE_S),
+            *runs.plan_run_attempts(feed.state, [_deployment(feed).id], 0.0),
         ]
-        commands += [*replicas.plan(feed.state, ["web"]), *rolling.plan(feed.state, ["web"])]
+        commands += [*replicas.plan(feed.state, ["web"]), *rolling_replacement.plan(feed.state, ["web"])]
         if not commands:
             return
         for command in commands:
@@ -96,7 +96,7 @@ def test_deployments_wait_for_their_pre_and_post_hooks(strategy: type) -> None:
     _settle(feed)
     assert _deployment(feed).status is DeploymentStatus.COMPLETED
     (task,) = feed.state.list_run_tasks(_run(feed, "pre"))
-    made = feed.state.resolve_spec(task)
+    made = feed.state.resolve_task_spec(task)
     assert (made.image, made.command, made.env["A"]) == ("new", ["/bin/sh", "-c", "migrate"], "1")
     assert made.env["HIVEMIND_APP"] == "web"
 
@@ -140,7 +140,7 @@ def test_a_manual_promotion_accepts_a_failed_hook_but_not_a_running_one() -> Non
 def test_hooks_stop_after_their_timeout_or_with_their_deployment() -> None:
     feed = _begin(RollingUpdate(hooks=Hooks(pre=Hook(command=["sleep", "1"], timeout="10s", retries=2))))
     run = _run(feed, "pre")
-    (end,) = runs.plan(feed.state, [run.owner], run.created_at_s + 10.0)
+    (end,) = runs.plan_run_attempts(feed.state, [run.owner], run.created_at_s + 10.0)
     assert isinstance(end, c.EndRun)
     feed.accepted(c.RollbackDeployment(_deployment(feed).id))
     assert _run(feed, "pre").status is JobRunStatus.STOPPED
@@ -158,9 +158,9 @@ def test_the_output_of_hooks_is_kept_for_the_newest_deployments() -> None:
         _hook_ends(feed, "pre")
         _settle(feed)
         assert _deployment(feed).status is DeploymentStatus.COMPLETED
-    feed.accepted(*hooks.plan_pruning(feed.state))
+    feed.accepted(*hooks.plan_hook_run_pruning(feed.state))
     assert len(feed.state.runs) == hooks.KEPT_DEPLOYMENTS
-    assert hooks.plan_pruning(feed.state) == []
+    assert hooks.plan_hook_run_pruning(feed.state) == []
 
 
 @pytest.mark.parametrize(
@@ -186,7 +186,7 @@ def test_a_hook_has_no_volume_of_a_replica() -> None:
     _settle(feed)
     place_all(feed)
     (task,) = feed.state.list_run_tasks(_run(feed, "pre"))
-    assert (feed.state.resolve_spec(task).volumes, task.placement_message) == ([common], "")
+    assert (feed.state.resolve_task_spec(task).volumes, task.placement_message) == ([common], "")
     assert task.node_id is not None
 
 

@@ -8,22 +8,25 @@ from consensus import commands as c
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change
 from consensus.model.task import TaskState
-from hivemind.orchestrator.apps import replicas, rolling, rollout
-from hivemind.orchestrator.apps.restart_dependents import DependentRestarts
+from hivemind.orchestrator.apps import deployment_transitions, replicas, rolling_replacement
+from hivemind.orchestrator.apps.restart_dependents import DependentRestartPlanner
 from tests.consensus.making import Feed, spec
-from tests.hivemind.orchestrator.apps.test_new_versions import founded
+from tests.hivemind.orchestrator.apps.test_secret_config_redeploys import founded
 from tests.hivemind.orchestrator.test_reconcilers import serve_all
 
 
 def restarted(feed: Feed) -> list[str]:
     """Lets the leader do all that it finds, and returns the apps that it restarted, in this order."""
-    followers, names = DependentRestarts(), []
+    followers, names = DependentRestartPlanner(), []
     for _ in range(40):
         restarts = followers.plan(feed.state, feed.state.apps)
         names += [command.name for command in restarts]
-        found = [*restarts, *rollout.plan(feed.state, 1060.0 + feed.fsm.index)]
+        found = [*restarts, *deployment_transitions.plan_transitions(feed.state, 1060.0 + feed.fsm.index)]
         if not found:
-            found = [*replicas.plan(feed.state, feed.state.apps), *rolling.plan(feed.state, feed.state.apps)]
+            found = [
+                *replicas.plan(feed.state, feed.state.apps),
+                *rolling_replacement.plan(feed.state, feed.state.apps),
+            ]
         if not found:
             return names
         feed.accepted(*found)
@@ -40,7 +43,7 @@ def test_an_app_restarts_after_the_one_that_it_follows() -> None:
     assert restarted(feed) == []
 
     feed.accepted(c.RestartApp(name="db"))
-    assert DependentRestarts().plan(feed.state, feed.state.apps) == [], "first db itself"
+    assert DependentRestartPlanner().plan(feed.state, feed.state.apps) == [], "first db itself"
     assert restarted(feed) == ["web"]
 
     feed.accepted(c.CreateDeployment(app="db", change=Change(image="new"), execute=True))

@@ -12,11 +12,11 @@ from consensus.model.task import Health, Task
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
 from hivemind.orchestrator.alerts import failure_alerts
-from hivemind.orchestrator.apps import replicas, rolling
+from hivemind.orchestrator.apps import replicas, rolling_replacement
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.nodes import evacuation
 from hivemind.orchestrator.placing import placement
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, serve_all
 
@@ -35,18 +35,21 @@ def evacuate(feed: Feed, node: str = "n1") -> None:
     assert obstacle is not None
     due_s = obstacle.since_s + CONFIG.restart_grace_s
     assert evacuation.find_next_evacuation_s(feed.state, CONFIG) == due_s
-    assert evacuation.plan(feed.state, CONFIG, due_s - 0.1) == []
-    commands = evacuation.plan(feed.state, CONFIG, due_s)
+    assert evacuation.plan_evacuations(feed.state, CONFIG, due_s - 0.1) == []
+    commands = evacuation.plan_evacuations(feed.state, CONFIG, due_s)
     assert commands == [c.EvacuateNode(node)]
     feed.accepted(*commands)
-    assert evacuation.plan(feed.state, CONFIG, due_s) == []
+    assert evacuation.plan_evacuations(feed.state, CONFIG, due_s) == []
 
 
 def settle(feed: Feed) -> None:
     """Plan until nothing is left to do for `web`. Replicas begin to serve on nodes that can start them."""
     for _ in range(30):
-        commands: list[c.AnyCommand] = [*replicas.plan(feed.state, ["web"]), *rolling.plan(feed.state, ["web"])]
-        commands = commands or [*placement.plan(feed.state, NodeMetrics())]
+        commands: list[c.AnyCommand] = [
+            *replicas.plan(feed.state, ["web"]),
+            *rolling_replacement.plan(feed.state, ["web"]),
+        ]
+        commands = commands or [*placement.plan(feed.state, NodeLoadAndCoordinates())]
         if not commands:
             return
         feed.accepted(*commands)
@@ -93,8 +96,8 @@ def test_replicas_leave_a_node_without_engine_and_the_app_keeps_serving() -> Non
     evacuate(feed)
     for _ in range(20):
         assert len([task for task in feed.tasks() if feed.state.serves(task)]) >= 6
-        commands = [*replicas.plan(feed.state, ["web"]), *rolling.plan(feed.state, ["web"])]
-        feed.accepted(*commands, *placement.plan(feed.state, NodeMetrics()))
+        commands = [*replicas.plan(feed.state, ["web"]), *rolling_replacement.plan(feed.state, ["web"])]
+        feed.accepted(*commands, *placement.plan(feed.state, NodeLoadAndCoordinates()))
         for task in feed.tasks():
             if task.node_id in ("n2", "n3") and task.wanted:
                 feed.report(running(), task.id)
@@ -108,7 +111,7 @@ def test_replicas_that_ended_with_their_engine_are_replaced_at_once() -> None:
     tell(feed, ENGINE)
     feed.report(running(health=Health.UNKNOWN), *[task.id for task in on(feed, "n1")])
     evacuate(feed)
-    feed.accepted(*rolling.plan(feed.state, ["web"]))
+    feed.accepted(*rolling_replacement.plan(feed.state, ["web"]))
     feed.accepted(*replicas.plan(feed.state, ["web"]))
     assert on(feed, "n1") == []
     assert len([task for task in feed.tasks() if task.wanted]) == 8
@@ -126,7 +129,7 @@ def test_replicas_with_local_data_or_that_must_not_run_twice_stay() -> None:
     tell(feed, ENGINE)
     evacuate(feed)
     assert replicas.plan(feed.state, ["db", "once"]) == []
-    assert rolling.plan(feed.state, ["db", "once"]) == []
+    assert rolling_replacement.plan(feed.state, ["db", "once"]) == []
 
 
 def test_only_replicas_that_do_not_serve_leave_a_node_with_a_full_disk() -> None:
@@ -146,7 +149,7 @@ def test_evacuation_needs_another_node_and_ends_with_the_condition() -> None:
     feed = cluster(2)
     tell(feed, ENGINE)
     tell(feed, ENGINE, node="n2")
-    assert evacuation.plan(feed.state, CONFIG, 1e9) == []
+    assert evacuation.plan_evacuations(feed.state, CONFIG, 1e9) == []
     tell(feed, node="n2")
     evacuate(feed)
     tell(feed, ENGINE, PORT)
@@ -159,7 +162,7 @@ def test_evacuation_needs_another_node_and_ends_with_the_condition() -> None:
 def test_each_condition_has_an_alert_with_node_and_cause() -> None:
     feed = cluster(2)
     tell(feed, ENGINE, DISK, PORT)
-    feed.accepted(*failure_alerts.plan(feed.state, (), 2000.0))
+    feed.accepted(*failure_alerts.plan_failure_alerts(feed.state, (), 2000.0))
     assert {alert.id: (alert.severity, alert.resource, alert.message) for alert in feed.state.alerts.values()} == {
         "engine-unavailable.n1": (
             Severity.CRITICAL,
@@ -170,9 +173,9 @@ def test_each_condition_has_an_alert_with_node_and_cause() -> None:
         "disk-full.n1": (Severity.CRITICAL, "node/n1", "node n1: /data has 0 bytes left"),
         "port-closed.n1": (Severity.WARNING, "node/n1", "node n1: port 80/tcp: permission denied"),
     }
-    assert failure_alerts.plan(feed.state, (), 2000.0) == []
+    assert failure_alerts.plan_failure_alerts(feed.state, (), 2000.0) == []
     tell(feed, PORT)
-    feed.accepted(*failure_alerts.plan(feed.state, (), 2001.0))
+    feed.accepted(*failure_alerts.plan_failure_alerts(feed.state, (), 2001.0))
     assert list(feed.state.alerts) == ["port-closed.n1"]
 
 

@@ -12,9 +12,9 @@ from consensus.model.node import Node, NodeStatus
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from hivemind.orchestrator.config import OrchestratorConfig
-from hivemind.orchestrator.members import MemberState, MemberView
+from hivemind.orchestrator.membership_view import MemberState, MemberView
 from hivemind.orchestrator.nodes import liveness
-from hivemind.orchestrator.nodes.observer import LivenessEvidence, NodeObserver
+from hivemind.orchestrator.nodes.liveness_observer import LivenessEvidence, NodeObserver
 from tests.consensus.making import CLUSTER, facts
 
 CONFIG = OrchestratorConfig()
@@ -31,7 +31,7 @@ def view(state: MemberState, *, boot_id: str = "boot1", restarting: bool = False
 
 def verdict(status: NodeStatus, seen: MemberView | None, **evidence: Any) -> NodeStatus | None:
     state = State(cluster=CLUSTER, nodes=Map({"n1": node(status)}))
-    commands = liveness.plan(state, {"n1": LivenessEvidence(view=seen, **evidence)}, CONFIG)
+    commands = liveness.plan_node_statuses(state, {"n1": LivenessEvidence(view=seen, **evidence)}, CONFIG)
     if not commands:
         return None
     (command,) = commands
@@ -87,57 +87,59 @@ class TestObserver:
     def test_only_doubted_nodes_are_pinged(self) -> None:
         observer = NodeObserver("n0", CONFIG)
         nodes = [node(NodeStatus.READY, "n0"), node(NodeStatus.READY)]
-        assert observer.check_once(nodes, {"n1": view(ALIVE)}, 0.0) == frozenset()
-        assert observer.check_once(nodes, {"n1": view(SUSPECT)}, 1.0) == {"n1"}
+        assert observer.update_and_list_suspects(nodes, {"n1": view(ALIVE)}, 0.0) == frozenset()
+        assert observer.update_and_list_suspects(nodes, {"n1": view(SUSPECT)}, 1.0) == {"n1"}
 
     def test_silence_counts_from_the_first_ping_and_from_each_answer(self) -> None:
         observer = NodeObserver("n0", CONFIG)
-        observer.check_once([node(NodeStatus.READY)], {"n1": view(SUSPECT)}, 10.0)
-        assert observer.evidence(11.5)["n1"].silent_s == 1.5
-        observer.answered("n1", 12.0)
-        found = observer.evidence(12.5)["n1"]
+        observer.update_and_list_suspects([node(NodeStatus.READY)], {"n1": view(SUSPECT)}, 10.0)
+        assert observer.collect_liveness_evidence(11.5)["n1"].silent_s == 1.5
+        observer.record_ping_response("n1", 12.0)
+        found = observer.collect_liveness_evidence(12.5)["n1"]
         assert (found.silent_s, found.answers) == (0.5, True)
-        observer.unanswered("n1")
-        found = observer.evidence(13.0)["n1"]
+        observer.record_ping_failure("n1")
+        found = observer.collect_liveness_evidence(13.0)["n1"]
         assert (found.silent_s, found.answers) == (1.0, False)
 
     def test_silence_during_a_restart_does_not_count_against_the_new_run(self) -> None:
         """Gossip may suspect the node again right after its start, because of old messages that are still spreading."""
         observer = NodeObserver("n0", CONFIG)
-        observer.check_once([node(NodeStatus.RESTARTING)], {"n1": view(DEAD, restarting=True)}, 10.0)
-        observer.check_once([node(NodeStatus.READY)], {"n1": view(SUSPECT)}, 15.0)
-        assert observer.evidence(15.5)["n1"].silent_s == 0.5
-        observer.check_once([replace(node(NodeStatus.READY), boot_id="boot2")], {"n1": view(SUSPECT)}, 16.0)
-        assert observer.evidence(16.5)["n1"].silent_s == 0.5
+        observer.update_and_list_suspects([node(NodeStatus.RESTARTING)], {"n1": view(DEAD, restarting=True)}, 10.0)
+        observer.update_and_list_suspects([node(NodeStatus.READY)], {"n1": view(SUSPECT)}, 15.0)
+        assert observer.collect_liveness_evidence(15.5)["n1"].silent_s == 0.5
+        observer.update_and_list_suspects(
+            [replace(node(NodeStatus.READY), boot_id="boot2")], {"n1": view(SUSPECT)}, 16.0
+        )
+        assert observer.collect_liveness_evidence(16.5)["n1"].silent_s == 0.5
 
     def test_the_silence_of_an_earlier_doubt_does_not_count(self) -> None:
         observer = NodeObserver("n0", CONFIG)
-        observer.check_once([node(NodeStatus.READY)], {"n1": view(SUSPECT)}, 10.0)
-        observer.check_once([node(NodeStatus.READY)], {"n1": view(ALIVE)}, 11.0)
-        observer.answered("n1", 11.1)
-        observer.check_once([node(NodeStatus.READY)], {"n1": view(SUSPECT)}, 20.0)
-        assert observer.evidence(20.0)["n1"].silent_s == 0.0
+        observer.update_and_list_suspects([node(NodeStatus.READY)], {"n1": view(SUSPECT)}, 10.0)
+        observer.update_and_list_suspects([node(NodeStatus.READY)], {"n1": view(ALIVE)}, 11.0)
+        observer.record_ping_response("n1", 11.1)
+        observer.update_and_list_suspects([node(NodeStatus.READY)], {"n1": view(SUSPECT)}, 20.0)
+        assert observer.collect_liveness_evidence(20.0)["n1"].silent_s == 0.0
 
     def test_a_new_leader_gives_gossip_time_to_find_all_nodes(self) -> None:
         observer = NodeObserver("n0", CONFIG)
-        assert observer.check_once([node(NodeStatus.READY)], {}, 100.0) == frozenset()
-        assert CONFIG.unheard_grace_s + 100.0 in observer.deadlines_s()
-        assert observer.check_once([node(NodeStatus.READY)], {}, 110.0) == {"n1"}
+        assert observer.update_and_list_suspects([node(NodeStatus.READY)], {}, 100.0) == frozenset()
+        assert CONFIG.unheard_grace_s + 100.0 in observer.list_status_deadlines_s()
+        assert observer.update_and_list_suspects([node(NodeStatus.READY)], {}, 110.0) == {"n1"}
 
     def test_time_in_a_status_is_measured_by_the_leaders_clock(self) -> None:
         observer = NodeObserver("n0", CONFIG)
-        observer.check_once([node(NodeStatus.RESTARTING)], {}, 100.0)
-        observer.check_once([node(NodeStatus.RESTARTING)], {}, 130.0)
-        assert observer.evidence(131.0)["n1"].in_status_s == 31.0
-        assert 160.0 in observer.deadlines_s()
-        observer.check_once([node(NodeStatus.LOST)], {}, 161.0)
-        assert observer.evidence(161.0)["n1"].in_status_s == 0.0
+        observer.update_and_list_suspects([node(NodeStatus.RESTARTING)], {}, 100.0)
+        observer.update_and_list_suspects([node(NodeStatus.RESTARTING)], {}, 130.0)
+        assert observer.collect_liveness_evidence(131.0)["n1"].in_status_s == 31.0
+        assert 160.0 in observer.list_status_deadlines_s()
+        observer.update_and_list_suspects([node(NodeStatus.LOST)], {}, 161.0)
+        assert observer.collect_liveness_evidence(161.0)["n1"].in_status_s == 0.0
 
     def test_a_lost_node_that_is_alive_in_gossip_is_pinged(self) -> None:
         observer = NodeObserver("n0", CONFIG)
-        assert observer.check_once([node(NodeStatus.LOST)], {"n1": view(DEAD)}, 0.0) == frozenset()
-        assert observer.check_once([node(NodeStatus.LOST)], {"n1": view(ALIVE)}, 1.0) == {"n1"}
-        assert not observer.evidence(1.0)["n1"].answers
+        assert observer.update_and_list_suspects([node(NodeStatus.LOST)], {"n1": view(DEAD)}, 0.0) == frozenset()
+        assert observer.update_and_list_suspects([node(NodeStatus.LOST)], {"n1": view(ALIVE)}, 1.0) == {"n1"}
+        assert not observer.collect_liveness_evidence(1.0)["n1"].answers
 
 
 @pytest.mark.parametrize("name", ["lost_after_s", "settle_s", "retry_pause_s"])

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from consensus.model.node import Node, NodeStatus
 from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.nodes import voters
-from hivemind.orchestrator.nodes.observer import LivenessEvidence
-from hivemind.orchestrator.nodes.voters import ZONE, AddVoter, HandOver, RemoveVoter
+from hivemind.orchestrator.nodes.liveness_observer import LivenessEvidence
+from hivemind.orchestrator.nodes.voters import ZONE, AddVoter, RemoveVoter, TransferLeadership
 from tests.consensus.making import facts
 
 CONFIG = OrchestratorConfig()
@@ -27,12 +27,12 @@ def plan(
 ) -> voters.VoterChange | None:
     evidence = {n.id: LivenessEvidence(in_status_s=lost_s) for n in nodes}
     known = {n.id: n for n in nodes}
-    return voters.plan(known, "n1", voting, lambda name: name not in (behind or set()), evidence, CONFIG)
+    return voters.plan_voter_change(known, "n1", voting, lambda name: name not in (behind or set()), evidence, CONFIG)
 
 
 def may_change(nodes: list[Node], voting: list[str]) -> bool:
     evidence = {n.id: LivenessEvidence(in_status_s=0.0) for n in nodes}
-    return voters.is_change_pending({n.id: n for n in nodes}, "n1", voting, evidence, CONFIG)
+    return voters.is_voter_change_pending({n.id: n for n in nodes}, "n1", voting, evidence, CONFIG)
 
 
 def ready(count: int) -> list[Node]:
@@ -129,7 +129,7 @@ def test_voters_leave_a_zone_with_its_nodes() -> None:
 
 def test_a_leader_in_maintenance_transfers_the_leadership() -> None:
     nodes = [node("n1", maintenance=True), node("n2", maintenance=True), node("n3"), node("n4")]
-    assert plan(nodes, ["n1", "n2", "n3"]) == HandOver("n3")
+    assert plan(nodes, ["n1", "n2", "n3"]) == TransferLeadership("n3")
     assert plan(nodes, ["n1", "n2", "n3"], behind={"n3"}) is None
     assert plan(nodes[:2], ["n1"]) is None
 

@@ -16,20 +16,20 @@ from consensus.apply.draft import Draft
 from consensus.log.entry import CommandId
 from consensus.model.app_spec import Port
 from consensus.model.mounts import VolumeMount
-from consensus.model.scheduling import SchedulerSettings
+from consensus.model.scheduler_settings import SchedulerSettings
 from consensus.model.setting import read_settings_section
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.volume import Volume
 from consensus.store.state import State
-from hivemind.orchestrator.apps import replicas, rolling
+from hivemind.orchestrator.apps import replicas, rolling_replacement
 from hivemind.orchestrator.placing import placement, rebalancing
-from hivemind.orchestrator.scheduler.capacity import CandidateNode, ReservedCache
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.capacity import CandidateNode, ReservedResourcesCache
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from tests.consensus.making import Feed, facts, running, spec
 
 LATER_S = 1e6
 """A time at which all nodes have been ready for long enough."""
-IDLE = NodeMetrics()
+IDLE = NodeLoadAndCoordinates()
 """No metrics."""
 
 
@@ -44,10 +44,12 @@ def join(feed: Feed, number: int, **of_facts: Any) -> None:
     feed.accepted(c.AddNode(f"n{number}", about), c.StartNode(f"n{number}", boot_id="b", facts=about))
 
 
-def serve(feed: Feed, node_metrics: NodeMetrics = IDLE) -> None:
+def serve(feed: Feed, node_metrics: NodeLoadAndCoordinates = IDLE) -> None:
     """Run the leader and the agents until nothing is left to do."""
     for _ in range(6):
-        feed.accepted(*replicas.plan(feed.state, feed.state.apps), *rolling.plan(feed.state, feed.state.apps))
+        feed.accepted(
+            *replicas.plan(feed.state, feed.state.apps), *rolling_replacement.plan(feed.state, feed.state.apps)
+        )
         feed.accepted(*placement.plan(feed.state, node_metrics))
         for task in list(feed.state.tasks.values()):
             if task.node_id is not None and not task.wanted:
@@ -56,11 +58,13 @@ def serve(feed: Feed, node_metrics: NodeMetrics = IDLE) -> None:
                 feed.report(running(), task.id)
 
 
-def plan(feed: Feed, wall_s: float = LATER_S, node_metrics: NodeMetrics = IDLE) -> list[c.MoveTask | c.CancelMove]:
-    return rebalancing.plan(feed.state, feed.state.apps, node_metrics, ReservedCache(), wall_s)
+def plan(
+    feed: Feed, wall_s: float = LATER_S, node_metrics: NodeLoadAndCoordinates = IDLE
+) -> list[c.MoveTask | c.CancelMove]:
+    return rebalancing.plan_next_move(feed.state, feed.state.apps, node_metrics, ReservedResourcesCache(), wall_s)
 
 
-def rebalance(feed: Feed, node_metrics: NodeMetrics = IDLE) -> int:
+def rebalance(feed: Feed, node_metrics: NodeLoadAndCoordinates = IDLE) -> int:
     """Move replicas until nothing is left to move. Each move must improve the balance. Returns the number of moves."""
     uneven = unevenness(feed.state)
     for moves in range(500):
@@ -89,15 +93,18 @@ def unevenness(state: State) -> tuple[int, int, list[float]]:
         if task.node_id is None:
             continue
         nodes[task.app, task.node_id] += 1
-        label = state.resolve_spec(task).spread
+        label = state.resolve_task_spec(task).spread
         zones[task.app, state.nodes[task.node_id].facts.labels.get(label, "") if label else ""] += 1
-    of_settings, cache = read_settings_section(state.settings, SchedulerSettings), ReservedCache()
-    booked = [CandidateNode(node, cache.of(state, node.id), of_settings).booked for node in state.nodes.values()]
+    of_settings, cache = read_settings_section(state.settings, SchedulerSettings), ReservedResourcesCache()
+    booked = [
+        CandidateNode(node, cache.get_node_reservations(state, node.id), of_settings).booked
+        for node in state.nodes.values()
+    ]
     squares = [sum(count * count for count in counts.values()) for counts in (zones, nodes)]
     return squares[0], squares[1], sorted(booked, reverse=True)
 
 
-def placed_anew(state: State, task_id: str, node_metrics: NodeMetrics) -> str | None:
+def placed_anew(state: State, task_id: str, node_metrics: NodeLoadAndCoordinates) -> str | None:
     """The node that placement would choose for this replica now."""
     draft = Draft(state, index=0, time_s=LATER_S, command_id=CommandId("again", 1))
     task = state.tasks[task_id]
@@ -112,8 +119,8 @@ def placed_anew(state: State, task_id: str, node_metrics: NodeMetrics) -> str | 
     return one.node_id
 
 
-def measured(rng: random.Random, feed: Feed) -> NodeMetrics:
-    return NodeMetrics(busy={name: rng.random() for name in feed.state.nodes})
+def measured(rng: random.Random, feed: Feed) -> NodeLoadAndCoordinates:
+    return NodeLoadAndCoordinates(busy={name: rng.random() for name in feed.state.nodes})
 
 
 def spread(feed: Feed, app: str = "web") -> list[int]:
@@ -145,14 +152,19 @@ def test_the_old_replica_stops_only_when_its_replacement_serves() -> None:
     join(feed, 2)
     (move,) = plan(feed)
     feed.accepted(move)
-    assert rolling.plan(feed.state, feed.state.apps) == replicas.plan(feed.state, feed.state.apps) == []
+    assert rolling_replacement.plan(feed.state, feed.state.apps) == replicas.plan(feed.state, feed.state.apps) == []
     (successor,) = [task for task in feed.tasks() if task.node_id == "n2"]
     assert "2 replicas were on n1" in successor.placement_message
     feed.report(running(), successor.id)
-    (end,) = rolling.plan(feed.state, feed.state.apps)
+    (end,) = rolling_replacement.plan(feed.state, feed.state.apps)
     assert end == c.RemoveTasks([move.task_id])
     feed.accepted(end)
-    assert rolling.plan(feed.state, feed.state.apps) == replicas.plan(feed.state, feed.state.apps) == plan(feed) == []
+    assert (
+        rolling_replacement.plan(feed.state, feed.state.apps)
+        == replicas.plan(feed.state, feed.state.apps)
+        == plan(feed)
+        == []
+    )
 
 
 def test_a_move_whose_replacement_does_not_serve_is_cancelled_and_not_repeated_at_once() -> None:
@@ -198,13 +210,13 @@ def test_load_is_shared_beyond_the_threshold() -> None:
 def test_no_replica_moves_to_a_node_that_placement_avoided_as_busy() -> None:
     """Placement considers the measured load, so the booked shares may be unbalanced right after it."""
     feed = cluster(2)
-    busy = NodeMetrics(busy={"n1": 0.9})
+    busy = NodeLoadAndCoordinates(busy={"n1": 0.9})
     for name in "abcd":
         feed.accepted(c.DeployApp(spec(name, 1, cpu=1)))
         serve(feed, busy)
     assert {task.node_id for task in feed.state.tasks.values()} == {"n2"}
     assert plan(feed, node_metrics=busy) == []
-    assert rebalance(feed, NodeMetrics(busy={"n1": 0.1})) == 2
+    assert rebalance(feed, NodeLoadAndCoordinates(busy={"n1": 0.1})) == 2
 
 
 @pytest.mark.slow

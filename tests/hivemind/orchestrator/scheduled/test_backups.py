@@ -8,11 +8,11 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.store.tables import TABLES
+from hivemind.orchestrator.scheduled.backup_verifications import VerificationPlanner
 from hivemind.orchestrator.scheduled.backups import BackupPlanner, compute_next_action_s
-from hivemind.orchestrator.scheduled.rewinding import ScheduleRewinder
-from hivemind.orchestrator.scheduled.verifications import VerificationPlanner
+from hivemind.orchestrator.scheduled.schedule_rewind import ScheduleRewinder
 from tests.consensus import making
-from tests.consensus.apply.test_backup import feed_with, row, spec
+from tests.consensus.apply.test_volume_backup import feed_with, row, spec
 from tests.consensus.making import Feed
 from tests.hivemind.orchestrator.test_volume_groups import Cluster
 

@@ -7,11 +7,11 @@ from typing import Any
 from consensus import commands as c
 from consensus.model.dependency import Dependency
 from consensus.model.job import JobSpec, KeptRuns
-from consensus.model.run import JobRunStatus
+from consensus.model.job_run import JobRunStatus
 from consensus.model.task import TaskState, TaskStatus
 from hivemind.orchestrator.nodes import rescheduling
 from hivemind.orchestrator.scheduled import jobs, runs
-from hivemind.orchestrator.scheduled.rewinding import ScheduleRewinder
+from hivemind.orchestrator.scheduled.schedule_rewind import ScheduleRewinder
 from hivemind.orchestrator.timers import Timers
 from tests.consensus.making import Feed, running, spec
 
@@ -34,36 +34,38 @@ def start(feed: Feed, node_id: str = "n1") -> list[str]:
 
 
 def plan_runs(feed: Feed, wall_s: float) -> list[runs.Command]:
-    return runs.plan(feed.state, ["backup"], wall_s)
+    return runs.plan_run_attempts(feed.state, ["backup"], wall_s)
 
 
 def test_missed_instants_cause_only_one_run() -> None:
     feed = feed_with(schedule="* * * * *")
-    assert jobs.due_s(feed.state.jobs["backup"]) == 1020.0
-    assert jobs.plan(feed.state, ["backup", "gone"], 1019.9) == []
-    assert jobs.plan(feed.state, ["backup"], 1320.0 + 59) == [c.ScheduleRun("backup", 1320.0)]
+    assert jobs.compute_next_run_s(feed.state.jobs["backup"]) == 1020.0
+    assert jobs.plan_job_commands(feed.state, ["backup", "gone"], 1019.9) == []
+    assert jobs.plan_job_commands(feed.state, ["backup"], 1320.0 + 59) == [c.ScheduleRun("backup", 1320.0)]
 
 
 def test_a_run_after_its_starting_deadline_is_skipped() -> None:
     feed = feed_with(schedule="0 * * * *", starting_deadline="1m")
-    assert jobs.plan(feed.state, ["backup"], 3660.0) == [c.ScheduleRun("backup", 3600.0)]
-    assert jobs.plan(feed.state, ["backup"], 3700.0) == [c.ScheduleRun("backup", 3600.0, "it was 100 s late")]
+    assert jobs.plan_job_commands(feed.state, ["backup"], 3660.0) == [c.ScheduleRun("backup", 3600.0)]
+    assert jobs.plan_job_commands(feed.state, ["backup"], 3700.0) == [
+        c.ScheduleRun("backup", 3600.0, "it was 100 s late")
+    ]
 
 
 def test_a_step_back_of_the_clock_repeats_no_run() -> None:
     feed = feed_with(schedule="@daily")
-    feed.accepted(*jobs.plan(feed.state, ["backup"], 86_400.0))
+    feed.accepted(*jobs.plan_job_commands(feed.state, ["backup"], 86_400.0))
     assert ScheduleRewinder().plan(feed.state, 86_400.0 - 600) == []
     feed.accepted(*ScheduleRewinder().plan(feed.state, 2000.0))
     skip = c.ScheduleRun("backup", 86_400.0, "it had already run before the clock was set back")
-    assert jobs.plan(feed.state, ["backup"], 86_430.0) == [skip]
-    assert jobs.plan(feed.state, ["backup"], 2 * 86_400.0) == [c.ScheduleRun("backup", 2 * 86_400.0)]
+    assert jobs.plan_job_commands(feed.state, ["backup"], 86_430.0) == [skip]
+    assert jobs.plan_job_commands(feed.state, ["backup"], 2 * 86_400.0) == [c.ScheduleRun("backup", 2 * 86_400.0)]
 
 
 def test_a_suspended_job_is_never_due() -> None:
     feed = feed_with(schedule="* * * * *", suspended=True)
-    assert jobs.plan(feed.state, ["backup"], 5000.0) == []
-    assert jobs.due_s(feed.state.jobs["backup"]) == float("inf")
+    assert jobs.plan_job_commands(feed.state, ["backup"], 5000.0) == []
+    assert jobs.compute_next_run_s(feed.state.jobs["backup"]) == float("inf")
 
 
 def test_the_oldest_succeeded_and_failed_runs_are_forgotten() -> None:
@@ -72,7 +74,7 @@ def test_the_oldest_succeeded_and_failed_runs_are_forgotten() -> None:
         feed.report(status, *start(feed))
         feed.accepted(c.TriggerJob("backup"))
     first, second, *_, last = feed.state.list_runs("backup")
-    assert jobs.plan(feed.state, ["backup"], 5000.0) == [c.ForgetRuns([first.id, second.id])]
+    assert jobs.plan_job_commands(feed.state, ["backup"], 5000.0) == [c.ForgetRuns([first.id, second.id])]
     assert last.status is JobRunStatus.RUNNING
 
 
@@ -81,7 +83,7 @@ def test_a_failed_attempt_is_repeated_after_its_delay() -> None:
     feed.report(BROKEN, *start(feed))
     (run,) = feed.state.runs.values()
     assert plan_runs(feed, run.retry_at_s - 1) == []
-    assert runs.due_s(feed.state, "backup") == run.retry_at_s
+    assert runs.compute_next_check_s(feed.state, "backup") == run.retry_at_s
     assert plan_runs(feed, run.retry_at_s) == [c.AttemptRun(run.id, [1])]
 
 
@@ -97,7 +99,7 @@ def test_the_next_slots_start_when_attempts_end() -> None:
 def test_a_run_fails_after_its_timeout() -> None:
     feed = feed_with(timeout="90s")
     (run,) = feed.state.runs.values()
-    assert runs.due_s(feed.state, "backup") == run.created_at_s + 90
+    assert runs.compute_next_check_s(feed.state, "backup") == run.created_at_s + 90
     (end,) = plan_runs(feed, run.created_at_s + 90)
     assert end == c.EndRun(run.id, JobRunStatus.FAILED, "it timed out after 90 s")
 
@@ -110,7 +112,7 @@ def test_a_run_that_replaces_another_waits_only_for_its_containers() -> None:
     *_, waiting, run = feed.state.list_runs("backup")
     assert waiting.status is JobRunStatus.STOPPED
     assert plan_runs(feed, 2000.0) == []
-    assert runs.due_s(feed.state, "backup") == float("inf")
+    assert runs.compute_next_check_s(feed.state, "backup") == float("inf")
     feed.report(TaskStatus(state=TaskState.STOPPED), old)
     assert plan_runs(feed, 2000.0) == [c.AttemptRun(run.id, [1])]
     feed.accepted(c.AttemptRun(run.id, [1]))
@@ -205,34 +207,34 @@ def test_running_attempts_of_a_lost_node_are_repeated_but_not_finished_ones() ->
 
 def test_the_agenda_names_what_is_due_and_forgets_replaced_instants() -> None:
     agenda = Timers()
-    agenda.note("a", 10.0)
-    agenda.note("b", 5.0)
-    agenda.note("a", 20.0)
-    agenda.note("c", 7.0)
-    agenda.note("c", float("inf"))
+    agenda.set_timer("a", 10.0)
+    agenda.set_timer("b", 5.0)
+    agenda.set_timer("a", 20.0)
+    agenda.set_timer("c", 7.0)
+    agenda.set_timer("c", float("inf"))
     assert agenda.next_s == 5.0
-    assert list(agenda.due(15.0)) == ["b"]
-    agenda.note("b", float("inf"))
+    assert list(agenda.list_due(15.0)) == ["b"]
+    agenda.set_timer("b", float("inf"))
     assert agenda.next_s == 20.0
-    assert list(agenda.due(20.0)) == ["a"]
-    agenda.note("a", float("inf"))
-    assert list(agenda.due(99.0)) == []
+    assert list(agenda.list_due(20.0)) == ["a"]
+    agenda.set_timer("a", float("inf"))
+    assert list(agenda.list_due(99.0)) == []
 
 
 def test_a_job_that_waits_too_long_for_a_dependency_raises_an_alert_and_runs_when_that_is_up() -> None:
     feed = feed_with(schedule="0 * * * *", depends_on=[Dependency(app="db")])
-    assert jobs.plan(feed.state, ["backup"], 3700.0) == []
+    assert jobs.plan_job_commands(feed.state, ["backup"], 3700.0) == []
     # A command that the leader planned before the deploy.
     feed.accepted(c.ScheduleRun("backup", 3600.0), c.ReleaseJob("backup"))
     assert (feed.state.list_runs("backup"), feed.state.jobs["backup"].released_for) == ([], "")
     overdue_s = jobs.compute_next_check_s(feed.state, feed.state.jobs["backup"], 3700.0)
-    (alert,) = jobs.plan(feed.state, ["backup"], overdue_s)
+    (alert,) = jobs.plan_job_commands(feed.state, ["backup"], overdue_s)
     assert "is overdue: its new version waits for db, which does not exist" in alert.alert.message
     feed.accepted(alert)
     assert jobs.compute_next_check_s(feed.state, feed.state.jobs["backup"], overdue_s) == float("inf")
     feed.accepted(c.DeployApp(spec("db", 1)))
     start(feed)
-    feed.accepted(*jobs.plan(feed.state, ["backup"], overdue_s))
+    feed.accepted(*jobs.plan_job_commands(feed.state, ["backup"], overdue_s))
     assert ([run.scheduled_at_s for run in feed.state.list_runs("backup")], len(feed.state.alerts)) == ([3600.0], 0)
     # Only the start waits.
     feed.accepted(c.DeleteApp("db"), c.TriggerJob("backup"))

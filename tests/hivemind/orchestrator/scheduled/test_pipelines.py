@@ -27,7 +27,7 @@ from consensus.model.task import TaskState, TaskStatus
 from consensus.model.tenant import Quotas, Tenant
 from consensus.outcomes import Refusal, RunStarted
 from hivemind.orchestrator.scheduled import pipelines
-from hivemind.orchestrator.scheduled.pipeline_schedules import PipelineSchedules
+from hivemind.orchestrator.scheduled.pipeline_schedules import PipelineSchedulePlanner
 from tests.consensus.making import ADMIN, Feed, running
 
 URL = "https://example.com/web"
@@ -53,7 +53,7 @@ def _trigger(feed: Feed, name: str = "web") -> str:
 
 
 def _plan(feed: Feed, wall_s: float = 0.0) -> None:
-    commands, _ = pipelines.plan(feed.state, wall_s)
+    commands, _ = pipelines.plan_pipeline_runs(feed.state, wall_s)
     feed.accepted(*commands)
 
 
@@ -162,7 +162,7 @@ def test_a_run_fails_if_its_new_app_does_not_serve_in_time() -> None:
     run_id = _trigger(feed)
     _plan(feed)
     feed.accepted(c.DeployPipelineRun(run_id=run_id, attempt=1, image=IMAGE))
-    commands, due_s = pipelines.plan(feed.state, 0.0)
+    commands, due_s = pipelines.plan_pipeline_runs(feed.state, 0.0)
     assert commands == []
     _plan(feed, due_s)
     assert _run(feed, run_id).message.startswith("deploy: 0 of 1 replicas of app 'web' serve")
@@ -177,13 +177,15 @@ def test_the_new_app_of_a_run_must_keep_running() -> None:
     feed.accepted(c.PlaceTasks([c.Placement(task.id, _run(feed, run_id).node_id)]))
     feed.report(running(), task.id)
     since_s = feed.tasks()[0].serving_since_s
-    assert pipelines.plan(feed.state, since_s + 3, 10.0) == ([], since_s + 10)
-    assert [end.reason for end in pipelines.plan(feed.state, since_s + 10, 10.0)[0]] == [""]
+    assert pipelines.plan_pipeline_runs(feed.state, since_s + 3, 10.0) == ([], since_s + 10)
+    assert [end.reason for end in pipelines.plan_pipeline_runs(feed.state, since_s + 10, 10.0)[0]] == [""]
     crashed = TaskStatus(
         state=TaskState.FAILED, restart_count=3, exit_code=137, message="killed", started_at_s=since_s + 24
     )
     feed.report(crashed, task.id)
-    assert [end.reason for end in pipelines.plan(feed.state, since_s + 32, 10.0)[0]] == ["deploy: web-1: killed"]
+    assert [end.reason for end in pipelines.plan_pipeline_runs(feed.state, since_s + 32, 10.0)[0]] == [
+        "deploy: web-1: killed"
+    ]
 
 
 def test_a_canceled_run_deploys_nothing() -> None:
@@ -205,7 +207,7 @@ def test_a_schedule_begins_one_run_that_a_timeout_ends() -> None:
         run_config=PipelineRuns(timeout="10m", history=1),
     )
     feed.accepted(c.UpdatePipeline(name="web", spec=spec))
-    schedules, now_s = PipelineSchedules(), feed.state.pipelines["web"].updated_at_s
+    schedules, now_s = PipelineSchedulePlanner(), feed.state.pipelines["web"].updated_at_s
     assert schedules.plan(feed.state, now_s) == []
     due_s = schedules.due_at_s
     assert now_s < due_s <= now_s + 3600
@@ -216,7 +218,7 @@ def test_a_schedule_begins_one_run_that_a_timeout_ends() -> None:
     assert run.reason == "schedule"
     assert schedules.plan(feed.state, due_s + 3 * 3600 + 1) == []
     _plan(feed)
-    _, late_s = pipelines.plan(feed.state, 0.0)
+    _, late_s = pipelines.plan_pipeline_runs(feed.state, 0.0)
     assert late_s == _run(feed, run_id).steps[0].begun_at_s + 600
     _plan(feed, late_s)
     assert _run(feed, run_id).message == "clone: the run timed out after 10m"
@@ -231,7 +233,7 @@ def test_a_push_waits_for_a_node() -> None:
     _plan(feed)
     ((run_id, run),) = feed.state.pipeline_runs.items()
     assert run.status is PipelineRunStatus.PENDING
-    _, due_s = pipelines.plan(feed.state, run.created_at_s)
+    _, due_s = pipelines.plan_pipeline_runs(feed.state, run.created_at_s)
     _plan(feed, due_s)
     assert _run(feed, run_id).message == "no node with a Docker engine is ready"
 
@@ -259,7 +261,7 @@ def test_a_push_waits_for_the_end_of_maintenance_and_a_user_hears_of_it() -> Non
     assert _refusal(feed, c.TriggerPipeline("web")) == expected
     feed.accepted(c.PushToPipeline(name="web", delivery="", commit=Commit("abc")))
     ((run_id, run),) = feed.state.pipeline_runs.items()
-    assert pipelines.plan(feed.state, run.created_at_s + 86400) == ([], float("inf"))
+    assert pipelines.plan_pipeline_runs(feed.state, run.created_at_s + 86400) == ([], float("inf"))
     feed.accepted(c.SetMaintenance("n1", False))
     _plan(feed)
     assert _run(feed, run_id).status is PipelineRunStatus.RUNNING
@@ -393,7 +395,7 @@ def test_the_deploy_of_a_stack_stays_with_its_node_and_begins_again_if_that_is_l
     run_id, later = _trigger(feed, name), _trigger(feed, name)
     _plan(feed)
     feed.accepted(c.AdvancePipelineRun(run_id=run_id, attempt=1, step="deploy", commit=Commit(hash="a" * 40)))
-    assert pipelines.plan(feed.state, 0.0)[0] == []
+    assert pipelines.plan_pipeline_runs(feed.state, 0.0)[0] == []
     feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST))
     _plan(feed)
     run = _run(feed, run_id)
@@ -402,7 +404,7 @@ def test_the_deploy_of_a_stack_stays_with_its_node_and_begins_again_if_that_is_l
 
 
 def test_a_step_back_of_the_clock_repeats_no_scheduled_run() -> None:
-    feed, schedules = _feed(), PipelineSchedules()
+    feed, schedules = _feed(), PipelineSchedulePlanner()
     spec = PipelineSpec(repository_url=URL, trigger_config=PipelineTriggers(schedule="@daily"))
     feed.accepted(c.UpdatePipeline(name="web", spec=spec))
     feed(*schedules.plan(feed.state, 86_400.0), time_s=86_401.0)

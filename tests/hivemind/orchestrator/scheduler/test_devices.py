@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import compute_required_level
+from consensus.log.feature_levels import compute_required_feature_level
 from consensus.model.deployment import Change
 from consensus.model.mounts import VolumeMount
 from consensus.model.side_container import SideContainer
@@ -67,14 +67,14 @@ def test_no_two_replicas_get_the_same_gpu_and_none_waits_for_a_free_one(counts, 
     used = Counter()
     for task in feed.state.tasks.values():
         if task.node_id is not None:
-            names, wish = feed.state.nodes[task.node_id].holdings[task.id].names[""], feed.state.resolve_spec(task)
+            names, wish = feed.state.nodes[task.node_id].holdings[task.id].names[""], feed.state.resolve_task_spec(task)
             assert len(names) == (2 if wish.gpus == 2 else 1)
             used.update((task.node_id, int(name[-1])) for name in names if name != f"{GPU}all")
     assert set(used.values()) <= {1}
     free = [{i for i in range(count) if (f"n{number}", i) not in used} for number, count in enumerate(counts, 1)]
     for task in feed.state.tasks.values():
         if task.node_id is None:
-            wish = feed.state.resolve_spec(task)
+            wish = feed.state.resolve_task_spec(task)
             if wish.gpus == "all" or wish.devices == [f"{GPU}all"]:
                 assert not any(counts)
             else:
@@ -117,7 +117,7 @@ def test_an_update_needs_no_spare_gpu(has_volume):
     rounds(feed, "web")
     (task,) = feed.tasks("web")
     assert task.serving
-    assert feed.state.resolve_spec(task).env == {"NEW": "1"}
+    assert feed.state.resolve_task_spec(task).env == {"NEW": "1"}
     assert not feed.state.changing_apps
     assert list(feed.state.nodes["n1"].holdings) == [task.id]
 
@@ -127,6 +127,6 @@ def test_an_update_needs_no_spare_gpu(has_volume):
 )
 def test_older_nodes_are_sent_no_gpus(fields, level):
     side = SideContainer(name="side", image="busybox", **fields)
-    assert {compute_required_level(c.DeployApp(spec("web", **each))) for each in (fields, {"sidecars": [side]})} == {
-        level
-    }
+    assert {
+        compute_required_feature_level(c.DeployApp(spec("web", **each))) for each in (fields, {"sidecars": [side]})
+    } == {level}

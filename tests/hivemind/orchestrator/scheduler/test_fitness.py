@@ -10,15 +10,15 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.app_spec import Port
-from consensus.model.architecture import architecture, runs
+from consensus.model.architecture import can_run_architecture, normalize_architecture
 from consensus.model.deployment import Change, Deployment, DeploymentStatus
 from consensus.model.node import HostPort
-from consensus.model.strategy import BlueGreen, RollingUpdate, Strategy
 from consensus.model.task import Task, TaskState, TaskStatus
+from consensus.model.update_strategy import BlueGreen, RollingUpdate, Strategy
 from consensus.outcomes import Recorded, Refusal
-from hivemind.orchestrator.apps import replicas, rolling, rollout
+from hivemind.orchestrator.apps import deployment_transitions, replicas, rolling_replacement
 from hivemind.orchestrator.placing import placement
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from hivemind.orchestrator.scheduler.unschedulable import explain_unschedulable
 from runtime.engine.emulation import emulated_architectures
 from tests.consensus.making import Feed, facts, running, spec
@@ -40,8 +40,8 @@ def plan(feed: Feed) -> None:
     """Plan until nothing is left to do."""
     for _ in range(20):
         state = feed.state
-        commands: list[c.AnyCommand] = [*replicas.plan(state, ["web"]), *rolling.plan(state, ["web"])]
-        commands = commands or [*placement.plan(state, NodeMetrics())]
+        commands: list[c.AnyCommand] = [*replicas.plan(state, ["web"]), *rolling_replacement.plan(state, ["web"])]
+        commands = commands or [*placement.plan(state, NodeLoadAndCoordinates())]
         if not commands:
             return
         feed.accepted(*commands)
@@ -141,10 +141,10 @@ def _rolled_out(feed: Feed, strategy: Strategy) -> Deployment:
     outcome = feed.accepted(c.CreateDeployment("web", Change(image="new"), strategy, execute=True))
     assert isinstance(outcome, Recorded)
     for _ in range(10):
-        feed.accepted(*rollout.plan(feed.state, 1000.0 + feed.fsm.index))
+        feed.accepted(*deployment_transitions.plan_transitions(feed.state, 1000.0 + feed.fsm.index))
         plan(feed)
         for task in feed.tasks():
-            if task.wanted and feed.state.resolve_spec(task).image == "new" and task.node_id is not None:
+            if task.wanted and feed.state.resolve_task_spec(task).image == "new" and task.node_id is not None:
                 feed.report(ARM, task.id)
         gone(feed)
     return max(feed.state.deployments.values(), key=lambda deployment: deployment.created_at_s)
@@ -159,7 +159,7 @@ def test_a_rollout_of_an_image_that_no_node_runs_fails_at_once_with_the_reason(s
         "0 of 1 new replicas serve, and the others never will: "
         "no node fits: 2 nodes of another architecture than the image's (arm64)"
     )
-    assert [feed.state.resolve_spec(task).image for task in wanted(feed)] == ["busybox"]
+    assert [feed.state.resolve_task_spec(task).image for task in wanted(feed)] == ["busybox"]
 
 
 def test_a_rollout_waits_if_another_node_can_run_the_image() -> None:
@@ -199,7 +199,7 @@ def test_demands_beyond_the_largest_node_are_impossible(asked: dict[str, Any], w
 def test_nodes_run_images_of_their_own_and_emulated_architectures(
     machine: str, emulated: list[str], image: str, good: bool
 ) -> None:
-    assert runs(machine, emulated, image) is good
+    assert can_run_architecture(machine, emulated, image) is good
 
 
 def test_only_enabled_emulators_are_found(tmp_path: Path) -> None:
@@ -208,7 +208,7 @@ def test_only_enabled_emulators_are_found(tmp_path: Path) -> None:
     (tmp_path / "python3.11").write_text("enabled\n")
     assert emulated_architectures(tmp_path) == ["arm64"]
     assert emulated_architectures(tmp_path / "none") == []
-    assert architecture("x86_64") == "amd64"
+    assert normalize_architecture("x86_64") == "amd64"
 
 
 # -- host ports

@@ -9,13 +9,13 @@ import pytest
 from consensus import commands as c
 from consensus.model.deployment import Change
 from consensus.model.mounts import BindMount, VolumeMount
-from consensus.model.strategy import BlueGreen
 from consensus.model.task import TaskState, TaskStatus
+from consensus.model.update_strategy import BlueGreen
 from consensus.model.volume import Volume
 from consensus.outcomes import Refusal
-from consensus.queries.volumes.writers import find_contested_volume
+from consensus.queries.volumes.single_writer_rule import find_contested_volume
 from hivemind.orchestrator.placing.dry_run import DryRun, dry_run
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.scheduler.test_fitness import gone, places, plan, wanted
 
@@ -71,7 +71,7 @@ def test_volumes_of_type_hostpath_are_found_alike(feed: Feed) -> None:
 
 def test_a_dry_run_does_not_wait_for_nodes_to_look(feed: Feed) -> None:
     look(feed, "n1", exists=False)
-    done = dry_run(feed.state, spec("web", 1, **BIND), NodeMetrics(), 2000.0)
+    done = dry_run(feed.state, spec("web", 1, **BIND), NodeLoadAndCoordinates(), 2000.0)
     assert isinstance(done, DryRun)
     assert [one.placement.node_id for one in done.replicas] == ["n2"]
 

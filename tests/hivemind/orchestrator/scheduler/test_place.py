@@ -12,14 +12,14 @@ from hypothesis import strategies as st
 from consensus.commands import Placement
 from consensus.model.affinity import make_affinity_labels, parse_affinity
 from consensus.model.node import Node, NodeStatus, Taint
-from consensus.model.scheduling import SchedulerSettings
+from consensus.model.scheduler_settings import SchedulerSettings
 from consensus.model.workload import Toleration, has_untolerated_taint
-from hivemind.orchestrator.scheduler.affinity import NO_AFFINITY, AffinityMatch
 from hivemind.orchestrator.scheduler.capacity import ReservedResources
-from hivemind.orchestrator.scheduler.demand import Demand
-from hivemind.orchestrator.scheduler.place import place, place_with_explanations
-from hivemind.orchestrator.scheduler.score import draw
-from hivemind.orchestrator.scheduler.snapshot import PendingTask, Snapshot
+from hivemind.orchestrator.scheduler.cluster_snapshot import PendingTask, SchedulerSnapshot
+from hivemind.orchestrator.scheduler.place import place_tasks, place_with_explanations
+from hivemind.orchestrator.scheduler.score import hash_to_unit_interval
+from hivemind.orchestrator.scheduler.service_affinity import NO_AFFINITY, AffinityMatch
+from hivemind.orchestrator.scheduler.task_requirements import TaskRequirements
 from tests.consensus.making import facts
 
 GIB = 1 << 30
@@ -35,7 +35,7 @@ def node(
 class Reference:
     """The rules without optimization: every node is checked for every task."""
 
-    def __init__(self, snapshot: Snapshot) -> None:
+    def __init__(self, snapshot: SchedulerSnapshot) -> None:
         self.snapshot = snapshot
         self.settings = snapshot.settings
         nothing = ReservedResources()
@@ -75,7 +75,7 @@ class Reference:
             "WorstFit": 1 - booked,
             "BestFit": booked,
             "FirstFit": 1 - sorted(self.nodes).index(n.id) / len(self.nodes),
-            "Random": draw(f"{of.random_seed}/{n.id}/{self.count[n.id]}"),
+            "Random": hash_to_unit_interval(f"{of.random_seed}/{n.id}/{self.count[n.id]}"),
         }[of.strategy]
         affinity = self.snapshot.affinities.get(task.demand.service_affinity, NO_AFFINITY)
         return (
@@ -122,14 +122,14 @@ class Reference:
         self.pinned.update({v: frozenset((node_id,)) for v in task.demand.volumes})
 
 
-def check(snapshot: Snapshot, tasks: list[PendingTask]) -> list[Placement]:
+def check(snapshot: SchedulerSnapshot, tasks: list[PendingTask]) -> list[Placement]:
     """Assert that each decision chose a best node at its turn."""
-    decisions, reference = place(snapshot, tasks), Reference(snapshot)
+    decisions, reference = place_tasks(snapshot, tasks), Reference(snapshot)
     assert [d.task_id for d in decisions] == [t.task_id for t in tasks]
     for task, decision in zip(tasks, decisions, strict=True):
         reference.follow(task, decision.node_id)
         assert bool(decision.message) is (decision.node_id is None)
-    assert place(snapshot, tasks) == decisions
+    assert place_tasks(snapshot, tasks) == decisions
     explained = place_with_explanations(snapshot, tasks)
     assert [one.placement for one in explained] == decisions
     assert all((one.score is None) is (one.placement.node_id is None) for one in explained)
@@ -150,7 +150,7 @@ nodes = st.builds(
     ),
 )
 demands = st.builds(
-    Demand,
+    TaskRequirements,
     cpu=st.sampled_from([0.0, 0.1, 0.5, 1.0, 3.0]),
     memory_bytes=st.sampled_from([0, GIB // 8, GIB, 4 * GIB]),
     node_affinity=st.sampled_from(["", "", "zone=a", "zone!=a", "zone in (a,b), ssd=yes"]),
@@ -179,7 +179,7 @@ scheduler_settings = st.one_of(
 
 
 @st.composite
-def problems(draw: st.DrawFn) -> tuple[Snapshot, list[PendingTask]]:
+def problems(draw: st.DrawFn) -> tuple[SchedulerSnapshot, list[PendingTask]]:
     drawn = draw(st.lists(nodes, max_size=7))
     named = [Node(**{**{f: getattr(n, f) for f in n.__struct_fields__}, "id": f"n{i}"}) for i, n in enumerate(drawn)]
     ids = [n.id for n in named]
@@ -187,7 +187,7 @@ def problems(draw: st.DrawFn) -> tuple[Snapshot, list[PendingTask]]:
     counts = st.dictionaries(st.sampled_from(ids), st.integers(1, 3)) if ids else st.just({})
     shares = st.dictionaries(st.sampled_from(ids), st.sampled_from([0.25, 0.5, 1.0])) if ids else st.just({})
     affinities = st.builds(AffinityMatch, met=shares, violated=shares, nearness=shares)
-    snapshot = Snapshot(
+    snapshot = SchedulerSnapshot(
         nodes=tuple(named),
         reserved={i: draw(reserved) for i in ids},
         spread={app: draw(counts) for app in "ab"},
@@ -206,7 +206,7 @@ def problems(draw: st.DrawFn) -> tuple[Snapshot, list[PendingTask]]:
 @pytest.mark.slow
 @given(problems())
 @settings(max_examples=200, deadline=None)
-def test_decisions_equal_those_of_the_simple_scheduler(problem: tuple[Snapshot, list[PendingTask]]) -> None:
+def test_decisions_equal_those_of_the_simple_scheduler(problem: tuple[SchedulerSnapshot, list[PendingTask]]) -> None:
     check(*problem)
 
 
@@ -214,7 +214,7 @@ def test_decisions_equal_those_of_the_simple_scheduler(problem: tuple[Snapshot, 
 @given(problems())
 @settings(max_examples=2000, deadline=None)
 def test_decisions_equal_those_of_the_simple_scheduler_for_many_more_problems(
-    problem: tuple[Snapshot, list[PendingTask]],
+    problem: tuple[SchedulerSnapshot, list[PendingTask]],
 ) -> None:
     check(*problem)
 
@@ -224,18 +224,20 @@ def test_large_batches_are_placed_as_by_the_simple_scheduler(seed: int) -> None:
     """Large enough for apps with their own queues, which change the load of each other's nodes."""
     rng = random.Random(seed)
     there = tuple(node(f"n{i:02}", cpu=rng.choice([2.0, 4.0, 8.0]), memory_gib=8) for i in range(12))
-    groups = [Demand(cpu=rng.choice([0.1, 0.2, 0.5]), memory_bytes=rng.choice([0, GIB // 4])) for _ in range(3)]
+    groups = [
+        TaskRequirements(cpu=rng.choice([0.1, 0.2, 0.5]), memory_bytes=rng.choice([0, GIB // 4])) for _ in range(3)
+    ]
     tasks = [PendingTask(f"t{i}", rng.choice("abbbccccccc"), rng.choice(groups)) for i in range(300)]
     strategy = rng.choice(["WorstFit", "BestFit", "FirstFit", "Random"])
-    check(Snapshot(nodes=there, settings=SchedulerSettings(strategy=strategy)), tasks)  # type: ignore[arg-type]
+    check(SchedulerSnapshot(nodes=there, settings=SchedulerSettings(strategy=strategy)), tasks)  # type: ignore[arg-type]
 
 
-def tasks_of(count: int, demand: Demand | None = None, app: str = "web") -> list[PendingTask]:
-    return [PendingTask(f"{app}{i}", app, demand or Demand()) for i in range(count)]
+def tasks_of(count: int, demand: TaskRequirements | None = None, app: str = "web") -> list[PendingTask]:
+    return [PendingTask(f"{app}{i}", app, demand or TaskRequirements()) for i in range(count)]
 
 
-def message(snapshot_nodes: list[Node], demand: Demand, **more: Any) -> str:
-    (decision,) = place(Snapshot(nodes=tuple(snapshot_nodes), **more), tasks_of(1, demand))
+def message(snapshot_nodes: list[Node], demand: TaskRequirements, **more: Any) -> str:
+    (decision,) = place_tasks(SchedulerSnapshot(nodes=tuple(snapshot_nodes), **more), tasks_of(1, demand))
     assert decision.node_id is None
     return decision.message
 
@@ -243,7 +245,7 @@ def message(snapshot_nodes: list[Node], demand: Demand, **more: Any) -> str:
 def test_the_message_gives_the_most_frequent_reason_first() -> None:
     small = [node("n1", memory_gib=2), node("n2", memory_gib=1), node("n3", maintenance=True)]
     assert (
-        message(small, Demand(memory_bytes=4 * GIB))
+        message(small, TaskRequirements(memory_bytes=4 * GIB))
         == "no node fits: 2 nodes lack memory (need 4 GiB), 1 in maintenance"
     )
 
@@ -251,26 +253,26 @@ def test_the_message_gives_the_most_frequent_reason_first() -> None:
 @pytest.mark.parametrize(
     ("nodes_there", "demand", "expected"),
     [
-        ([], Demand(), "no node fits: there is none"),
-        ([node("n1", status=NodeStatus.LEFT)], Demand(), "no node fits: there is none"),
-        ([node("n1", status=NodeStatus.LOST)], Demand(), "no node fits: 1 node not ready"),
-        ([node("n1", maintenance=True, draining=True)], Demand(), "no node fits: 1 node draining"),
-        ([node("n1", taints=[Taint("gpu")])], Demand(), "no node fits: 1 node tainted"),
-        ([node("n1")], Demand(node_affinity="zone=a"), "no node fits: 1 node not matching 'zone=a'"),
-        ([node("n1"), node("n2")], Demand(cpu=8), "no node fits: 2 nodes lack cpu (need 8 cores)"),
-        ([node("n1")], Demand(node_affinity="zone"), "no node fits: 1 node not matching: expected key=value"),
+        ([], TaskRequirements(), "no node fits: there is none"),
+        ([node("n1", status=NodeStatus.LEFT)], TaskRequirements(), "no node fits: there is none"),
+        ([node("n1", status=NodeStatus.LOST)], TaskRequirements(), "no node fits: 1 node not ready"),
+        ([node("n1", maintenance=True, draining=True)], TaskRequirements(), "no node fits: 1 node draining"),
+        ([node("n1", taints=[Taint("gpu")])], TaskRequirements(), "no node fits: 1 node tainted"),
+        ([node("n1")], TaskRequirements(node_affinity="zone=a"), "no node fits: 1 node not matching 'zone=a'"),
+        ([node("n1"), node("n2")], TaskRequirements(cpu=8), "no node fits: 2 nodes lack cpu (need 8 cores)"),
+        ([node("n1")], TaskRequirements(node_affinity="zone"), "no node fits: 1 node not matching: expected key=value"),
     ],
 )
-def test_each_filter_explains_itself(nodes_there: list[Node], demand: Demand, expected: str) -> None:
+def test_each_filter_explains_itself(nodes_there: list[Node], demand: TaskRequirements, expected: str) -> None:
     assert message(nodes_there, demand).startswith(expected)
 
 
 def test_a_local_volume_keeps_its_tasks_together() -> None:
-    shared = Demand(volumes=frozenset(("data",)))
-    decisions = place(Snapshot(nodes=(node("n1"), node("n2"))), tasks_of(3, shared))
+    shared = TaskRequirements(volumes=frozenset(("data",)))
+    decisions = place_tasks(SchedulerSnapshot(nodes=(node("n1"), node("n2"))), tasks_of(3, shared))
     assert {d.node_id for d in decisions} == {"n1"}
     pinned = {"data": frozenset(("n2",))}
-    assert place(Snapshot(nodes=(node("n1"), node("n2")), pinned=pinned), tasks_of(1, shared)) == [
+    assert place_tasks(SchedulerSnapshot(nodes=(node("n1"), node("n2")), pinned=pinned), tasks_of(1, shared)) == [
         Placement("web0", "n2")
     ]
     away = message([node("n1"), node("n2", draining=True)], shared, pinned=pinned)
@@ -279,16 +281,18 @@ def test_a_local_volume_keeps_its_tasks_together() -> None:
 
 def test_the_overcommit_ratio_limits_requests() -> None:
     over = SchedulerSettings(cpu_overcommit_ratio=1.5)
-    decisions = place(Snapshot(nodes=(node("n1", cpu=2),), settings=over), tasks_of(4, Demand(cpu=1.0)))
+    decisions = place_tasks(
+        SchedulerSnapshot(nodes=(node("n1", cpu=2),), settings=over), tasks_of(4, TaskRequirements(cpu=1.0))
+    )
     assert [d.node_id for d in decisions] == ["n1", "n1", "n1", None]
 
 
 def one_each(strategy: str, count: int = 6) -> list[str | None]:
     """The nodes of apps with one replica, placed one after another on three equal nodes."""
-    tasks = [PendingTask(f"t{i}", f"app{i}", Demand(cpu=0.5)) for i in range(count)]
+    tasks = [PendingTask(f"t{i}", f"app{i}", TaskRequirements(cpu=0.5)) for i in range(count)]
     there = tuple(node(f"n{i}", cpu=2) for i in range(3))
     chosen = SchedulerSettings(strategy=strategy, random_seed=1)  # type: ignore[arg-type]
-    return [d.node_id for d in place(Snapshot(nodes=there, settings=chosen), tasks)]
+    return [d.node_id for d in place_tasks(SchedulerSnapshot(nodes=there, settings=chosen), tasks)]
 
 
 def test_each_strategy_fills_nodes_in_its_own_order() -> None:
@@ -304,37 +308,43 @@ def test_each_strategy_fills_nodes_in_its_own_order() -> None:
 def test_best_fit_prefers_nodes_with_tasks() -> None:
     reserved = {"n1": ReservedResources(1000, 0, 1, 1000)}
     there = tuple(node(f"n{i}", cpu=2) for i in range(3))
-    snapshot = Snapshot(nodes=there, reserved=reserved, settings=SchedulerSettings(strategy="BestFit"))
-    assert [d.node_id for d in place(snapshot, [PendingTask("t", "a", Demand(cpu=0.5))])] == ["n1"]
+    snapshot = SchedulerSnapshot(nodes=there, reserved=reserved, settings=SchedulerSettings(strategy="BestFit"))
+    assert [d.node_id for d in place_tasks(snapshot, [PendingTask("t", "a", TaskRequirements(cpu=0.5))])] == ["n1"]
 
 
 def test_a_busy_node_comes_after_an_idle_one_and_affinity_attracts() -> None:
     there = (node("n1"), node("n2"), node("n3"))
-    (first,) = place(Snapshot(nodes=there, busy={"n1": 0.9, "n2": 0.5}), tasks_of(1))
+    (first,) = place_tasks(SchedulerSnapshot(nodes=there, busy={"n1": 0.9, "n2": 0.5}), tasks_of(1))
     assert first.node_id == "n3"
     near = AffinityMatch(met={"n1": 1.0}, nearness={"n1": 1.0, "n2": 0.9})
     (drawn,) = place_with_explanations(
-        Snapshot(nodes=there, busy={"n1": 0.5}, affinities={"app=x": near}),
-        tasks_of(1, Demand(service_affinity="app=x")),
+        SchedulerSnapshot(nodes=there, busy={"n1": 0.5}, affinities={"app=x": near}),
+        tasks_of(1, TaskRequirements(service_affinity="app=x")),
     )
     assert drawn.placement.node_id == "n1"
     assert drawn.score is not None
     assert drawn.score.total == pytest.approx(0.4 * 0.5 + 0.3 + 0.2 + 0.1)
     away = AffinityMatch(violated={"n1": 1.0, "n3": 1.0})
-    (apart,) = place(Snapshot(nodes=there, affinities={"app!=x": away}), tasks_of(1, Demand(service_affinity="app!=x")))
+    (apart,) = place_tasks(
+        SchedulerSnapshot(nodes=there, affinities={"app!=x": away}),
+        tasks_of(1, TaskRequirements(service_affinity="app!=x")),
+    )
     assert apart.node_id == "n2"
 
 
 def test_nodes_smaller_than_a_limit_do_not_fit() -> None:
     small = [node("n1", cpu=2), node("n2", cpu=4)]
-    assert [d.node_id for d in place(Snapshot(nodes=tuple(small)), tasks_of(1, Demand(cpu_limit=3)))] == ["n2"]
-    text = message(small, Demand(cpu_limit=8, memory_limit_bytes=GIB))
+    assert [
+        d.node_id
+        for d in place_tasks(SchedulerSnapshot(nodes=tuple(small)), tasks_of(1, TaskRequirements(cpu_limit=3)))
+    ] == ["n2"]
+    text = message(small, TaskRequirements(cpu_limit=8, memory_limit_bytes=GIB))
     assert text == "no node fits: 2 nodes smaller than the limit of 8 cores and 1 GiB"
 
 
 def test_replicas_share_a_node_before_one_with_a_prefer_no_schedule_taint_is_used() -> None:
     """Apps with few tasks once skipped nodes that had a replica, and used tainted ones."""
     shunned = node("n4", taints=[Taint("a", "b", "PreferNoSchedule")])
-    snapshot = Snapshot(nodes=(*(node(name, cpu=0.0) for name in ("n1", "n2")), node("n3"), shunned))
-    decisions = check(snapshot, [PendingTask(f"t{i}", "a", Demand(cpu_limit=1.0)) for i in range(2)])
+    snapshot = SchedulerSnapshot(nodes=(*(node(name, cpu=0.0) for name in ("n1", "n2")), node("n3"), shunned))
+    decisions = check(snapshot, [PendingTask(f"t{i}", "a", TaskRequirements(cpu_limit=1.0)) for i in range(2)])
     assert [decision.node_id for decision in decisions] == ["n3", "n3"]

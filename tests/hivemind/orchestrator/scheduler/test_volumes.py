@@ -9,7 +9,7 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.volume import Volume
 from consensus.model.volume_group import StoragePoolReport, VolumePolicy
 from hivemind.orchestrator.placing import placement
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
 from tests.consensus.making import Feed, spec
 
 
@@ -18,7 +18,7 @@ def deploy(feed: Feed, name: str, *volumes: str) -> None:
 
 
 def plan(feed: Feed) -> None:
-    feed.accepted(*placement.plan(feed.state, NodeMetrics()))
+    feed.accepted(*placement.plan(feed.state, NodeLoadAndCoordinates()))
 
 
 def node_of(feed: Feed, app: str) -> str | None:
@@ -70,8 +70,8 @@ def test_only_new_data_waits_for_a_node_with_a_pool(three: Feed) -> None:
     assert "3 nodes without the storage pool that volume b needs" in task.placement_message
     assert task.placement_message.endswith(f"{third}: the kernel has no btrfs)")
 
-    before = placement.select_inputs(three.state)
+    before = placement.select_placement_inputs(three.state)
     three.accepted(c.ReportPool(StoragePoolReport(node_id=second, kind="file")))
-    assert placement.select_inputs(three.state) != before
+    assert placement.select_placement_inputs(three.state) != before
     plan(three)
     assert node_of(three, "b") == second

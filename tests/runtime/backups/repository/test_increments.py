@@ -127,7 +127,7 @@ async def test_only_changed_files_are_opened(repository, tmp_path, monkeypatch):
     (root / "changed").write_text("old")
     await back_up(repository, "shop", {"data": root})
     (root / "changed").write_text("longer")
-    opened, open_file = [], tar_writer._open_unfollowed
-    monkeypatch.setattr(tar_writer, "_open_unfollowed", lambda path: opened.append(path) or open_file(path))
+    opened, open_file = [], tar_writer._open_nofollow
+    monkeypatch.setattr(tar_writer, "_open_nofollow", lambda path: opened.append(path) or open_file(path))
     await back_up(repository, "shop", {"data": root})
     assert [*map(os.path.basename, opened)] == ["changed"]

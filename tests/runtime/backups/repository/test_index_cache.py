@@ -45,7 +45,7 @@ class Site:
         await self.prune(self.node)
         for reader in (self.node, self.other):
             assert await restore(reader, point, self.home / "copy") == describe_tree(self.root)
-        await self.other.check_for_restic(point)
+        await self.other.check_restic_only_objects(point)
         assert len(list_packs(self.folder)) == len(os.listdir(self.folder / "index"))
 
 
@@ -69,7 +69,7 @@ def staleness(request, monkeypatch):
 
 
 async def test_no_operation_loads_a_saved_index_file(site, monkeypatch):
-    monkeypatch.setattr(index.Index, "add", None)
+    monkeypatch.setattr(index.BlobIndex, "add", None)
     point = await site.back_up(site.node)
     await site.prune(site.node)
     await site.node.check_point(point)
@@ -124,5 +124,5 @@ async def test_the_cache_is_deleted_during_a_backup(site):
 async def test_a_restore_test_finds_a_damaged_index_file_behind_the_cache(site):
     flip(path := next(site.folder.glob("index/*")), 20)
     with pytest.raises(RepositoryDamaged, match=path.name):
-        await site.node.check_for_restic(await site.node.find_point("shop"))
+        await site.node.check_restic_only_objects(await site.node.find_point("shop"))
     await site.check_next_backup()

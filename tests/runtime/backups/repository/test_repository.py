@@ -17,7 +17,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.model.recovery_point import PointRetention, RecoveryPoint, VolumeEntry, make_point_id
-from runtime.backups.repository import files
+from runtime.backups.repository import legacy_file_backups
 from runtime.backups.repository.errors import NoRepository, RepositoryDamaged, RepositoryExists, WrongPassphrase
 from runtime.backups.repository.key_file import KEY_FILE
 from runtime.backups.repository.repository import Repository
@@ -126,7 +126,7 @@ async def test_an_empty_mount_point_is_an_error(repository, root, tmp_path):
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.soak)])
 async def test_a_random_history_restores_and_leaves_no_garbage(repository, root, monkeypatch, seed):
     monkeypatch.setattr(increment_format, "SETTLED_S", -60)
-    monkeypatch.setattr(files, "MAX_REUSED_SOURCES", 3)
+    monkeypatch.setattr(legacy_file_backups, "MAX_REUSED_SOURCES", 3)
     rng, expected = random.Random(seed), {}
     for day in range(1, 21):
         path = root / rng.choice("abcdefgh")

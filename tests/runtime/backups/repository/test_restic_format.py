@@ -18,8 +18,8 @@ from consensus.model.backup_selection import make_exclusion_filter
 from consensus.model.recovery_point import PointRetention, RecoveryPoint, VolumeEntry, make_point_id
 from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
 from runtime.backups.repository.repository import Repository
-from runtime.backups.repository.restic import packs, pruning, reading, trees, walk
-from runtime.backups.repository.restic.restoring import is_resumable
+from runtime.backups.repository.restic import directory_writer, packs, pruning, snapshot_reader, trees
+from runtime.backups.repository.restic.restoring import holds_interrupted_restore
 from runtime.volumes.archives.archive import read_archive
 from runtime.volumes.backups import increment_format, retries
 from runtime.volumes.backups.directory_store import DirectoryStore
@@ -170,7 +170,7 @@ async def test_moved_and_copied_files_and_unchanged_pages_are_not_stored_again(r
     (root / "table").write_bytes(random.Random(0).randbytes(1 << 20))
     await back_up(repository, "shop", {"data": root})
     with monkeypatch.context() as patch:
-        patch.setattr(walk.FileReader, "read", None)
+        patch.setattr(directory_writer.ZeroPaddingFileReader, "read", None)
         assert (await back_up(repository, "shop", {"data": root})).added_bytes < 500
     (root / "a").rename(root / "moved")
     shutil.copytree(root / "b", root / "copied")
@@ -185,11 +185,13 @@ async def test_moved_and_copied_files_and_unchanged_pages_are_not_stored_again(r
 
 async def test_a_frozen_pass_hashes_only_what_has_changed(repository, root, monkeypatch):
     monkeypatch.setattr(increment_format, "SETTLED_S", 60)
-    hashed, compute_id = [], walk.compute_id
+    hashed, compute_id = [], directory_writer.compute_content_id
     async with repository.begin_files("shop", make_point_id(DAY_S, ""), None, volume="data") as backup:
         await backup.upload(root)
         (root / "a/00").write_text("changed")
-        monkeypatch.setattr(walk, "compute_id", lambda data: hashed.append(bytes(data)) or compute_id(data))
+        monkeypatch.setattr(
+            directory_writer, "compute_content_id", lambda data: hashed.append(bytes(data)) or compute_id(data)
+        )
         await backup.stage(root)
     assert hashed == [b"changed"]
 
@@ -234,7 +236,7 @@ async def test_damage_to_any_object_is_local_and_repaired(repository, root, fold
         assert new.added_bytes < 120_000
         assert await restore(repository, old, tmp_path / "copy") == expected
         await repository.prune("shop", ONE, before_s=3 * DAY_S)
-        await repository.check_for_restic(new)
+        await repository.check_restic_only_objects(new)
         assert [len(list(folder.glob(each))) for each in ("data/*/*", "index/*", "marks/*")] == [3, 3, 0]
 
 
@@ -275,7 +277,7 @@ async def test_nothing_expires_while_the_newest_point_lacks_data(repository, roo
 
 
 async def test_a_restore_resumes_and_distrusts_what_it_finds(repository, root, tmp_path, monkeypatch):
-    monkeypatch.setattr(reading, "BATCH_BYTES", 10_000)
+    monkeypatch.setattr(snapshot_reader, "BATCH_BYTES", 10_000)
     (root / "a/link").symlink_to("00")
     (root / "a/second").hardlink_to(root / "a/00")
     point, read_range, read = await back_up(repository, "shop", {"data": root}), DirectoryStore.read_range, []
@@ -290,7 +292,7 @@ async def test_a_restore_resumes_and_distrusts_what_it_finds(repository, root, t
     is_down, copy = True, tmp_path / "copy"
     with pytest.raises(StoreError, match="down"):
         await restore(repository, point, copy)
-    assert is_resumable(copy)
+    assert holds_interrupted_restore(copy)
     (copy / "a/03").write_bytes(bytes(10_000))
     is_down, read[:] = False, []
     await repository.restore_files(point, point.volumes[0], copy)
@@ -324,9 +326,9 @@ async def test_restics_locks_snapshots_and_index_files_are_respected(repository,
     await back_up(repository, "shop", {"data": root}, at_s=2 * DAY_S)
     store = repository._restic.open("first", "shop", is_writable=True)
     lock = await store.add(
-        "locks", store.key.seal_json({"time": datetime.now(UTC), "exclusive": True, "hostname": "pc"})
+        "locks", store.key.encrypt_json({"time": datetime.now(UTC), "exclusive": True, "hostname": "pc"})
     )
-    with retries.fail_fast(), pytest.raises(StoreError, match="restic on 'pc'"):
+    with retries.limit_retries_to_seconds(), pytest.raises(StoreError, match="restic on 'pc'"):
         await back_up(repository, "shop", {"data": root}, at_s=3 * DAY_S)
     with pytest.raises(StoreError, match="restic on 'pc'"):
         await repository.prune("shop", ONE, before_s=4 * DAY_S)

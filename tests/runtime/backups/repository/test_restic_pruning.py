@@ -16,10 +16,10 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.model.recovery_point import PointRetention, make_point_id, parse_id_time
+from consensus.model.recovery_point import PointRetention, make_point_id, parse_time_from_point_id
 from runtime.backups.repository.errors import RepositoryDamaged
-from runtime.backups.repository.expiry import RESUMABLE_S
 from runtime.backups.repository.manifests import Manifests
+from runtime.backups.repository.pruning import RESUMABLE_S
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic import packs, pruning
 from runtime.volumes.backups import directory_store, increment_format
@@ -57,7 +57,7 @@ class Site:
 
     async def prune(self, day, keep=ONE, **options):
         """The latest backups count as failed unless they have a manifest, as after a change of the leader."""
-        failed = {parse_id_time(run): run for run in self.runs[1:]}.values()
+        failed = {parse_time_from_point_id(run): run for run in self.runs[1:]}.values()
         await self.open().prune("shop", keep, before_s=day * DAY_S, failed=failed, **options)
 
     def save(self, name):
@@ -290,7 +290,7 @@ async def test_the_uploads_of_a_failed_backup_stay_for_the_next_one(site, monkey
         with pytest.raises(StoreError):
             await site.back_up("new", 2)
     if end == "full":
-        monkeypatch.setattr(directory_store, "_sync_and_tell", fill_up)
+        monkeypatch.setattr(directory_store, "_fsync_and_get_size", fill_up)
     await site.prune(3 + (RESUMABLE_S / DAY_S if end == "too old" else 0))
     if end == "resumed":
         assert (await site.back_up("new", 4)).added_bytes < 500

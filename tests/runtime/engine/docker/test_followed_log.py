@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from runtime.container_access import LogLine, LogLines
 from runtime.engine.base import LogRotation
-from runtime.engine.docker.followed_log import FollowedLog
+from runtime.engine.docker.followed_log import GapFillingLogStream
 from runtime.engine.errors import ContainerNotFound
 
 _BEGAN_S = 1000.0
@@ -58,7 +58,7 @@ class Engine:
 
     async def read(self, *live: tuple[float, Sequence[float]]) -> list[bytes]:
         """`live` has batches: the time of the read, by the engine's clock, and the times of the lines."""
-        log = FollowedLog(
+        log = GapFillingLogStream(
             Given([[line(at_s) for at_s in times] for _, times in live]), self.between, self.time_s, lambda: self.now_s
         )
         reads, found = [at_s + self.ahead_s for at_s, _ in live], []

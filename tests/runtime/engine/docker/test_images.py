@@ -13,7 +13,12 @@ from msgspec.structs import replace
 from consensus.model.image import ImageFound
 from runtime.engine.base import ContainerSpec
 from runtime.engine.docker.engine import DockerEngine
-from runtime.engine.docker.image_values import PresentImage, image_layers, parse_present_image, parse_registry_lookup
+from runtime.engine.docker.image_conversion import (
+    PresentImage,
+    image_layers,
+    parse_present_image,
+    parse_registry_lookup,
+)
 from runtime.engine.docker_api import Docker, DockerError
 from runtime.engine.errors import EngineError, ImageNotFound, InvalidSpec
 from tests.support.addresses import refusing_server

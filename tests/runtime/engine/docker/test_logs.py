@@ -21,7 +21,7 @@ def test_lines_have_their_time_and_no_line_end() -> None:
         Message(1, b"2026-01-02T04:04:05.5+01:00 three\n"),
         Message(1, _STAMP + b"\n"),
     ]
-    assert LineJoiner().take(messages) == [
+    assert LineJoiner().join_messages(messages) == [
         LogLine("stdout", _TIME_S, b"one"),
         LogLine("stderr", pytest.approx(_TIME_S + 0.5), b"two "),
         LogLine("stdout", _TIME_S, b"three"),
@@ -31,16 +31,18 @@ def test_lines_have_their_time_and_no_line_end() -> None:
 
 def test_pieces_of_a_long_line_are_joined_across_lines_of_the_other_stream() -> None:
     joiner, piece = LineJoiner(), b"x" * _PIECE_BYTES
-    assert joiner.take([Message(1, _STAMP + piece)]) == []
-    found = joiner.take([Message(2, _STAMP + b"between\n"), Message(1, _STAMP + piece), Message(1, _STAMP + b"end\n")])
+    assert joiner.join_messages([Message(1, _STAMP + piece)]) == []
+    found = joiner.join_messages(
+        [Message(2, _STAMP + b"between\n"), Message(1, _STAMP + piece), Message(1, _STAMP + b"end\n")]
+    )
     assert found == [LogLine("stderr", _TIME_S, b"between"), LogLine("stdout", _TIME_S, 2 * piece + b"end")]
-    assert joiner.take([Message(1, _STAMP + b"next\n")]) == [LogLine("stdout", _TIME_S, b"next")]
+    assert joiner.join_messages([Message(1, _STAMP + b"next\n")]) == [LogLine("stdout", _TIME_S, b"next")]
 
 
 def test_a_line_over_the_limit_is_split_and_an_unfinished_one_comes_last() -> None:
     joiner, piece = LineJoiner(), b"x" * _PIECE_BYTES
     count = LINE_LIMIT_BYTES // _PIECE_BYTES + 1
-    found = joiner.take([Message(1, _STAMP + piece)] * count)
+    found = joiner.join_messages([Message(1, _STAMP + piece)] * count)
     assert [len(line.text) for line in found] == [LINE_LIMIT_BYTES]
     assert [line.text for line in joiner.close()] == [piece]
     assert joiner.close() == []

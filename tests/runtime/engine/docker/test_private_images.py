@@ -11,11 +11,11 @@ import trio
 
 from runtime.engine.base import ContainerSpec, StoredImage
 from runtime.engine.docker.engine import DockerEngine
-from runtime.engine.docker.registry import fetch_registry_digest
+from runtime.engine.docker.registry_digest import fetch_registry_digest
 from runtime.engine.docker_api import Docker
 from runtime.engine.errors import ImageInUse, ImageNotFound, RegistryRefused
 from runtime.engine.registry_login import RegistryLogin
-from runtime.tasks.image_pulls import ImagePulls, ImageRequest
+from runtime.tasks.image_pulls import ImagePuller, ImageRequest
 from tests.support.docker_registry import DockerRegistry
 
 pytestmark = pytest.mark.docker
@@ -43,7 +43,7 @@ async def test_a_private_image(docker: Docker, tmp_path: Path, tokens: bool) -> 
         registry.set_password("ann", "old")
         image = await registry.push(docker, "team/web:1")
         engine, logins = DockerEngine(docker), OneLogin(registry, "wrong")
-        pulls = ImagePulls(engine, logins, parallel_pulls=3)
+        pulls = ImagePuller(engine, logins, parallel_pulls=3)
 
         async def pull(namespace: str = "shop") -> bool:
             return (await pulls.ensure(ImageRequest(image, namespace), lambda _: None)).pulled

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.engine.docker.ssh_agent import SshAgent, load_key
+from runtime.engine.docker.ssh_agent import SshAgent, parse_private_key
 
 
 @pytest.mark.slow
@@ -28,7 +28,7 @@ async def test_signatures_are_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
     monkeypatch.chdir(tmp_path)
     await run(f"ssh-keygen -q -N '' -f key -t {kind}")
-    key = load_key((tmp_path / "key").read_bytes())
+    key = parse_private_key((tmp_path / "key").read_bytes())
     (tmp_path / "key").unlink()
     with trio.socket.socket(trio.socket.AF_UNIX) as socket:
         await socket.bind("agent")
@@ -42,4 +42,4 @@ async def test_signatures_are_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 def test_other_files_are_refused_without_being_quoted() -> None:
     with pytest.raises(ValueError, match=r"^expected a private Ed25519, ECDSA or RSA key without a passphrase$"):
-        load_key(b"-----BEGIN OPENSSH PRIVATE KEY-----\nsecret")
+        parse_private_key(b"-----BEGIN OPENSSH PRIVATE KEY-----\nsecret")

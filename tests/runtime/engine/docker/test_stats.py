@@ -8,7 +8,7 @@ import pytest
 
 from runtime.engine.base import ContainerSpec
 from runtime.engine.docker.engine import DockerEngine
-from runtime.engine.docker.values import container_stats
+from runtime.engine.docker.json_conversion import parse_container_stats
 from runtime.engine.docker_api import Docker
 from tests.support.images import BUSYBOX_IMAGE
 
@@ -17,9 +17,9 @@ pytestmark = pytest.mark.docker
 
 async def test_without_the_memory_controller_the_processes_are_added_up(docker_host, monkeypatch):
     def drop_memory(sample):
-        return container_stats({**sample, "memory_stats": {}})
+        return parse_container_stats({**sample, "memory_stats": {}})
 
-    monkeypatch.setattr("runtime.engine.docker.engine.container_stats", drop_memory)
+    monkeypatch.setattr("runtime.engine.docker.engine.parse_container_stats", drop_memory)
     async with Docker(docker_host) as docker:
         engine = DockerEngine(docker)
         spec = ContainerSpec(name=f"t{secrets.token_hex(4)}", image=BUSYBOX_IMAGE, command=("sleep", "600"))

@@ -30,7 +30,7 @@ def test_frames_do_not_depend_on_how_they_arrive(messages: list[Message], cuts: 
     data = b"".join(frame(message) for message in messages)
     found = [message for piece in pieces(data, cuts) for message in parser.feed(piece)]
     assert found == messages
-    assert not parser.pending
+    assert not parser.has_partial_frame
 
 
 @pytest.mark.slow
@@ -41,7 +41,7 @@ def test_a_cut_stream_is_noticed(messages: list[Message], data: st.DataObject) -
     end = data.draw(st.integers(len(whole) - len(frame(messages[-1])) + 1, len(whole) - 1))
     parser = FrameParser()
     assert parser.feed(whole[:end]) == messages[:-1]
-    assert parser.pending
+    assert parser.has_partial_frame
 
 
 @pytest.mark.parametrize(

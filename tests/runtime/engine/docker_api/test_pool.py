@@ -17,7 +17,7 @@ from hivemind.client.pinning import API_NAME
 from runtime.engine.docker_api import Docker, DockerConnectionError
 from runtime.engine.docker_api.connection_pool import MAX_IDLE_CONNECTIONS, MAX_IDLE_S, ConnectionPool
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream, connect
-from tests.runtime.engine.docker_api.test_raw_body import chunked, pieces
+from tests.runtime.engine.docker_api.test_chunked_body import chunked, pieces
 from tests.support.scripted_stream import ScriptedStream
 from tests.support.tls_servers import make_ca, server_context
 

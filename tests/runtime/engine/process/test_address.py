@@ -38,12 +38,12 @@ async def test_tasks_are_started_again_at_the_address_that_the_machine_has(
     engine_id = await before.create(spec)
     await before.start(engine_id)
     running = await before.inspect(engine_id)
-    assert (running.status, running.address, before.has_ended(running)) == ("running", ADDRESS, False)
+    assert (running.status, running.address, before.has_container_ended(running)) == ("running", ADDRESS, False)
     await before.ping()
     lose_address()
     with pytest.raises(EngineUnavailable, match="has lost the address "):
         await before.ping()
-    assert before.has_ended(running)
+    assert before.has_container_ended(running)
 
     after = await open_engine("process", docker_host=None, data_dir=tmp_path, address="127.0.0.1")
     try:

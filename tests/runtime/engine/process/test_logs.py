@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from runtime.container_access import LogLine
-from runtime.engine.process.logs import LogReader, parse_record
+from runtime.engine.process.logs import LogReader, parse_log_record
 
 
 def record(number: int) -> bytes:
@@ -20,12 +20,12 @@ def texts(lines: list[LogLine]) -> list[int]:
 
 @pytest.mark.parametrize("junk", [b"", b"x", b"1.0", b"1.0 z text", b"one o text"])
 def test_half_records_are_skipped(junk: bytes) -> None:
-    assert parse_record(junk) is None
+    assert parse_log_record(junk) is None
 
 
 def test_a_record() -> None:
-    assert parse_record(b"1.5 e a b  c ") == LogLine("stderr", 1.5, b"a b  c ")
-    assert parse_record(b"1.5 o ") == LogLine("stdout", 1.5, b"")
+    assert parse_log_record(b"1.5 e a b  c ") == LogLine("stderr", 1.5, b"a b  c ")
+    assert parse_log_record(b"1.5 o ") == LogLine("stdout", 1.5, b"")
 
 
 def test_reading_continues_over_rotations(tmp_path: Path) -> None:

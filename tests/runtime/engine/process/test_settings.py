@@ -11,9 +11,9 @@ import trio
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import Ulimit
-from consensus.model.container_values import Device
-from consensus.model.engine_support import list_ignored_by_process_engine, process_lacks
+from consensus.model.container_value_parsers import Device
 from consensus.model.mounts import VolumeMount
+from consensus.model.process_engine_support import list_ignored_by_process_engine, list_unsupported_fields
 from consensus.model.side_container import SideContainer
 from runtime.engine.base import ContainerPort, ContainerSpec, Mount
 from runtime.engine.errors import InvalidSpec
@@ -51,13 +51,13 @@ def test_the_scheduler_knows_what_it_lacks() -> None:
     plain = AppSpec(
         name="web", image="i", args=["a"], user="1", ulimits={"nofile": 1}, init=True, network_mode="host", pid="host"
     )
-    assert process_lacks(plain) == ()
+    assert list_unsupported_fields(plain) == ()
     side = SideContainer(name="s", image="i", command=["a"], shm_size="1M")
     full = AppSpec(
         name="web", image="hivemind/whoami:1", read_only=True, dns=["1.1.1.1"], network_mode="none", sidecars=[side]
     )
-    assert process_lacks(full) == ("read_only", "dns", "network_mode none", "sidecars[0].shm_size")
-    (lacking,) = process_lacks(AppSpec(name="web", image="nginx"))
+    assert list_unsupported_fields(full) == ("read_only", "dns", "network_mode none", "sidecars[0].shm_size")
+    (lacking,) = list_unsupported_fields(AppSpec(name="web", image="nginx"))
     assert lacking.startswith("image nginx: set its `command`")
 
 

@@ -19,8 +19,8 @@ import trio
 from runtime.engine.base import ContainerPort, ContainerSpec, Mount
 from runtime.engine.errors import InvalidSpec, PathNotFound
 from runtime.engine.process.engine import ProcessEngine
-from runtime.engine.process.identity import ProcessIdentity, wait_for_exit
-from runtime.engine.process.task_files import TaskFiles, TaskStart
+from runtime.engine.process.process_identity import ProcessIdentity, wait_for_exit
+from runtime.engine.process.task_files import TaskFiles, TaskProcesses
 from tests.support.waiting import wait_until, wait_until_async
 
 pytestmark = pytest.mark.parametrize("bench", ["process"], indirect=True)
@@ -43,7 +43,7 @@ trio.run(main)
 """
 
 
-def start_of(tmp_path: Path, engine_id: str) -> TaskStart:
+def start_of(tmp_path: Path, engine_id: str) -> TaskProcesses:
     start = TaskFiles.load(tmp_path / "engine" / "tasks" / engine_id).start
     assert start is not None
     return start

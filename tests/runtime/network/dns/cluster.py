@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.app_spec import Port
-from consensus.model.network import OverlayMode
+from consensus.model.overlay_network import OverlayMode
 from consensus.model.task import Health, TaskState, TaskStatus
 from tests.consensus.making import Feed, facts, spec
 

@@ -9,19 +9,19 @@ import yaml
 
 from api.formats.kubernetes.manifests import translate_manifests
 from consensus import commands as c
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.app_spec import Port, VirtualService
 from consensus.model.health_check import HealthCheck
 from consensus.model.node import ConditionKind, NodeCondition
 from consensus.model.service import GivenEndpoint, ServiceCheck
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.network.dns.clients import ClientIdentifier
-from runtime.network.dns.records import ForwardUpstream, answer_query
 from runtime.network.dns.resolv_conf import ResolvConf
+from runtime.network.dns.responses import ForwardUpstream, answer_query
 from runtime.network.dns.server import Resolver
 from runtime.network.dns.upstream import UpstreamResolvers
 from runtime.network.routes import compute_service_routes
-from runtime.tasks.service_links import make_service_links
+from runtime.tasks.service_links import make_service_env_vars
 from tests.consensus.making import spec
 from tests.runtime.network.named_cluster import STACK, NamedCluster
 
@@ -31,7 +31,9 @@ HEALTHY, STARTING, UNHEALTHY = Health.HEALTHY, Health.STARTING, Health.UNHEALTHY
 def look_up(cluster, name, source):
     """The addresses of each variant of the answer for the container at `source`; None if the name is unknown."""
     clients, query = ClientIdentifier(cluster.state), dns.message.make_query(name, "A").to_wire()
-    found = answer_query(cluster.state, frozenset(), query, tcp=True, client=clients.at(cluster.state, source))
+    found = answer_query(
+        cluster.state, frozenset(), query, tcp=True, client=clients.find_by_address(cluster.state, source)
+    )
     if isinstance(found, ForwardUpstream):
         return None
     responses = (dns.message.from_wire(query[:2] + variant) for variant in found.variants)
@@ -123,7 +125,7 @@ async def test_the_resolver_gives_the_own_address_of_a_replica_to_no_other_clien
     resolver = Resolver(cluster.fsm, dead=lambda: dead, upstream=None)
     for source, expected in [(own, own), (client, cluster.get_virtual_ip("db"))] * 2:
         response = dns.message.from_wire(
-            query[:2] + resolver._answer(query, resolver._identify_client(source), tcp=False)
+            query[:2] + resolver._answer_locally(query, resolver._identify_client(source), tcp=False)
         )
         assert response.answer[0][0].address == expected
     assert resolver.counters.hits == 2
@@ -171,7 +173,7 @@ def test_services_that_publish_unready_addresses_lead_to_all_replicas_that_run()
     assert resolve(cluster, "db", both[1]) == [cluster.get_virtual_ip("db")]
     (route,) = compute_service_routes(cluster.state, cluster.state.services["db"]).values()
     assert [backend.address for backend in route.backends] == both
-    assert {name.partition("_")[0] for name in make_service_links(cluster.state, "default")} == {"DB"}
+    assert {name.partition("_")[0] for name in make_service_env_vars(cluster.state, "default")} == {"DB"}
     cluster.retire(both[1])
     assert resolve(cluster, "peers", both[0]) == both[:1]
 

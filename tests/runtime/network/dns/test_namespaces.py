@@ -10,16 +10,16 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.app_spec import Port
-from consensus.model.network import OverlayMode
+from consensus.model.overlay_network import OverlayMode
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.store.state import State
 from runtime.network.dns.clients import Client, ClientIdentifier
-from runtime.network.dns.names import find_ptr_name, targets
-from runtime.network.dns.records import Answer, answer_query
+from runtime.network.dns.name_resolution import find_ptr_name, resolve_name
 from runtime.network.dns.resolv_conf import ResolvConf
+from runtime.network.dns.responses import EncodedResponse, answer_query
 from runtime.network.dns.server import Resolver
 from runtime.network.dns.upstream import UpstreamResolvers
-from runtime.network.routes import ServiceAddress, compute_service_routes
+from runtime.network.routes import VirtualAddressPort, compute_service_routes
 from tests.consensus.making import Feed, facts, spec
 
 ADDRESSES = {("db", "default"): "10.244.0.2", ("db", "shop"): "10.244.0.3", ("cache", "default"): "10.244.0.4"}
@@ -59,26 +59,26 @@ def cluster() -> Feed:
 def test_a_name_is_found_in_the_clients_own_namespace_first(
     cluster: Feed, name: str, namespace: str, owner: str
 ) -> None:
-    found = targets(cluster.state, frozenset(), name, Client(namespace))
+    found = resolve_name(cluster.state, frozenset(), name, Client(namespace))
     assert found is not None
     assert [target.address for target in found] == [ADDRESSES["db", owner]]
 
 
 @pytest.mark.parametrize("address", ["10.244.0.1", "10.244.0.0"])
 def test_a_node_is_not_taken_for_a_new_container_over_any_route(cluster: Feed, address: str) -> None:
-    assert ClientIdentifier(cluster.state).at(cluster.state, address) == Client()
+    assert ClientIdentifier(cluster.state).find_by_address(cluster.state, address) == Client()
 
 
 def test_a_client_is_in_the_namespace_of_its_container(cluster: Feed) -> None:
     clients = ClientIdentifier(cluster.state)
     assert not clients.alike
     for (_, namespace), address in ADDRESSES.items():
-        found = clients.at(cluster.state, address)
+        found = clients.find_by_address(cluster.state, address)
         assert found is not None
         assert found.namespace == namespace
     for outside in ("127.0.0.1", "10.244.0.1"):
-        assert clients.at(cluster.state, outside) == Client("default")
-    assert clients.at(cluster.state, "10.244.0.99") is None, "a container that has just started"
+        assert clients.find_by_address(cluster.state, outside) == Client("default")
+    assert clients.find_by_address(cluster.state, "10.244.0.99") is None, "a container that has just started"
 
 
 async def test_a_new_container_is_answered_when_its_namespace_is_known(cluster: Feed) -> None:
@@ -111,7 +111,7 @@ class Rules:
         self.enforced: State | None = state
         self._changed = trio.Event()
 
-    async def enforced_changed(self) -> None:
+    async def wait_for_enforced_change(self) -> None:
         await self._changed.wait()
 
     def follow(self, state: State) -> None:
@@ -147,7 +147,7 @@ def test_virtual_addresses_have_names_with_their_namespace(cluster: Feed) -> Non
     address = cluster.state.services["shop/db"].virtual_ip
     assert find_ptr_name(cluster.state, frozenset(), address) == "vip.db.shop.local"
     for name, namespace in (("vip.db.shop.local", "default"), ("vip.db", "shop")):
-        found = targets(cluster.state, frozenset(), name, Client(namespace))
+        found = resolve_name(cluster.state, frozenset(), name, Client(namespace))
         assert found is not None
         assert [target.address for target in found] == [address]
 
@@ -157,7 +157,7 @@ def test_answers_depend_on_the_clients_namespace(cluster: Feed) -> None:
     addresses = {}
     for namespace in ("default", "shop"):
         encoded = answer_query(cluster.state, frozenset(), query.to_wire(), tcp=False, client=Client(namespace))
-        assert isinstance(encoded, Answer)
+        assert isinstance(encoded, EncodedResponse)
         response = dns.message.from_wire(query.to_wire()[:2] + encoded.variants[0])
         addresses[namespace] = response.answer[0][0].to_text()
     assert addresses == {namespace: ADDRESSES["db", namespace] for namespace in ("default", "shop")}
@@ -172,12 +172,12 @@ def test_aliases_are_found_as_the_app_is(cluster: Feed) -> None:
     cluster.accepted(c.ReportTasks(node_id="n1", reports=[c.TaskReport(task_id, status)]))
     state = cluster.state
     for name, namespace in (("www", "shop"), ("www.shop", "default"), ("web", "shop")):
-        found = targets(state, frozenset(), name, Client(namespace))
+        found = resolve_name(state, frozenset(), name, Client(namespace))
         assert found is not None
         assert [target.address for target in found] == ["10.244.0.30"]
-    assert not targets(state, frozenset(), "www", Client())
+    assert not resolve_name(state, frozenset(), "www", Client())
     (route,) = compute_service_routes(state, state.services["shop/www"])
-    assert isinstance(route, ServiceAddress), "only the own service publishes the port"
+    assert isinstance(route, VirtualAddressPort), "only the own service publishes the port"
     cluster.accepted(c.DeleteApp("shop/web"))
     assert "shop/www" not in cluster.state.services
 
@@ -192,10 +192,10 @@ def test_replicas_with_stable_names_are_found_before_they_are_ready(cluster: Fee
         ("kafka-0.kafka", "shop", "10.244.0.20"),
         ("kafka-1.kafka.shop.svc.cluster.local", "default", "10.244.0.21"),
     ):
-        found = targets(cluster.state, frozenset(), name, Client(namespace))
+        found = resolve_name(cluster.state, frozenset(), name, Client(namespace))
         assert found is not None
         assert [target.address for target in found] == [address]
-    assert targets(cluster.state, frozenset(), "kafka", Client("shop")) == ()
+    assert resolve_name(cluster.state, frozenset(), "kafka", Client("shop")) == ()
 
 
 def test_names_lead_only_to_services_that_the_client_may_connect_to(cluster: Feed) -> None:
@@ -216,9 +216,9 @@ def test_names_lead_only_to_services_that_the_client_may_connect_to(cluster: Fee
     state, clients = cluster.state, ClientIdentifier(cluster.state)
 
     def found(asking: tuple[str, str], name: str) -> list[str] | None:
-        client = clients.at(state, addresses[asking])
+        client = clients.find_by_address(state, addresses[asking])
         assert client is not None
-        targets_ = targets(state, frozenset(), name, client)
+        targets_ = resolve_name(state, frozenset(), name, client)
         return None if targets_ is None else [target.address for target in targets_]
 
     assert found(("blog", "db"), "web") == [addresses["shop", "web"]], "by a common network"

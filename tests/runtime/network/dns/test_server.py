@@ -18,7 +18,7 @@ from consensus.model.app_spec import Port
 from runtime.network.dns.cache import ForwardedResponseCache
 from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
-from runtime.network.dns.ttl import lower_ttls, ttls
+from runtime.network.dns.ttl import find_ttls, lower_ttls
 from runtime.network.dns.upstream import Timeouts, UpstreamResolvers
 from tests.runtime.network.dns.cluster import Cluster
 from tests.runtime.network.dns.upstreams import FakeResolver, running
@@ -228,10 +228,10 @@ def test_ttls_are_found_and_lowered_in_the_encoded_message() -> None:
     response.answer.append(dns.rrset.from_text(owner, 60, "IN", "CNAME", "a.example.com."))
     response.answer.append(dns.rrset.from_text("a.example.com.", 30, "IN", "A", "198.51.100.1", "198.51.100.2"))
     wire = response.to_wire()
-    found = ttls(wire)
+    found = find_ttls(wire)
     assert [seconds for _, seconds in found] == [60, 30, 30]
     older = dns.message.from_wire(lower_ttls(wire, found, 40))
     assert [rrset.ttl for rrset in older.answer] == [20, 0]
     for cut in range(len(wire)):
         with pytest.raises(ValueError, match="cut off"):
-            ttls(wire[:cut])
+            find_ttls(wire[:cut])

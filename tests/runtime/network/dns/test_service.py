@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
-from runtime.network.dns.service import NameService
+from runtime.network.dns.service import DnsService
 from runtime.network.dns.sockets import ResolverSockets
 from runtime.network.dns.standby_keeper import StandbyController
 from runtime.network.dns.upstream import UpstreamResolvers
@@ -21,7 +21,7 @@ class FakeOverlay:
     def __init__(self) -> None:
         self.plan: OverlayPlan | None = plan_of(2)
 
-    async def next_report(self) -> None:
+    async def wait_for_next_report(self) -> None:
         await trio.sleep_forever()
 
 
@@ -34,13 +34,13 @@ async def test_containers_get_this_nodes_resolver_unless_its_port_is_taken(
     resolver = Resolver(fsm, dead=frozenset, upstream=UpstreamResolvers(ResolvConf))
     standby = StandbyController(fsm, cluster_id="c", node_id="n1", dead=frozenset, identity=folder, path=folder / "s")
     with ResolverSockets.bind(own, 0) as taken:
-        names = NameService(resolver, standby, trio.sleep_forever, port=taken.address[1])
-        assert names.resolvers(plan) == (own, other)
+        names = DnsService(resolver, standby, trio.sleep_forever, port=taken.address[1])
+        assert names.list_resolver_addresses(plan) == (own, other)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(names.run, overlay)
             await trio.sleep(1)
-            assert (names.resolvers(plan), len(names.problems())) == ((other,), 1)
+            assert (names.list_resolver_addresses(plan), len(names.problems())) == ((other,), 1)
             taken.close()
             await trio.sleep(10)
-            assert (names.resolvers(plan), names.problems()) == ((own, other), ())
+            assert (names.list_resolver_addresses(plan), names.problems()) == ((own, other), ())
             await names.remove()

@@ -24,12 +24,12 @@ from consensus.replica.state_machine import StateMachine
 from runtime.network.dns import service, standby_keeper
 from runtime.network.dns.resolv_conf import ResolvConf
 from runtime.network.dns.server import Resolver
-from runtime.network.dns.service import NameService
+from runtime.network.dns.service import DnsService
 from runtime.network.dns.sockets import MAX_PENDING, PendingQueries, ResolverSockets
-from runtime.network.dns.standby_keeper import StandbyController, connect_to_standby, end_standby
+from runtime.network.dns.standby_keeper import StandbyController, connect_to_standby, terminate_standby
 from runtime.network.dns.upstream import UpstreamResolvers
 from runtime.supervision.error_boundary import current_component
-from runtime.supervision.failures import Failures
+from runtime.supervision.failures import FailureTracker
 from tests.runtime.network.dns.cluster import Cluster
 from tests.runtime.network.dns.test_service import FakeOverlay
 from tests.runtime.network.dns.upstreams import FakeResolver, running
@@ -54,13 +54,13 @@ class Node:
         self.caught_up = trio.Event()
 
     @asynccontextmanager
-    async def daemon(self, fsm: StateMachine, *, cluster_id: str = "c1") -> AsyncIterator[NameService]:
-        self.failures = Failures()
+    async def daemon(self, fsm: StateMachine, *, cluster_id: str = "c1") -> AsyncIterator[DnsService]:
+        self.failures = FailureTracker()
         self.resolver = Resolver(fsm, dead=lambda: _NOBODY, upstream=UpstreamResolvers(ResolvConf))
         keeper = StandbyController(
             fsm, cluster_id=cluster_id, node_id="n1", dead=lambda: _NOBODY, identity=self.identity, path=self.path
         )
-        names, overlay = NameService(self.resolver, keeper, self.caught_up.wait, port=self.port), FakeOverlay()
+        names, overlay = DnsService(self.resolver, keeper, self.caught_up.wait, port=self.port), FakeOverlay()
         overlay.plan = replace(overlay.plan, subnet="127.0.54.0/24")
 
         async def run() -> None:
@@ -197,7 +197,7 @@ async def test_the_standby_ends_when_nobody_wants_it(node: Node) -> None:
     cluster.deploy("web", 1)
     async with node.daemon(cluster.fsm):
         await node.wait_standby(cluster.fsm)
-    await end_standby(node.path, owner="c1/another-node")
+    await terminate_standby(node.path, owner="c1/another-node")
     assert await node.look_up("web") == {"10.244.0.2"}
     # A daemon of another cluster does not wait for the old records. Without tasks, it starts no standby.
     async with node.daemon(empty.fsm, cluster_id="c2"):
@@ -224,7 +224,7 @@ async def test_the_standby_answers_what_the_daemon_has_left_unanswered(node: Nod
     ):
         await client.connect(sockets.address)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(keeper.keep, sockets, pending, None)
+            nursery.start_soon(keeper.maintain_standby, sockets, pending, None)
             await node.wait_standby(cluster.fsm)
             pending.remove(pending.add(dns.message.make_query("answered", "A").to_wire(), client.getsockname()))
             pending.add(query.to_wire(), client.getsockname())
@@ -248,11 +248,11 @@ async def test_a_resolver_that_stops_finishes_a_forwarded_query() -> None:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(resolver.serve, sockets, pending)
                 await wait_until_async(lambda: _is_true(bool(slow.asked)), 60, "the forwarded query")
-                assert [wire for wire, _ in pending.read()] == [query.to_wire()]
+                assert [wire for wire, _ in pending.iterate_pending()] == [query.to_wire()]
                 # The resolver asks again after a second.
                 slow.behavior = ""
                 nursery.cancel_scope.cancel()
-            assert list(pending.read()) == []
+            assert list(pending.iterate_pending()) == []
             with trio.fail_after(60):
                 assert dns.message.from_wire(await client.recv(512)).answer
 
@@ -272,7 +272,7 @@ def test_pending_queries_are_limited_and_an_oversized_one_spills_into_no_other()
     with PendingQueries() as pending:
         slots = [pending.add(bytes(4096) if number % 2 else b"small", client) for number in range(MAX_PENDING)]
         assert (None in slots, pending.add(b"one too many", client)) == (False, None)
-        assert list(pending.read()) == [(b"small", client)] * (MAX_PENDING // 2)
+        assert list(pending.iterate_pending()) == [(b"small", client)] * (MAX_PENDING // 2)
 
 
 @pytest.mark.slow

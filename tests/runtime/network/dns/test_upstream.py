@@ -171,6 +171,9 @@ nameserver
     )
 
     monkeypatch.setattr(resolv_conf, "PATH", tmp_path / "resolv.conf")
-    assert resolv_conf.read(lambda _: False) == ResolvConf()
+    assert resolv_conf.read_resolv_conf(lambda _: False) == ResolvConf()
     resolv_conf.PATH.write_text(text)
-    assert resolv_conf.read(lambda address: address == "10.244.0.1").servers == ("192.0.2.1", "fe80::1%eth0")
+    assert resolv_conf.read_resolv_conf(lambda address: address == "10.244.0.1").servers == (
+        "192.0.2.1",
+        "fe80::1%eth0",
+    )

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from runtime.network.namespaces import run_in_new_netns
 from runtime.network.nft.compiler import RulesetCompiler
-from runtime.network.nft.ruleset import diff_rulesets, replace_table
+from runtime.network.nft.ruleset import diff_rulesets, make_replace_table_commands
 from runtime.supervision.error_boundary import current_component
 from tests.runtime.network.nft.test_large_rulesets import apply
 
@@ -139,7 +139,7 @@ class Wiring:
         """Brings the kernel's tables up to date as the daemon does. Raises if the kernel or nft refuses."""
         wanted = [compiler.ruleset, compiler.ruleset6]
         if whole or not self._in_kernel:
-            commands = [command for ruleset in wanted for command in replace_table(ruleset)]
+            commands = [command for ruleset in wanted for command in make_replace_table_commands(ruleset)]
         else:
             commands = [
                 command for pair in zip(self._in_kernel, wanted, strict=True) for command in diff_rulesets(*pair)

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.app_spec import Port
-from consensus.model.network import IPV6, Capability, OverlayMode, OverlayReport, OverlayStatus
 from consensus.model.network_policy import NetworkPolicy
+from consensus.model.overlay_network import IPV6, Capability, OverlayMode, OverlayReport, OverlayStatus
 from consensus.model.service import Protocol
 from consensus.model.task import Health, TaskState, TaskStatus
 from tests.consensus.making import Feed, facts, spec

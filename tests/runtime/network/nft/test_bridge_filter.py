@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.network.nft.bridge_filter import BridgeFilter
+from runtime.network.nft.bridge_filter import BridgeConfigurator
 
 
 class Bridge:
@@ -37,26 +37,26 @@ class Bridge:
 
 async def test_new_ports_are_configured_at_once_and_changed_ones_at_the_next_full_check(tmp_path: Path) -> None:
     bridge = Bridge(tmp_path)
-    rules = BridgeFilter("br", links=tmp_path, enable_hairpin=bridge.enable_hairpin)
+    rules = BridgeConfigurator("br", links=tmp_path, enable_hairpin=bridge.enable_hairpin)
     bridge.add_port("veth1")
-    assert await rules.ensure(check_all=True) is None
+    assert await rules.ensure_configured(check_all=True) is None
     assert bridge.enabled() == {"nf_call_iptables", "nf_call_ip6tables", "veth1"}
     bridge.add_port("veth2")
     bridge.disable_hairpin("veth1")
-    assert await rules.ensure(check_all=False) is None
+    assert await rules.ensure_configured(check_all=False) is None
     assert "veth2" in bridge.enabled()
-    assert await rules.ensure(check_all=True) is None
+    assert await rules.ensure_configured(check_all=True) is None
     assert {"veth1", "veth2"} < bridge.enabled()
 
 
 async def test_a_missing_bridge_is_reported_and_configured_once_it_exists(tmp_path: Path) -> None:
     bridge = Bridge(tmp_path / "later")
-    rules = BridgeFilter("br", links=tmp_path, enable_hairpin=bridge.enable_hairpin)
-    assert await rules.ensure(check_all=True) == "there is no bridge br yet"
+    rules = BridgeConfigurator("br", links=tmp_path, enable_hairpin=bridge.enable_hairpin)
+    assert await rules.ensure_configured(check_all=True) == "there is no bridge br yet"
     bridge.add_port("veth1")
     bridge.folder = bridge.folder.rename(tmp_path / "br")
     with trio.fail_after(5):
-        assert await rules.ensure(check_all=False) is None
+        assert await rules.ensure_configured(check_all=False) is None
     assert bridge.enabled() == {"nf_call_iptables", "nf_call_ip6tables", "veth1"}
 
 

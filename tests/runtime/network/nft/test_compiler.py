@@ -17,17 +17,23 @@ from consensus import commands as c
 from consensus.model.published_port import PublishedPort
 from consensus.model.service import GivenEndpoint, ServicePort
 from consensus.model.task import TaskState, TaskStatus
-from runtime.network.nft import encoding, match, netlink
-from runtime.network.nft.balance import ADDRESSES, PORTS, LocalOverlay, compute_round_robin_cycle, kernel_can_balance
+from runtime.network.nft import expressions, netlink, netlink_encoding
 from runtime.network.nft.compiler import RulesetCompiler
 from runtime.network.nft.errors import NftError
-from runtime.network.nft.ruleset import TABLE, Command, Ruleset, diff_rulesets, replace_table
-from runtime.network.overlay.ranges import OwnNetwork
-from runtime.network.routes import Backend, BalancingPolicy, Route, ServiceAddress
+from runtime.network.nft.load_balancing import (
+    ADDRESSES,
+    PORTS,
+    LocalOverlayConfig,
+    compute_round_robin_cycle,
+    kernel_can_balance,
+)
+from runtime.network.nft.ruleset import TABLE, Command, Ruleset, diff_rulesets, make_replace_table_commands
+from runtime.network.overlay.address_ranges import HostNetwork
+from runtime.network.routes import Backend, BalancingPolicy, Route, VirtualAddressPort
 from tests.runtime.network.nft.overlay_state import add_ipv6, overlay_cluster, policy, serve
 from tests.support.waiting import wait_until
 
-OVERLAY = LocalOverlay(
+OVERLAY = LocalOverlayConfig(
     node_id="n1",
     subnet="10.244.0.0/24",
     gateway="10.244.0.1",
@@ -135,7 +141,7 @@ def test_a_port_published_at_one_address_is_redirected_on_the_node_that_has_it()
     assert not found.sets[PORTS].elements
     name = found.sets[ADDRESSES].elements["192.0.2.1", "tcp", 8080]
     assert name == "published_192_0_2_1_tcp_8080"
-    assert found.chains[name].rules[0][0] == match.TARGET_IS_THIS_NODE
+    assert found.chains[name].rules[0][0] == expressions.TARGET_IS_THIS_NODE
     assert len(found.sets[ADDRESSES].elements) == 4, "one for each virtual address, too"
 
 
@@ -143,7 +149,7 @@ def test_an_address_that_the_kernel_cannot_balance_goes_to_the_proxy_once_it_lis
     feed = overlay_cluster()
     serve(feed, "web", {"10.244.0.2": "n1"}, host_port=8080)
     feed.accepted(c.UpdateService(name="web", load_balancing_strategy="least-connections"))
-    frontend = ServiceAddress(feed.state.services["web"].virtual_ip, 80, "tcp")
+    frontend = VirtualAddressPort(feed.state.services["web"].virtual_ip, 80, "tcp")
     compiler = RulesetCompiler("n1")
     unserved = compiler.update(feed.state, {"web"}, {})
     assert unserved is not None
@@ -178,7 +184,7 @@ def test_policies_apply_to_both_families() -> None:
 
 def test_the_machines_own_networks_within_a_range_are_excluded() -> None:
     feed, compiler = overlay_cluster(), RulesetCompiler("n1")
-    own = [OwnNetwork(subnet, "eth0") for subnet in ("10.244.9.0/24", "10.245.7.0/24", "192.168.0.0/16", "10.0.0.0/8")]
+    own = [HostNetwork(subnet, "eth0") for subnet in ("10.244.9.0/24", "10.245.7.0/24", "192.168.0.0/16", "10.0.0.0/8")]
     ruleset = compiler.update(feed.state, set(), {}, own_networks=own)
     assert ruleset is not None
     rejecting = ruleset.chains["prerouting"].rules[-1]
@@ -205,7 +211,7 @@ def _apply_by_nft(commands: list[Command]) -> None:
 
 def _apply_by_netlink(commands: list[Command]) -> bool:
     """Returns False if `encoding` does not support the commands."""
-    transaction = encoding.encode_transaction(commands)
+    transaction = netlink_encoding.encode_transaction(commands)
     if transaction is None:
         return False
     netlink.apply_transaction(transaction)
@@ -250,7 +256,7 @@ def test_the_kernel_accepts_all_changes_and_they_add_up_to_the_same_table(own_ne
         assert first is not None
         wanted = (first, compiler.ruleset6)
         for old, new in zip(known or (None, None), wanted, strict=True):
-            commands = replace_table(new) if old is None else diff_rulesets(old, new)
+            commands = make_replace_table_commands(new) if old is None else diff_rulesets(old, new)
             if _apply_by_netlink(commands):
                 by_netlink += 1
             else:
@@ -258,10 +264,10 @@ def test_the_kernel_accepts_all_changes_and_they_add_up_to_the_same_table(own_ne
         known = wanted
         changed = _listed()
         chains = {(each.family.table, name) for each in wanted for name in each.chains}
-        assert netlink.chains(TABLE) == chains
-        assert set(netlink.counters("ip", TABLE)) == first.counters
+        assert netlink.list_chains(TABLE) == chains
+        assert set(netlink.read_counters("ip", TABLE)) == first.counters
         for new in wanted:
-            _apply_by_nft(replace_table(new))
+            _apply_by_nft(make_replace_table_commands(new))
         assert _listed() == changed, step
     assert by_netlink >= 4, "changed backends and strategies"
 
@@ -291,7 +297,7 @@ def test_a_virtual_address_without_backends_is_rejected_for_local_and_forwarded_
     feed.accepted(c.RemoveTasks([task_id]))
     unserved = compiler.update(feed.state, {"web"}, {})
     assert unserved is not None
-    _apply_by_nft(replace_table(unserved))
+    _apply_by_nft(make_replace_table_commands(unserved))
     with subprocess.Popen(["unshare", "--net", "sleep", "600"]) as other:
         inside = ["nsenter", f"--net=/proc/{other.pid}/ns/net"]
         try:
@@ -326,31 +332,31 @@ def test_a_rejected_transaction_changes_nothing(own_network: None) -> None:
     serve(feed, "web", {"10.244.0.2": "n1"})
     first = compiler.update(feed.state, {"web"}, {})
     assert first is not None
-    _apply_by_nft(replace_table(first))
-    before, generation = _listed(), netlink.generation()
+    _apply_by_nft(make_replace_table_commands(first))
+    before, generation = _listed(), netlink.read_generation()
     (chain,) = (name for name in first.chains if name.startswith("service_"))
     table = {"family": "ip", "table": TABLE}
     with pytest.raises(NftError, match="No such file or directory"):
         _apply_by_netlink(
             [{"flush": {"chain": {**table, "name": chain}}}, {"flush": {"chain": {**table, "name": "none"}}}]
         )
-    assert (_listed(), netlink.generation()) == (before, generation)
+    assert (_listed(), netlink.read_generation()) == (before, generation)
     assert _apply_by_netlink([{"flush": {"chain": {**table, "name": chain}}}])
-    assert netlink.generation() != generation
+    assert netlink.read_generation() != generation
 
 
 def test_unsupported_commands_are_left_to_nft() -> None:
     table = {"family": "ip", "table": TABLE}
     supported: Command = {"flush": {"chain": {**table, "name": "a"}}}
-    assert encoding.encode_transaction([supported]) is not None
-    assert encoding.encode_transaction([]) is None
+    assert netlink_encoding.encode_transaction([supported]) is not None
+    assert netlink_encoding.encode_transaction([]) is None
     unsupported: list[Command] = [
         {"add": {"chain": {**table, "name": "a", "type": "nat", "hook": "output", "prio": 0, "policy": "accept"}}},
         {"add": {"element": {**table, "name": "a", "elem": [{"prefix": {"addr": "10.0.0.0", "len": 8}}]}}},
         {"add": {"rule": {**table, "chain": "a", "expr": [{"accept": None}]}}},
         {"flush": {"set": {**table, "name": "a"}}},
     ]
-    assert [encoding.encode_transaction([supported, command]) for command in unsupported] == [None] * 4
+    assert [netlink_encoding.encode_transaction([supported, command]) for command in unsupported] == [None] * 4
 
 
 @pytest.mark.parametrize("is_seen_away", [True, False])

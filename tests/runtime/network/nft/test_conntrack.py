@@ -21,8 +21,8 @@ from consensus import commands as c
 from consensus.model.app_spec import Port
 from runtime.network.nft import conntrack
 from runtime.network.nft.compiler import RulesetCompiler
-from runtime.network.nft.resets import reset_connections
-from runtime.network.nft.ruleset import replace_table
+from runtime.network.nft.connection_resets import reset_connections
+from runtime.network.nft.ruleset import make_replace_table_commands
 from tests.consensus.making import Feed, running, spec
 from tests.runtime.network.nft.overlay_state import overlay_cluster, serve
 from tests.support.waiting import wait_until
@@ -67,11 +67,11 @@ def _apply(feed: Feed, compiler: RulesetCompiler) -> int:
     """Applies the current rules. Returns the number of clients that were reassigned."""
     ruleset = compiler.update(feed.state, {"dns"}, {})
     assert ruleset is not None
-    rules = json.dumps({"nftables": replace_table(ruleset)})
+    rules = json.dumps({"nftables": make_replace_table_commands(ruleset)})
     subprocess.run(["nft", "-j", "-f", "-"], input=rules, text=True, check=True)
-    overlay, frontends = compiler.take_changed_udp()
+    overlay, frontends = compiler.take_changed_udp_backends()
     assert overlay is not None
-    return conntrack.delete_stale_udp_entries(frontends, overlay, compiler.take_opened_udp())
+    return conntrack.delete_stale_udp_entries(frontends, overlay, compiler.take_newly_served_udp_ports())
 
 
 @pytest.mark.parametrize("restarted", [False, True])

@@ -16,7 +16,7 @@ from consensus import commands as c
 from consensus.model.node import NodeStatus
 from runtime.network.nft import traffic_log
 from runtime.network.nft.abandoned_replicas import AbandonedReplicas
-from runtime.network.nft.driver import PacketRules, PacketRulesConfig
+from runtime.network.nft.driver import NftablesController, NftablesControllerConfig
 from runtime.network.nft.nft import Nft
 from runtime.network.overlay import netlink_reader
 from tests.runtime.network.nft.overlay_state import overlay_cluster, serve
@@ -57,10 +57,12 @@ def idle_mesh() -> Any:
     )
 
 
-def _rules(kernel: Any, caught_up: trio.Event, *, feed: Any = None, drained: Any = None, **fields: Any) -> PacketRules:
+def _rules(
+    kernel: Any, caught_up: trio.Event, *, feed: Any = None, drained: Any = None, **fields: Any
+) -> NftablesController:
     feed = feed or overlay_cluster()
     serve(feed, "web", {"10.244.0.2": "n1"}, host_port=8080, **fields)
-    return PacketRules(
+    return NftablesController(
         node_id="n1",
         fsm=feed.fsm,
         mesh=idle_mesh(),
@@ -68,7 +70,7 @@ def _rules(kernel: Any, caught_up: trio.Event, *, feed: Any = None, drained: Any
         caught_up=caught_up.wait,
         drained=drained,
         nft=kernel,
-        config=PacketRulesConfig(longest_adoption_s=60.0),
+        config=NftablesControllerConfig(longest_adoption_s=60.0),
     )
 
 
@@ -78,7 +80,7 @@ async def test_rules_of_an_earlier_daemon_stay_while_the_replica_is_behind(
 ) -> None:
     """Those of an older state would close ports that were published since."""
     monkeypatch.setattr(traffic_log, "follow", _never)
-    monkeypatch.setattr(netlink_reader, "own_networks", lambda: ())
+    monkeypatch.setattr(netlink_reader, "read_own_networks", lambda: ())
     kernel, caught_up = _Kernel(frozenset({("ip", "ports")})), trio.Event()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_rules(kernel, caught_up).run)
@@ -94,7 +96,7 @@ async def test_rules_of_an_earlier_daemon_stay_while_the_replica_is_behind(
 
 async def test_the_first_rules_do_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(traffic_log, "follow", _never)
-    monkeypatch.setattr(netlink_reader, "own_networks", lambda: ())
+    monkeypatch.setattr(netlink_reader, "read_own_networks", lambda: ())
     kernel = _Kernel(frozenset())
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_rules(kernel, trio.Event()).run)
@@ -112,24 +114,24 @@ async def test_only_a_forgotten_replica_waits_for_the_proxy(daemon, proxy_s, cut
         await trio.sleep(proxy_s)
 
     monkeypatch.setattr(traffic_log, "follow", _never)
-    monkeypatch.setattr(netlink_reader, "own_networks", lambda: ())
+    monkeypatch.setattr(netlink_reader, "read_own_networks", lambda: ())
     monkeypatch.setattr(trio.to_thread, "run_sync", _run_here)
     feed, asked = overlay_cluster(), []
     kernel = SimpleNamespace(chains=AsyncMock(return_value=()), apply=AsyncMock())
     rules = _rules(kernel, trio.Event(), feed=feed, drained=drained, networks=["back"])
     monkeypatch.setattr(rules, "_check_tables", AsyncMock())
-    monkeypatch.setattr(rules, "_ensure_bridge", AsyncMock(return_value=None))
+    monkeypatch.setattr(rules, "_configure_and_verify_bridge", AsyncMock(return_value=None))
     (here,), (elsewhere,) = feed.tasks("web"), serve(feed, "api", {"10.244.1.2": "n2"}, networks=["back"])
     serve(feed, "db", {"10.244.0.3": "n1"}, networks=["back"])
 
     async def wait_for_removal(address):
         while rules.enforced is None or address in rules._in_kernel.sets["isolated"].elements:
-            await rules.enforced_changed()
+            await rules.wait_for_enforced_change()
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(rules.run)
         if daemon == "hung":
-            await rules.enforced_changed()
+            await rules.wait_for_enforced_change()
         began_s = trio.current_time()
         feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST))
         feed.accepted(c.SetNodeStatus("n2", NodeStatus.READY, NodeStatus.LOST))
@@ -146,10 +148,10 @@ def test_a_forgotten_replica_leaves_the_rules_when_its_address_is_reused():
     (old,), forgotten = serve(feed, "web", {"10.244.0.2": "n1"}), AbandonedReplicas(feed.fsm, "n1")
     feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST), c.RemoveTasks([old]), c.DeleteApp("web"))
     feed.accepted(c.StartNode("n1", boot_id="c", facts=feed.state.nodes["n1"].facts))
-    kept = forgotten.add_to(feed.state, {})
-    assert kept.resolve_spec(kept.tasks[old]).name == "web"
+    kept = forgotten.add_to_state(feed.state, {})
+    assert kept.resolve_task_spec(kept.tasks[old]).name == "web"
     serve(feed, "other", {"10.244.0.2": "n1"})
-    assert old not in forgotten.add_to(feed.state, {}).tasks
+    assert old not in forgotten.add_to_state(feed.state, {}).tasks
 
 
 @needs_kernel

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.model.network import OverlayMode
+from consensus.model.overlay_network import OverlayMode
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Tenant
 from runtime.network.nft.compiler import RulesetCompiler
@@ -66,10 +66,12 @@ def test_the_rules_are_those_of_the_definition(
         run(feed, f"a{number}", f"10.244.0.{number + 2}", **fields)
         ruleset = compiler.update(feed.state, {f"{namespace}/a{number}"}, {})
     assert ruleset is not None
-    again = RulesetCompiler("n1").update(feed.state, feed.state.workloads, {})
+    again = RulesetCompiler("n1").update(feed.state, feed.state.workload_names, {})
     assert again == ruleset
     tasks = feed.state.tasks.values()
-    isolations = {task.status.ip_address: feed.state.find_isolation(feed.state.resolve_spec(task)) for task in tasks}
+    isolations = {
+        task.status.ip_address: feed.state.find_network_isolation(feed.state.resolve_task_spec(task)) for task in tasks
+    }
     for source, own in isolations.items():
         for target, other in isolations.items():
             assert own is not None

@@ -23,11 +23,11 @@ from runtime.network.netlink_messages import (
     parse_attributes,
     parse_messages,
 )
-from runtime.network.nft import conntrack, encoding
-from runtime.network.nft.balance import PORTS, make_backend_chain
+from runtime.network.nft import conntrack, netlink_encoding
 from runtime.network.nft.compiler import RulesetCompiler
+from runtime.network.nft.load_balancing import PORTS, make_backend_chain
 from runtime.network.nft.nft import apply_or_render_script
-from runtime.network.nft.ruleset import Chain, NamedSet, Ruleset, diff_rulesets, replace_table
+from runtime.network.nft.ruleset import Chain, NamedSet, Ruleset, diff_rulesets, make_replace_table_commands
 from runtime.network.routes import Backend, BalancingPolicy, Route, compute_service_routes
 from tests.consensus.making import Feed, spec
 from tests.runtime.network.nft.overlay_state import overlay_cluster
@@ -59,7 +59,7 @@ def test_a_transaction_is_well_formed_or_left_to_nft(
         {PORTS: NamedSet(type=("inet_proto", "inet_service"), elements=keys, verdicts=True)},
         {f"c{i}": chain for i in range(chains)},
     )
-    encoded = encoding.encode_transaction(diff_rulesets(full, empty) if removes else diff_rulesets(empty, full))
+    encoded = netlink_encoding.encode_transaction(diff_rulesets(full, empty) if removes else diff_rulesets(empty, full))
     if encoded is not None:
         bodies = [body for _, body in parse_messages(encoded)]
         assert len(encoded) == sum(HEADER.size + len(body) for body in bodies) <= 65_536
@@ -87,7 +87,7 @@ def test_the_rules_of_a_range_do_not_grow_with_it() -> None:
     small, large = (
         RulesetCompiler("n1").update(deployed(port_range(count)).state, {"turn"}, {}) for count in (100, 10_001)
     )
-    assert len(str(replace_table(large))) == len(str(replace_table(small)))
+    assert len(str(make_replace_table_commands(large))) == len(str(make_replace_table_commands(small)))
 
 
 def set_up_network() -> None:
@@ -135,7 +135,7 @@ def test_the_kernel_leads_ports_to_their_backends(own_network: None, ports: list
     feed, compiler = deployed(ports), RulesetCompiler("n1")
     empty = RulesetCompiler("n1").update(overlay_cluster().state, (), {})
     full = compiler.update(feed.state, {"turn"}, {}, {ports[1].published})
-    apply(replace_table(empty))
+    apply(make_replace_table_commands(empty))
     apply(diff_rulesets(empty, full))
     for port in (ports[0], ports[len(ports) // 2], ports[-1]):
         backends = [(address, port.container_port) for address in BACKENDS]
@@ -143,10 +143,10 @@ def test_the_kernel_leads_ports_to_their_backends(own_network: None, ports: list
             assert arrivals(target, backends) == dict.fromkeys(backends, 2)
     taken = NODE, ports[1].host_port
     assert arrivals(taken, [taken]) == {taken: 4}
-    assert conntrack.delete_stale_udp_entries(compiler.take_changed_udp()[1], OVERLAY) == 0
+    assert conntrack.delete_stale_udp_entries(compiler.take_changed_udp_backends()[1], OVERLAY) == 0
     feed.accepted(c.RemoveTasks([feed.tasks("turn")[0].id]))
     compiler.update(feed.state, {"turn"}, {}, {ports[1].published})
-    assert conntrack.delete_stale_udp_entries(compiler.take_changed_udp()[1], OVERLAY) == 3 * 2 * 2
+    assert conntrack.delete_stale_udp_entries(compiler.take_changed_udp_backends()[1], OVERLAY) == 3 * 2 * 2
     apply(diff_rulesets(full, empty))
 
 
@@ -156,7 +156,7 @@ def test_revisions_with_other_container_ports_share_a_range(own_network: None) -
     set_up_network()
     feed = deployed(port_range(100))
     start_update(feed, spec("turn", 2, ports=port_range(100, shift=500)))
-    apply(replace_table(RulesetCompiler("n1").update(feed.state, {"turn"}, {})))
+    apply(make_replace_table_commands(RulesetCompiler("n1").update(feed.state, {"turn"}, {})))
     backends = [(BACKENDS[0], 21_550), (BACKENDS[1], 21_050)]
     assert arrivals((NODE, 21_050), backends) == dict.fromkeys(backends, 2)
 
@@ -168,7 +168,7 @@ def test_the_proxy_of_a_group_learns_the_port_of_each_datagram(own_network: None
     feed, compiler = deployed(port_range(100)), RulesetCompiler("n1")
     feed.accepted(c.UpdateService(name="turn", session_affinity="client-ip"))
     proxied = dict.fromkeys(compute_service_routes(feed.state, feed.state.services["turn"]), 999)
-    apply(replace_table(compiler.update(feed.state, {"turn"}, proxied)))
+    apply(make_replace_table_commands(compiler.update(feed.state, {"turn"}, proxied)))
     with socket.socket(type=socket.SOCK_DGRAM) as proxy, socket.socket(type=socket.SOCK_DGRAM) as client:
         proxy.bind((OVERLAY.gateway, 999))
         proxy.settimeout(30)

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from runtime.network.nft import bridge_probe, traffic_log
-from runtime.network.nft.driver import PacketRules, PacketRulesConfig
+from runtime.network.nft.driver import NftablesController, NftablesControllerConfig
 from tests.runtime.network.nft.overlay_state import overlay_cluster
 from tests.runtime.network.nft.test_bridge_filter import run_in_own_network
 from tests.runtime.network.nft.test_bridge_probe import sh
@@ -36,14 +36,14 @@ def disturb_step(number, script):
         return step
 
     async def check():
-        rules = PacketRules(
+        rules = NftablesController(
             node_id="n1",
             fsm=overlay_cluster().fsm,
             mesh=idle_mesh(),
             bridge="br0",
             caught_up=trio.lowlevel.checkpoint,
             conditions=conditions,
-            config=PacketRulesConfig(table_check_s=0.01),
+            config=NftablesControllerConfig(table_check_s=0.01),
         )
         async with trio.open_nursery() as nursery:
             nursery.start_soon(rules.run)

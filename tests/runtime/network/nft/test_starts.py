@@ -10,12 +10,12 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.model.app_spec import Port
 from consensus.model.clone import Clone
-from consensus.model.network import OverlayMode
 from consensus.model.node import ConditionKind, NodeCondition
+from consensus.model.overlay_network import OverlayMode
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Tenant
 from runtime.network.nft.compiler import RulesetCompiler
-from runtime.network.nft.encoding import encode_transaction
+from runtime.network.nft.netlink_encoding import encode_transaction
 from runtime.network.nft.ruleset import diff_rulesets
 from tests.consensus.making import Feed, facts, spec
 from tests.runtime.network.nft.kernel import GATEWAY, NODE, Wiring

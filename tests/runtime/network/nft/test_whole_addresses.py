@@ -12,14 +12,14 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.app_spec import Port
 from consensus.model.task import Health, TaskState
 from consensus.model.tenant import Tenant
-from runtime.network.nft import conntrack, encoding
-from runtime.network.nft.balance import ALL_PORTS
+from runtime.network.nft import conntrack, netlink_encoding
 from runtime.network.nft.compiler import RulesetCompiler
-from runtime.network.nft.ruleset import diff_rulesets, replace_table
+from runtime.network.nft.load_balancing import ALL_PORTS
+from runtime.network.nft.ruleset import diff_rulesets, make_replace_table_commands
 from tests.runtime.network.named_cluster import STACK, NamedCluster
 from tests.runtime.network.nft.kernel import Wiring
 from tests.runtime.network.nft.overlay_state import policy
@@ -82,7 +82,7 @@ def test_all_ports_lead_to_the_replicas_that_get_traffic(own_network):
 
         def reached():
             before, after = compiler.ruleset, update(compiler, cluster)
-            assert before is None or encoding.encode_transaction(diff_rulesets(before, after)), (
+            assert before is None or netlink_encoding.encode_transaction(diff_rulesets(before, after)), (
                 "without the command nft"
             )
             wiring.load(compiler)
@@ -121,7 +121,7 @@ def test_networks_tenants_and_policies_hold_for_the_address_as_for_the_replicas(
         "acme/own": {"namespace": "acme"},
     }
     hosts = {name: cluster.deploy(name, STARTING, **STACK, **more)[0] for name, more in apps.items()}
-    assert cluster.state.is_isolated("acme")
+    assert cluster.state.is_namespace_isolated("acme")
     rules = [{"ports": [{"port_min": 53}], "from": [{"selector": {"labels": {"app": "web"}}}]}]
     cluster.accepted(c.CreateNetworkPolicy(policy(selector={"labels": {"app": "api"}}, ingress_rules=rules)))
     with ExitStack() as stack:
@@ -158,8 +158,8 @@ def test_a_udp_client_that_keeps_its_socket_follows_an_update(own_network):
     subprocess.run(["ip", "-batch", "-"], input="\n".join(setup), text=True, check=True)
 
     def load():
-        apply(replace_table(update(compiler, cluster)))
-        overlay, frontends = compiler.take_changed_udp()
+        apply(make_replace_table_commands(update(compiler, cluster)))
+        overlay, frontends = compiler.take_changed_udp_backends()
         return conntrack.delete_stale_udp_entries(frontends, overlay)
 
     with ExitStack() as stack:

@@ -8,12 +8,12 @@ from typing import assert_never
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.model.network import Encryption, Network, OverlayMode
-from runtime.network.overlay import changes, reconciler
-from runtime.network.overlay.changes import AnyChange
-from runtime.network.overlay.kernel_state import KernelState, Link, Route, VxlanFacts, WireguardFacts
+from consensus.model.overlay_network import Encryption, Network, OverlayMode
+from runtime.network.overlay import kernel_changes, reconciler
+from runtime.network.overlay.address_ranges import HostNetwork
+from runtime.network.overlay.kernel_changes import AnyChange
+from runtime.network.overlay.kernel_state import KernelState, Link, Route, VxlanSettings, WireguardSettings
 from runtime.network.overlay.plan import VXLAN, WIREGUARD, OverlayPlan, plan
-from runtime.network.overlay.ranges import OwnNetwork
 from tests.consensus.making import Feed, facts
 
 OWN_KEY = "own key"
@@ -28,8 +28,8 @@ class FakeKernel:
         self.routes: set[Route] = set()
         self.neighbours: dict[str, str] = {}
         self.forwarding: dict[str, str] = {}
-        self.wireguard: WireguardFacts | None = None
-        self.own_networks: tuple[OwnNetwork, ...] = ()
+        self.wireguard: WireguardSettings | None = None
+        self.own_networks: tuple[HostNetwork, ...] = ()
 
     def read_state(self) -> KernelState:
         return KernelState(
@@ -56,40 +56,40 @@ class FakeKernel:
 
     def _apply(self, change: AnyChange) -> None:
         match change:
-            case changes.AddBridge(name, mtu, mac):
+            case kernel_changes.AddBridge(name, mtu, mac):
                 assert name not in self.links
                 self.links[name] = Link(name=name, mtu=mtu, up=False, mac=mac)
-            case changes.AddVxlan(name, mtu, mac, vni, port, local, underlay):
+            case kernel_changes.AddVxlan(name, mtu, mac, vni, port, local, underlay):
                 assert name not in self.links
-                vxlan = VxlanFacts(vni, port, local, underlay, False)
+                vxlan = VxlanSettings(vni, port, local, underlay, False)
                 self.links[name] = Link(name=name, mtu=mtu, up=False, mac=mac, vxlan=vxlan)
-            case changes.AddWireguard(name):
+            case kernel_changes.AddWireguard(name):
                 assert name not in self.links
                 self.links[name] = Link(name=name, mtu=1420, up=False)
-                self.wireguard = WireguardFacts("", 0, frozenset())
-            case changes.ConfigureWireguard(_, port, peers):
-                self.wireguard = WireguardFacts(OWN_KEY, port, frozenset(peers))
-            case changes.DeleteLink(name):
+                self.wireguard = WireguardSettings("", 0, frozenset())
+            case kernel_changes.ConfigureWireguard(_, port, peers):
+                self.wireguard = WireguardSettings(OWN_KEY, port, frozenset(peers))
+            case kernel_changes.DeleteLink(name):
                 self.delete(name)
-            case changes.SetLink(name, mtu):
+            case kernel_changes.SetLink(name, mtu):
                 self.links[name] = replace(self.links[name], mtu=mtu, up=True)
-            case changes.SetMac(name, mac):
+            case kernel_changes.SetMac(name, mac):
                 self.links[name] = replace(self.links[name], mac=mac)
-            case changes.AddAddress(name, address):
+            case kernel_changes.AddAddress(name, address):
                 link = self.links[name]
                 self.links[name] = replace(link, addresses=link.addresses | {address})
-            case changes.AddRoute(route):
+            case kernel_changes.AddRoute(route):
                 assert not route.link or self.links[route.link].up
                 self.routes = {known for known in self.routes if known.key != route.key} | {route}
-            case changes.DeleteRoute(route):
+            case kernel_changes.DeleteRoute(route):
                 self.routes.remove(route)
-            case changes.SetNeighbour(_, address, mac):
+            case kernel_changes.SetNeighbour(_, address, mac):
                 self.neighbours[address] = mac
-            case changes.DeleteNeighbour(_, address):
+            case kernel_changes.DeleteNeighbour(_, address):
                 del self.neighbours[address]
-            case changes.AddForwarding(_, mac, address):
+            case kernel_changes.AddForwarding(_, mac, address):
                 self.forwarding[mac] = address
-            case changes.DeleteForwarding(_, mac, address):
+            case kernel_changes.DeleteForwarding(_, mac, address):
                 assert self.forwarding.pop(mac) == address
             case _:
                 assert_never(change)
@@ -98,7 +98,7 @@ class FakeKernel:
 def settle(kernel: FakeKernel, wanted: OverlayPlan) -> None:
     """Applies the reconciler's changes until none are due."""
     for _ in range(4):
-        due = reconciler.changes(wanted, kernel.read_state())
+        due = reconciler.compute_changes(wanted, kernel.read_state())
         if not due:
             return
         kernel.apply(due)

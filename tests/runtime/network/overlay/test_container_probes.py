@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 import trio
 
-from runtime.network.overlay.container_probes import MAX_MISSES, RemoteContainer, run
+from runtime.network.overlay.container_probes import MAX_MISSES, RemoteContainer, run_container_probes
 from runtime.network.overlay.plan import OverlayPlan
 from tests.runtime.network.overlay.fakes import plan_of
 from tests.support.waiting import wait_until
@@ -44,7 +44,7 @@ class FakeOverlay:
         self.containers = ("a",)
         self._pid = pid
 
-    async def pid(self, engine_id: str) -> int | None:
+    async def fetch_container_pid(self, engine_id: str) -> int | None:
         await trio.lowlevel.checkpoint()
         return self._pid
 
@@ -75,7 +75,7 @@ async def test_a_silent_resolver_and_silent_containers_are_reported_until_they_a
                 await resolver.sendto(query, asker)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(run, overlay, lambda plan: others, on_change, _PERIOD_S)
+        nursery.start_soon(run_container_probes, overlay, lambda plan: others, on_change, _PERIOD_S)
         names, echoes = await until(2)
         assert names.endswith("resolver, 10.244.0.1: the daemon may be starting or overloaded")
         assert "containers cannot reach those of n2:" in echoes

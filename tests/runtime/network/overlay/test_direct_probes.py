@@ -16,14 +16,14 @@ def always(node_id: str) -> bool:
 
 def test_a_node_is_reachable_until_it_misses_several_probes() -> None:
     direct, (adjacent,) = DirectProbes(), peers(1)
-    assert direct.next_round([adjacent], always) == [adjacent]
+    assert direct.start_probe_round([adjacent], always) == [adjacent]
     assert not direct.reachable
     direct.record_response(adjacent.node_id)
     assert direct.reachable == {adjacent.node_id}
     for _ in range(MAX_MISSES):
-        direct.next_round([adjacent], always)
+        direct.start_probe_round([adjacent], always)
         assert direct.reachable == {adjacent.node_id}
-    direct.next_round([adjacent], always)
+    direct.start_probe_round([adjacent], always)
     assert not direct.reachable
     direct.record_response(adjacent.node_id)
     assert direct.reachable == {adjacent.node_id}
@@ -32,10 +32,10 @@ def test_a_node_is_reachable_until_it_misses_several_probes() -> None:
 def test_an_answer_resets_the_count() -> None:
     direct, (adjacent,) = DirectProbes(), peers(1)
     for _ in range(4):
-        direct.next_round([adjacent], always)
+        direct.start_probe_round([adjacent], always)
         direct.record_response(adjacent.node_id)
         for _ in range(MAX_MISSES):
-            direct.next_round([adjacent], always)
+            direct.start_probe_round([adjacent], always)
     assert direct.reachable == {adjacent.node_id}
 
 
@@ -44,7 +44,7 @@ def test_the_status_of_nodes_that_are_not_probed_stays() -> None:
     direct.assume_reachable([adjacent[0].node_id, "gone"])
     direct.record_response(adjacent[1].node_id)
     for _ in range(2 * MAX_MISSES):
-        assert direct.next_round(adjacent, lambda node_id: node_id != adjacent[0].node_id) == [adjacent[1]]
+        assert direct.start_probe_round(adjacent, lambda node_id: node_id != adjacent[0].node_id) == [adjacent[1]]
     assert direct.reachable == {adjacent[0].node_id}
 
 
@@ -52,12 +52,12 @@ def test_all_nodes_take_turns_and_doubtful_ones_come_first() -> None:
     direct, adjacent = DirectProbes(), peers(3 * PROBES_PER_ROUND)
     probed: set[str] = set()
     for _ in range(3):
-        for peer in direct.next_round(adjacent, always):
+        for peer in direct.start_probe_round(adjacent, always):
             probed.add(peer.node_id)
             direct.record_response(peer.node_id)
     assert probed == direct.reachable == {peer.node_id for peer in adjacent}
-    silent = {peer.node_id for peer in direct.next_round(adjacent, always)}
+    silent = {peer.node_id for peer in direct.start_probe_round(adjacent, always)}
     for _ in range(MAX_MISSES - 1):
-        assert {peer.node_id for peer in direct.next_round(adjacent, always)} == silent
-    direct.next_round(adjacent, always)
+        assert {peer.node_id for peer in direct.start_probe_round(adjacent, always)} == silent
+    direct.start_probe_round(adjacent, always)
     assert direct.reachable == probed - silent

@@ -10,22 +10,22 @@ import trio
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.model.network import Capability, Encryption, Network, OverlayMode, OverlayStatus
+from consensus.model.overlay_network import Capability, Encryption, Network, OverlayMode, OverlayStatus
 from runtime.engine.docker.networks import NetworkSpec, NetworkState
 from runtime.engine.errors import EngineError, EngineUnavailable
+from runtime.network.overlay.address_ranges import HostNetwork
 from runtime.network.overlay.attachment import NetworkAttachment, NetworkNotReady
-from runtime.network.overlay.changes import AddWireguard, AnyChange
-from runtime.network.overlay.driver import Overlay
-from runtime.network.overlay.engine_rules import RULES_LOST_MESSAGE
+from runtime.network.overlay.driver import OverlayController
+from runtime.network.overlay.engine_iptables_restore import RULES_LOST_MESSAGE
+from runtime.network.overlay.engine_rule_store import KnownRules
 from runtime.network.overlay.errors import OverlayError
+from runtime.network.overlay.kernel_changes import AddWireguard, AnyChange
 from runtime.network.overlay.kernel_state import KernelState, Link, Route
 from runtime.network.overlay.plan import BRIDGE, NETWORK, VXLAN, WIREGUARD, OverlayPlan
 from runtime.network.overlay.prober import Prober
-from runtime.network.overlay.ranges import OwnNetwork
-from runtime.network.overlay.rule_store import KnownRules
 from tests.consensus.making import CLUSTER, Feed, facts
 from tests.runtime.network.overlay.fakes import OWN_KEY, FakeKernel, FakeTables
-from tests.runtime.network.overlay.test_engine_rules import DOCKER_20
+from tests.runtime.network.overlay.test_engine_iptables_restore import DOCKER_20
 
 _RULES = "*filter\n:FORWARD DROP [0:0]\nCOMMIT\n*nat\n:POSTROUTING ACCEPT [0:0]\nCOMMIT\n"
 _OWN = {"hivemind.node": "n1"}
@@ -91,7 +91,7 @@ class Machine:
             raise OverlayError("cannot run iptables-save")
         return (self.tables6 if ipv6 else self.tables).saved
 
-    async def restore_rules(self, text: str, *, ipv6: bool = False) -> None:
+    async def run_iptables_restore(self, text: str, *, ipv6: bool = False) -> None:
         await trio.lowlevel.checkpoint()
         (self.tables6 if ipv6 else self.tables).restore(text)
 
@@ -132,7 +132,7 @@ class Machine:
 
 
 class FakeNames:
-    def resolvers(self, plan: OverlayPlan) -> tuple[str, ...]:
+    def list_resolver_addresses(self, plan: OverlayPlan) -> tuple[str, ...]:
         return (plan.gateway,)
 
     def problems(self) -> Sequence[str]:
@@ -163,8 +163,8 @@ class MemoryRuleStore:
 @asynccontextmanager
 async def running(
     feed: Feed, machine: Machine, rule_store: MemoryRuleStore | None = None, *, prober: Prober | None = None
-) -> AsyncIterator[Overlay]:
-    overlay = Overlay(
+) -> AsyncIterator[OverlayController]:
+    overlay = OverlayController(
         node_id="n1",
         fsm=feed.fsm,
         networks=machine,  # type: ignore[arg-type]
@@ -180,7 +180,7 @@ async def running(
         nursery.cancel_scope.cancel()
 
 
-async def status(overlay: Overlay) -> tuple[OverlayStatus, str]:
+async def status(overlay: OverlayController) -> tuple[OverlayStatus, str]:
     await trio.sleep(20)
     assert overlay.report is not None
     return overlay.report.status, overlay.report.reason
@@ -192,7 +192,7 @@ _CONNECTED = (OverlayStatus.CONNECTED, "")
 async def test_the_overlay_is_set_up_follows_the_cluster_and_is_repaired(autojump_clock: trio.abc.Clock) -> None:
     feed, machine = founded(), Machine()
     async with running(feed, machine) as overlay:
-        assert await overlay.attach() == NetworkAttachment(NETWORK, ("10.244.0.1",))
+        assert await overlay.get_container_network() == NetworkAttachment(NETWORK, ("10.244.0.1",))
         assert await status(overlay) == _CONNECTED
         assert machine.found[NETWORK].spec.subnet == "10.244.0.0/24"
         assert machine.tables.saved.count("HIVEMIND-OVERLAY") > 4
@@ -244,7 +244,7 @@ async def test_an_adjacent_node_that_answers_has_a_direct_route(autojump_clock: 
 
 async def test_the_machines_own_networks_are_excluded(autojump_clock: trio.abc.Clock) -> None:
     feed, machine = founded(), Machine()
-    machine.kernel.own_networks = (OwnNetwork("10.0.0.0/24", "eth0"), OwnNetwork("10.244.1.128/25", "tun0"))
+    machine.kernel.own_networks = (HostNetwork("10.0.0.0/24", "eth0"), HostNetwork("10.244.1.128/25", "tun0"))
     reason = (
         "containers of n2 cannot be reached: their subnet 10.244.1.0/24 overlaps with 10.244.1.128/25, which this"
         " machine has on tun0"
@@ -253,16 +253,16 @@ async def test_the_machines_own_networks_are_excluded(autojump_clock: trio.abc.C
         assert await status(overlay) == (OverlayStatus.DEGRADED, reason)
         assert not machine.kernel.routes
         assert "-d 10.244.1.128/25 -j MASQUERADE" in machine.tables.saved
-        assert await overlay.attach() is not None
+        assert await overlay.get_container_network() is not None
         machine.kernel.own_networks = ()
         assert await status(overlay) == _CONNECTED
     machine = Machine()
-    machine.kernel.own_networks = (OwnNetwork("10.244.0.0/20", "eth1"),)
+    machine.kernel.own_networks = (HostNetwork("10.244.0.0/20", "eth1"),)
     async with running(feed, machine) as overlay:
         report, reason = await status(overlay)
         assert report is OverlayStatus.DEGRADED
         assert "this node's subnet 10.244.0.0/24 overlaps with 10.244.0.0/20, which this machine has on eth1" in reason
-        assert await overlay.attach() is None
+        assert await overlay.get_container_network() is None
         assert machine.kernel.read_state().links.keys() == {"lo", "eth0"}
 
 
@@ -271,7 +271,7 @@ async def test_without_iptables_everything_else_is_set_up(autojump_clock: trio.a
     machine.has_iptables = False
     async with running(founded(), machine) as overlay:
         assert await status(overlay) == (OverlayStatus.DEGRADED, "cannot run iptables-save")
-        assert await overlay.attach() is not None
+        assert await overlay.get_container_network() is not None
         assert VXLAN in machine.kernel.links
         machine.has_iptables = True
         assert await status(overlay) == _CONNECTED
@@ -317,7 +317,7 @@ async def test_failed_steps_are_reported_and_retried(autojump_clock: trio.abc.Cl
     machine.broken = OverlayError("cannot AddVxlan: Operation not supported")
     async with running(founded(), machine) as overlay:
         assert await status(overlay) == (OverlayStatus.DEGRADED, "cannot AddVxlan: Operation not supported")
-        assert await overlay.attach() is not None, "containers of this node can still reach each other"
+        assert await overlay.get_container_network() is not None, "containers of this node can still reach each other"
         machine.broken = EngineUnavailable("the engine is stopping")
         assert await status(overlay) == (OverlayStatus.DEGRADED, "the engine is stopping")
         machine.broken = None
@@ -377,7 +377,7 @@ async def test_a_vpn_that_is_late_or_down_is_not_replaced_by_the_default_route(a
     machine = Machine()
     async with running(advertising("100.64.0.1"), machine) as overlay:
         assert (await status(overlay))[1].endswith("advertised address 100.64.0.1: is its VPN running?")
-        assert await overlay.attach() is not None
+        assert await overlay.get_container_network() is not None
         assert not machine.kernel.forwarding
         machine.kernel.links["vpn"] = Link(name="vpn", mtu=1280, up=True, addresses=frozenset({"100.64.0.1/32"}))
         assert await status(overlay) == _CONNECTED
@@ -432,7 +432,7 @@ async def test_a_network_of_another_owner_is_replaced_only_if_it_is_unused(
     async with running(founded(), machine) as overlay:
         current, reason = await status(overlay)
         assert (current, "with another owner, and containers use it" in reason) == (OverlayStatus.DEGRADED, True)
-        assert await overlay.attach() is None
+        assert await overlay.get_container_network() is None
         machine.found[NETWORK] = NetworkState(spec, ())
         assert await status(overlay) == _CONNECTED
         assert machine.found[NETWORK].spec.labels == _OWN
@@ -445,7 +445,7 @@ async def test_a_node_without_a_subnet_is_degraded(autojump_clock: trio.abc.Cloc
     async with running(feed, Machine()) as overlay:
         current, reason = await status(overlay)
         assert (current, "ranges are exhausted" in reason) == (OverlayStatus.DEGRADED, True)
-        assert await overlay.attach() is None
+        assert await overlay.get_container_network() is None
         feed.accepted(c.ExtendOverlay("10.246.0.0/16"))
         assert await status(overlay) == _CONNECTED
 
@@ -474,5 +474,5 @@ async def test_no_container_gets_the_default_network_because_the_set_up_is_slow(
     monkeypatch.setattr(machine, "create", create_slowly)
     async with running(founded(), machine) as overlay:
         with pytest.raises(NetworkNotReady):
-            await overlay.attach()
-        assert await overlay.attach() == NetworkAttachment(NETWORK, ("10.244.0.1",))
+            await overlay.get_container_network()
+        assert await overlay.get_container_network() == NetworkAttachment(NETWORK, ("10.244.0.1",))

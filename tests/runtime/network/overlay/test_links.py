@@ -12,11 +12,11 @@ from itertools import product
 import pytest
 from msgspec.structs import replace
 
-from consensus.model.network import Encryption, OverlayMode
+from consensus.model.overlay_network import Encryption, OverlayMode
 from runtime.network.namespaces import run_in_new_netns
-from runtime.network.overlay import keys, netlink_writer, reconciler
-from runtime.network.overlay.changes import AddWireguard, ConfigureWireguard
-from runtime.network.overlay.kernel_state import WireguardFacts
+from runtime.network.overlay import netlink_writer, reconciler, wireguard_keys
+from runtime.network.overlay.kernel_changes import AddWireguard, ConfigureWireguard
+from runtime.network.overlay.kernel_state import WireguardSettings
 from runtime.network.overlay.netlink_reader import read_state
 from runtime.network.overlay.plan import BRIDGE, WIREGUARD, OverlayPlan, Peer
 from runtime.network.overlay.wireguard import render_configuration
@@ -56,7 +56,7 @@ def settle(plan, key, stack):
     """Set the overlay up. WireGuard runs as a program, whose control sockets are in a folder of its own."""
     facts = None
     for _ in range(6):
-        due = reconciler.changes(plan, replace(read_state(), wireguard=facts))
+        due = reconciler.compute_changes(plan, replace(read_state(), wireguard=facts))
         if not due:
             return
         for change in due:
@@ -66,12 +66,12 @@ def settle(plan, key, stack):
                 pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
                 shell = stack.enter_context(subprocess.Popen(["unshare", "-m", "sh", "-ec", script], **pipes))
                 assert shell.stdout.readline()
-                facts = WireguardFacts("", 0, frozenset())
+                facts = WireguardSettings("", 0, frozenset())
             elif isinstance(change, ConfigureWireguard):
                 command = f"echo '{render_configuration(change, key)}' | wg syncconf {WIREGUARD} /dev/stdin; echo $?\n"
                 os.write(shell.stdin.fileno(), command.encode())
                 assert shell.stdout.readline() == b"0\n"
-                facts = WireguardFacts(key.public, change.port, frozenset(change.peers))
+                facts = WireguardSettings(key.public, change.port, frozenset(change.peers))
             else:
                 netlink_writer.apply([change])
     raise AssertionError(due)
@@ -99,7 +99,7 @@ def test_streams_and_long_datagrams_arrive(tmp_path, mtus, outer, ipv6, encrypti
     tunnel_keys = {}
     for number in (1, 2):
         (tmp_path / str(number)).mkdir()
-        tunnel_keys[number] = keys.load_or_create(tmp_path / str(number))
+        tunnel_keys[number] = wireguard_keys.load_or_create(tmp_path / str(number))
     plans = make_plans(pattern, ipv6=ipv6, encryption=Encryption(encryption), tunnel_keys=tunnel_keys)
     sysctl = "sysctl -qw net.ipv6.conf.default.disable_ipv6=0 net.ipv6.conf.default.accept_dad=0; ip link set lo up;"
     sh(f"{sysctl} sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1")

@@ -8,11 +8,11 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
-from consensus.model.network import Encryption, Network, OverlayMode
-from runtime.network.overlay import changes, reconciler
+from consensus.model.overlay_network import Encryption, Network, OverlayMode
+from runtime.network.overlay import kernel_changes, reconciler
 from runtime.network.overlay.errors import OverlayError
-from runtime.network.overlay.kernel_state import Route, WireguardFacts, WireguardPeer
-from runtime.network.overlay.plan import BRIDGE, VXLAN, WIREGUARD, derive_mac_address, overlay_mtu, plan
+from runtime.network.overlay.kernel_state import Route, WireguardPeer, WireguardSettings
+from runtime.network.overlay.plan import BRIDGE, VXLAN, WIREGUARD, compute_overlay_mtu, derive_mac_address, plan
 from tests.consensus.making import Feed, facts
 from tests.runtime.network.overlay.fakes import OWN_KEY, FakeKernel, plan_of, settle
 
@@ -36,7 +36,7 @@ def test_a_new_machine_is_set_up_as_planned() -> None:
         derive_mac_address("10.244.1.0"): "10.0.0.3",
         derive_mac_address("10.244.2.0"): "10.0.0.4",
     }
-    kernel.apply(reconciler.removal(kernel.read_state()))
+    kernel.apply(reconciler.compute_teardown_changes(kernel.read_state()))
     assert not kernel.routes
     assert VXLAN not in kernel.links
 
@@ -47,7 +47,7 @@ def test_all_damage_is_repaired(seed: int) -> None:
     rng = random.Random(seed)
     mode, encryption = rng.choice([OverlayMode.VXLAN, OverlayMode.HOST_GW]), rng.choice(list(Encryption))
     kernel, wanted = FakeKernel(), plan_of(4, mode, encryption)
-    if wanted.tunnel == VXLAN and rng.random() < 0.5:
+    if wanted.tunnel_interface == VXLAN and rng.random() < 0.5:
         wanted = replace(wanted, direct_nodes=frozenset(peer.node_id for peer in wanted.peers[:2]))
     settle(kernel, wanted)
     complete = kernel.read_state()
@@ -131,7 +131,7 @@ def test_nodes_behind_a_router_have_no_direct_route() -> None:
 def test_an_advertised_address_without_an_interface_is_an_error() -> None:
     kernel, wanted = FakeKernel(), replace(plan_of(2), address="10.9.9.9")
     with pytest.raises(OverlayError, match=r"advertised address 10\.9\.9\.9"):
-        reconciler.changes(wanted, kernel.read_state())
+        reconciler.compute_changes(wanted, kernel.read_state())
 
 
 def test_nodes_with_another_mode_are_reported() -> None:
@@ -150,12 +150,12 @@ def test_nodes_with_another_mode_are_reported() -> None:
 
 def test_the_mtu_leaves_room_for_the_outer_headers() -> None:
     """RFC 7348 §5: outer Ethernet aside, IP 20 or 40, UDP 8, VXLAN 8, inner Ethernet 14."""
-    assert overlay_mtu(VXLAN, "10.0.0.1", 1500) == 1450
-    assert overlay_mtu(VXLAN, "fd00::1", 1500) == 1430
-    assert overlay_mtu(VXLAN, "10.0.0.1", 9000) == 8950
-    assert overlay_mtu(None, "10.0.0.1", 1500) == 1500
-    assert overlay_mtu(WIREGUARD, "10.0.0.1", 1500) == 1440
-    assert overlay_mtu(WIREGUARD, "fd00::1", 1500) == 1420
+    assert compute_overlay_mtu(VXLAN, "10.0.0.1", 1500) == 1450
+    assert compute_overlay_mtu(VXLAN, "fd00::1", 1500) == 1430
+    assert compute_overlay_mtu(VXLAN, "10.0.0.1", 9000) == 8950
+    assert compute_overlay_mtu(None, "10.0.0.1", 1500) == 1500
+    assert compute_overlay_mtu(WIREGUARD, "10.0.0.1", 1500) == 1440
+    assert compute_overlay_mtu(WIREGUARD, "fd00::1", 1500) == 1420
 
 
 _ENCRYPTED = {"encryption": Encryption.WIREGUARD}
@@ -180,7 +180,7 @@ def test_an_encrypted_overlay_uses_wireguard_only(mode: OverlayMode) -> None:
         WireguardPeer("key2", "10.0.0.3:51842", ("10.244.1.0/24",)),
         WireguardPeer("key3", "10.0.0.4:51842", ("10.244.2.0/24",)),
     }
-    assert kernel.wireguard == WireguardFacts(OWN_KEY, 51842, frozenset(peers))
+    assert kernel.wireguard == WireguardSettings(OWN_KEY, 51842, frozenset(peers))
     settle(kernel, plain)
     assert WIREGUARD not in kernel.links
     assert _REJECTING not in kernel.routes
@@ -190,8 +190,8 @@ def test_packets_are_rejected_before_the_encrypted_tunnel_exists() -> None:
     """Adding the tunnel is the last change. If it fails, those before it must already prevent unencrypted packets."""
     kernel, plain = FakeKernel(), plan_of(2)
     settle(kernel, plain)
-    due = reconciler.changes(replace(plain, **_ENCRYPTED), kernel.read_state())
-    assert due[-1] == changes.AddWireguard(WIREGUARD)
+    due = reconciler.compute_changes(replace(plain, **_ENCRYPTED), kernel.read_state())
+    assert due[-1] == kernel_changes.AddWireguard(WIREGUARD)
     kernel.apply(due[:-1])
     assert kernel.routes == {_REJECTING}
     assert VXLAN not in kernel.links

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from consensus.model.network import Encryption, OverlayMode
+from consensus.model.overlay_network import Encryption, OverlayMode
 from runtime.network.overlay.plan import OverlayPlan, Peer
 from runtime.network.overlay.prober import Prober
 from runtime.network.overlay.tunnel_probes import (
@@ -30,7 +30,7 @@ def _always(node_id: str) -> bool:
 
 def _rounds(probes: TunnelProbes, plan: OverlayPlan, count: int, *answers: ProbeSize) -> None:
     for _ in range(count):
-        for peer in probes.next_round(plan, _always):
+        for peer in probes.start_probe_round(plan, _always):
             for length in answers:
                 probes.record_response((peer.node_id, length))
 
@@ -70,7 +70,7 @@ def test_probes_missed_on_another_path_do_not_count() -> None:
 def test_a_node_that_is_down_is_neither_probed_nor_reported() -> None:
     probes, plan = TunnelProbes(), plan_of(2)
     _rounds(probes, plan, MAX_MISSES + 1)
-    assert probes.next_round(plan, lambda node_id: False) == []
+    assert probes.start_probe_round(plan, lambda node_id: False) == []
     assert probes.problems(plan, 1450) == ()
 
 

@@ -20,8 +20,14 @@ from typing import Any
 
 import pytest
 
-from runtime.volumes.archives.archive import ArchiveError, check_archive, contents, read_archive, write_archive
-from runtime.volumes.archives.attributes import attributes
+from runtime.volumes.archives.archive import (
+    ArchiveError,
+    contents,
+    read_archive,
+    verify_archive_checksum,
+    write_archive,
+)
+from runtime.volumes.archives.xattrs import attributes
 
 
 @pytest.fixture
@@ -335,7 +341,7 @@ def test_a_file_that_shrinks_is_named_and_the_others_are_saved(tmp_path: Path) -
 
     warning = write_archive(root, write, "zstd")
     assert warning.startswith("'app.log' shrank")
-    assert check_archive(io.BytesIO(b"".join(pieces))) == warning
+    assert verify_archive_checksum(io.BytesIO(b"".join(pieces))) == warning
     found = unpacked(b"".join(pieces), tmp_path)
     assert ((found / "rows").read_text(), (found / "app.log").stat().st_size) == ("whole", 3_000_001)
 
@@ -374,7 +380,7 @@ def test_a_tree_that_changes_all_the_time_is_packed(tmp_path: Path) -> None:
         done.set()
         thread.join()
     for archive in archives:
-        check_archive(io.BytesIO(archive))
+        verify_archive_checksum(io.BytesIO(archive))
     assert len(set(archives)) > 10
 
 

@@ -9,14 +9,14 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from nacl.pwhash import argon2id
 
-from runtime.volumes.archives import key_derivation, sealing
+from runtime.volumes.archives import encryption, key_derivation
 
 CHEAP = argon2id.OPSLIMIT_MIN, argon2id.MEMLIMIT_MIN
 
 
 def test_the_key_is_that_of_argon2id() -> None:
     passphrase, salt = b"\x00\xff\n horse", os.urandom(16)
-    assert key_derivation.derive(passphrase, salt, *CHEAP) == argon2id.kdf(32, passphrase, salt, *CHEAP)
+    assert key_derivation.derive_cached_key(passphrase, salt, *CHEAP) == argon2id.kdf(32, passphrase, salt, *CHEAP)
 
 
 def test_derivations_take_turns_and_a_known_key_does_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -32,16 +32,16 @@ def test_derivations_take_turns_and_a_known_key_does_not_wait(monkeypatch: pytes
         alone.release()
         return salt + passphrase
 
-    monkeypatch.setattr(key_derivation, "_run_child", run_child)
-    sealing.derive_key(b"p", known)
+    monkeypatch.setattr(key_derivation, "_derive_in_child_process", run_child)
+    encryption.derive_key(b"p", known)
     with ThreadPoolExecutor(9) as threads:
-        keys = threads.map(sealing.derive_key, [b"p"] * 9, salts * 3)
+        keys = threads.map(encryption.derive_key, [b"p"] * 9, salts * 3)
         assert running.wait(60)
-        assert sealing.derive_key(b"p", known).secret == known + b"p"
+        assert encryption.derive_key(b"p", known).secret == known + b"p"
         release.set()
         assert [key.secret for key in keys] == [salt + b"p" for salt in salts * 3]
     assert sorted(calls) == sorted([known, *salts])
-    assert sealing.derive_key(b"other", known).secret == known + b"other"
+    assert encryption.derive_key(b"other", known).secret == known + b"other"
 
 
 @pytest.mark.parametrize(
@@ -54,7 +54,7 @@ def test_a_failed_derivation_is_an_error_and_is_tried_again(
     salt, start = os.urandom(16), key_derivation._CHILD.partition("from nacl")[0]
     first_victim = 'assert open("/proc/self/oom_score_adj").read() == "1000\\n"'
     monkeypatch.setattr(key_derivation, "_CHILD", f"{start}{first_victim}\n{end}")
-    with pytest.raises(sealing.KeyUnavailable, match=f"needs 256 MiB of free memory: {reason}"):
-        sealing.derive_key(b"p", salt)
+    with pytest.raises(encryption.KeyUnavailable, match=f"needs 256 MiB of free memory: {reason}"):
+        encryption.derive_key(b"p", salt)
     monkeypatch.setattr(key_derivation, "_CHILD", "print('ab')")
-    assert sealing.derive_key(b"p", salt).secret == b"\xab"
+    assert encryption.derive_key(b"p", salt).secret == b"\xab"

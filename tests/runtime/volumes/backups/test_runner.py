@@ -10,15 +10,15 @@ import trio.testing
 
 from consensus import commands as c
 from consensus.log.errors import Unavailable
-from consensus.model.backup import BackupRun, BackupSchedule
+from consensus.model.backup import BackupSchedule, RunningBackup
 from consensus.model.volume import Volume
-from consensus.replica.proposer import LocalProposer
+from consensus.replica.proposer import RaftlessTestProposer
 from consensus.replica.state_machine import StateMachine
 from runtime.volumes.backups.runner import SLOT_WAIT_S, BackupRunner
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.backups.volume_backups import FinishedBackup
 from runtime.volumes.results import StoredBackup
-from tests.consensus.apply.test_backup import feed_with, spec
+from tests.consensus.apply.test_volume_backup import feed_with, spec
 from tests.support.contained import record_failures
 
 
@@ -31,7 +31,7 @@ class PlayedBackups:
         self.ended: list[str] = []
         self.error: Exception | None = None
 
-    async def make(self, schedule: BackupSchedule, run: BackupRun, stderr: object) -> FinishedBackup:
+    async def make(self, schedule: BackupSchedule, run: RunningBackup, stderr: object) -> FinishedBackup:
         self.begun.append((schedule.name, run.number))
         try:
             await self.go.wait()
@@ -53,7 +53,7 @@ class Shaky:
     """A proposer that finds no leader at first."""
 
     def __init__(self, fsm: StateMachine) -> None:
-        self._inner = LocalProposer(fsm, now_s=lambda: 5000.0)
+        self._inner = RaftlessTestProposer(fsm, now_s=lambda: 5000.0)
         self.failures = 0
 
     async def propose(self, command: Any, **more: Any) -> Any:

@@ -69,7 +69,7 @@ async def test_what_is_not_retried_for_long(server, pauses):
         with pytest.raises(StoreError):
             await store.stored()
     server.choose_fault = lambda _: "503 SlowDown"
-    with retries.fail_fast(), pytest.raises(StoreError, match="SlowDown"):
+    with retries.limit_retries_to_seconds(), pytest.raises(StoreError, match="SlowDown"):
         await store.stored()
     assert not pauses
     with pytest.raises(StoreError, match="SlowDown"):

@@ -22,20 +22,20 @@ from msgspec.structs import replace
 from nacl.pwhash import argon2id
 
 from consensus.commands import CreateVolume, ResetVolume
-from consensus.log.features import LEVEL, VOLUME_COPIES
+from consensus.log.feature_levels import LEVEL, VOLUME_COPIES
 from consensus.model.backup import (
     BackupResult,
-    BackupRun,
     BackupSchedule,
     BackupSpec,
     DirectoryTarget,
     Retention,
+    RunningBackup,
     S3Target,
 )
 from consensus.model.volume import Volume
 from consensus.store.state import State
-from runtime.volumes.archives import key_derivation, sealing
-from runtime.volumes.archives.sealing import MAGIC, SealBroken, StreamEncryptor, decrypt_chunks
+from runtime.volumes.archives import encryption, key_derivation
+from runtime.volumes.archives.encryption import MAGIC, SealBroken, StreamEncryptor, decrypt_chunks
 from runtime.volumes.backups import retries, s3_store
 from runtime.volumes.backups.encrypted_chunks import BackupKeyProvider
 from runtime.volumes.backups.s3_store import S3Store
@@ -51,8 +51,8 @@ HELD = random.Random("held").randbytes(900_000)
 
 @pytest.fixture(autouse=True)
 def quick_keys(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sealing, "OPERATIONS", argon2id.OPSLIMIT_MIN)
-    monkeypatch.setattr(sealing, "MEMORY_BYTES", argon2id.MEMLIMIT_MIN)
+    monkeypatch.setattr(encryption, "OPERATIONS", argon2id.OPSLIMIT_MIN)
+    monkeypatch.setattr(encryption, "MEMORY_BYTES", argon2id.MEMLIMIT_MIN)
 
 
 class Node:
@@ -74,8 +74,8 @@ class Node:
         return schedule
 
 
-def run(number: int, at_s: float = 1_800_000_000.0) -> BackupRun:
-    return BackupRun(number=number, node_id="n1", started_at_s=at_s + number)
+def run(number: int, at_s: float = 1_800_000_000.0) -> RunningBackup:
+    return RunningBackup(number=number, node_id="n1", started_at_s=at_s + number)
 
 
 @pytest.fixture
@@ -201,7 +201,7 @@ async def test_an_encrypted_backup_needs_its_passphrase(node: Node, tmp_path: Pa
 
 def test_truncated_and_changed_sealed_archives_are_rejected() -> None:
     sealer = StreamEncryptor(b"horse")
-    sealed = sealer.seal(HELD) + sealer.finish()
+    sealed = sealer.encrypt(HELD) + sealer.finish()
     assert b"".join(decrypt_chunks(io.BytesIO(sealed[len(MAGIC) :]), b"horse")) == HELD
     flipped = bytearray(sealed)
     flipped[-5] ^= 1
@@ -239,7 +239,7 @@ async def test_to_an_s3_store_and_back(node: Node, s3: str, monkeypatch: pytest.
     await trio.to_thread.run_sync(lambda: client.create_bucket(Bucket="nightly-backups"))
     monkeypatch.setattr(s3_store, "MIN_PART_BYTES", 5 << 20)
     left = S3Store(target, "secret", "nightly")
-    await left._in_thread(left._begin, "here/nightly/v-20270101T000000Z-1.tar.zst")
+    await left._call_with_retries(left._create_multipart_upload, "here/nightly/v-20270101T000000Z-1.tar.zst")
 
     made = [await node.backups.make(schedule, run(number)) for number in (1, 2)]
     (await node.directory() / "large").write_bytes(random.Random(1).randbytes(6 << 20))
@@ -294,16 +294,16 @@ async def test_only_own_uploads_are_aborted(node: Node, s3: str) -> None:
     """Other programs write to the folder, and the prefix of another schedule may be below it."""
     target = S3Target(bucket="shared-backups", endpoint=s3, access_key_id="id", secret_key_sealed=b"terces")
     store = S3Store(target, "secret", "nightly")
-    await store._in_thread(lambda: store._client().create_bucket(Bucket="shared-backups"))
+    await store._call_with_retries(lambda: store._client().create_bucket(Bucket="shared-backups"))
     others = ["nightly/dump.sql", "nightly/shop/v-20270101T000000Z-1.tar.zst"]
     for key in others:
-        await store._in_thread(store._begin, key)
+        await store._call_with_retries(store._create_multipart_upload, key)
     await node.backups.make(node.scheduled(target), run(1))
     assert sorted(await _uploads(store)) == others
 
 
 async def _uploads(store: S3Store) -> list[str]:
-    answer = await store._in_thread(lambda: store._client().list_multipart_uploads(Bucket=store._target.bucket))
+    answer = await store._call_with_retries(lambda: store._client().list_multipart_uploads(Bucket=store._target.bucket))
     return [upload["Key"] for upload in answer.get("Uploads", ())]
 
 
@@ -374,7 +374,7 @@ async def test_many_objects_are_deleted_in_batches_where_the_store_can(
     monkeypatch.setattr(s3_store, "_MAX_DELETED_KEYS", 2)
     strict_s3.deletes_batches = has_batches
     store = S3Store(S3Target(bucket="batches", endpoint=strict_s3.url, access_key_id="id"), "secret", "nightly")
-    await store._in_thread(lambda: store._client().create_bucket(Bucket="batches"))
+    await store._call_with_retries(lambda: store._client().create_bucket(Bucket="batches"))
     for name in "abcd":
         await write_bytes(store, name, b"")
     await store.remove_many(["a", "b", "missing", "d"])
@@ -390,12 +390,14 @@ async def test_stores_with_stricter_rules_than_moto(
     target = S3Target(bucket="strict", endpoint=strict_s3.url, access_key_id="id", secret_key_sealed=b"terces")
     schedule = node.scheduled(target)
     store = S3Store(target, "secret", "nightly")
-    await store._in_thread(lambda: store._client().create_bucket(Bucket="strict"))
+    await store._call_with_retries(lambda: store._client().create_bucket(Bucket="strict"))
     small = await node.backups.make(schedule, run(1))
     assert strict_s3.parts == [], "it is put in one piece"
 
     for began in (2, 3):
-        await store._in_thread(store._begin, f"nightly/{small.stored.replace('1Z-1', f'{began}Z-{began}')}")
+        await store._call_with_retries(
+            store._create_multipart_upload, f"nightly/{small.stored.replace('1Z-1', f'{began}Z-{began}')}"
+        )
     assert len(await _uploads(store)) == 2
     # Parts above this size are buffered on disk.
     monkeypatch.setattr(s3_store, "MIN_PART_BYTES", 100 << 10)
@@ -433,7 +435,7 @@ async def test_the_bucket_is_in_the_host_name_where_the_store_or_the_user_asks_f
         return S3Store(target, "secret", "nightly", resolve=resolve)
 
     store = open_store("auto")
-    await store._in_thread(lambda: store._client().create_bucket(Bucket="hosted"))
+    await store._call_with_retries(lambda: store._client().create_bucket(Bucket="hosted"))
     assert hosts == ["s3.test"], "as in all schedules of earlier versions"
     for strict_s3.path_error in ("SecondLevelDomainForbidden", "PathStyleDomainForbidden", "VirtualHostDomainRequired"):
         await open_store("auto").write(strict_s3.path_error, pieces())
@@ -453,7 +455,7 @@ async def test_a_restore_continues_after_its_connection_broke(
 
     target = S3Target(bucket="strict", endpoint=strict_s3.url, access_key_id="id", secret_key_sealed=b"terces")
     store = S3Store(target, "secret", "nightly")
-    await store._in_thread(lambda: store._client().create_bucket(Bucket="strict"))
+    await store._call_with_retries(lambda: store._client().create_bucket(Bucket="strict"))
     made = await node.backups.make(node.scheduled(target), run(1))
     read, calls = StreamingBody.read, 0
 
@@ -497,8 +499,10 @@ async def test_an_endpoint_that_the_library_refuses_fails_only_its_backup():
 async def test_all_backups_of_a_passphrase_share_one_derivation_but_no_nonce(
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    derived, run_child = [], key_derivation._run_child
-    monkeypatch.setattr(key_derivation, "_run_child", lambda *request: derived.append(request) or run_child(*request))
+    derived, run_child = [], key_derivation._derive_in_child_process
+    monkeypatch.setattr(
+        key_derivation, "_derive_in_child_process", lambda *request: derived.append(request) or run_child(*request)
+    )
     for number, incremental in enumerate([False, False, True, True], 1):
         schedule = node.scheduled(DirectoryTarget(path=str(tmp_path)), passphrase_sealed=b"pw", incremental=incremental)
         made = await node.backups.make(schedule, run(number))
@@ -511,8 +515,12 @@ async def test_all_backups_of_a_passphrase_share_one_derivation_but_no_nonce(
 @pytest.mark.slow
 async def test_namespaces_passphrases_and_daemons_share_no_salt() -> None:
     keys = BackupKeyProvider()
-    found = [await keys.find("a", b"p"), await keys.find("b", b"p"), await keys.find("a", b"q")]
-    assert len({key.salt for key in (*found, await BackupKeyProvider().find("a", b"p"))}) == 4
+    found = [
+        await keys.get_encryption_key("a", b"p"),
+        await keys.get_encryption_key("b", b"p"),
+        await keys.get_encryption_key("a", b"q"),
+    ]
+    assert len({key.salt for key in (*found, await BackupKeyProvider().get_encryption_key("a", b"p"))}) == 4
 
 
 @pytest.mark.slow
@@ -525,7 +533,7 @@ async def test_a_lack_of_memory_for_the_key_is_not_reported_as_damage(
 
     schedule = node.scheduled(DirectoryTarget(path=str(tmp_path)), passphrase_sealed=b"pw", incremental=incremental)
     made = await node.backups.make(schedule, run(1))
-    monkeypatch.setattr(key_derivation, "derive", fail)
+    monkeypatch.setattr(key_derivation, "derive_cached_key", fail)
     with pytest.raises(StoreError, match=r"^no memory"):
         await node.backups.make(schedule, run(2))
     for read in (lambda: node.backups.verify("nightly"), lambda: node.backups.restore("nightly", made.stored, "v")):
@@ -562,7 +570,7 @@ async def test_a_failed_part_ends_an_upload_whose_parts_overlap(s3: str, monkeyp
         both.wait()
         raise StoreError("the bucket is full")
 
-    monkeypatch.setattr(store, "_send", fail)
+    monkeypatch.setattr(store, "_upload_part", fail)
     with pytest.raises(StoreError, match="full"):
         await write_bytes(store, "large", bytes(2 << 20))
     assert await store.stored() == await _uploads(store) == []

@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from runtime.volumes.archives.attributes import attributes
+from runtime.volumes.archives.xattrs import attributes
 from runtime.volumes.copying import tree_copy
 from runtime.volumes.copying.tree_copy import TreeCopy
 
@@ -169,11 +169,11 @@ def check_passes(folder, passes, last):
             await_tick(folder)
             steps[:] = [(during, is_interrupted), *[None] * at]
             with suppress(Interrupted):
-                copy.update()
+                copy.run_copy_pass()
             assert hash(b"secret") not in [each[-1] for each in read_tree(target).values()]
         steps.clear()
         program.run(last)
-        assert copy.update()
+        assert copy.run_copy_pass()
         assert read_tree(target) == read_tree(source)
     assert read_tree(outside) == untouched
 
@@ -218,9 +218,9 @@ def test_only_files_that_were_quiet_are_not_read_again(trees, monkeypatch):
         pytest.skip("the temporary directory is not on ext4, XFS or btrfs")
     for quiet_s, expected in ((0.0, b"mark"), (3600.0, b"old!")):
         copy = TreeCopy(source, target, quiet_s=quiet_s)
-        copy.update()
+        copy.run_copy_pass()
         (target / "file").write_bytes(b"mark")
-        copy.update()
+        copy.run_copy_pass()
         assert (target / "file").read_bytes() == expected
 
 
@@ -231,7 +231,7 @@ def test_a_pass_says_that_a_file_has_changed_under_it(trees):
         with (source / "file").open("ab") as file:
             file.write(b"more")
 
-    assert not TreeCopy(source, target, checkpoint=append).update()
+    assert not TreeCopy(source, target, checkpoint=append).run_copy_pass()
 
 
 def test_a_directory_that_becomes_a_link_is_not_entered(trees, tmp_path):
@@ -247,7 +247,7 @@ def test_a_directory_that_becomes_a_link_is_not_entered(trees, tmp_path):
             (source / "outer").symlink_to(tmp_path / "outside")
 
     (source / "file").unlink()
-    assert not TreeCopy(source, target, checkpoint=swap).update()
+    assert not TreeCopy(source, target, checkpoint=swap).run_copy_pass()
     assert list(target.rglob("secret")) == []
 
 
@@ -258,5 +258,5 @@ def test_only_the_named_parts_are_copied(tmp_path):
         (source / name).write_text("four")
     target.mkdir()
     copy = TreeCopy(source, target, parts=["a/b", "a.db"])
-    assert (copy.update(), copy.copied_bytes) == (True, 8)
+    assert (copy.run_copy_pass(), copy.copied_bytes) == (True, 8)
     assert {str(each.relative_to(target)) for each in target.rglob("*")} == {"a", "a/b", "a/b/c", "a/b/c/file", "a.db"}

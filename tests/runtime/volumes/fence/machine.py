@@ -8,21 +8,21 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.log.errors import Unavailable
-from consensus.model.copy_record import CopyName
 from consensus.model.mounts import VolumeMount
+from consensus.model.volume_copies import CopyName
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.replica.proposer import CommittedCommand
 from hivemind.orchestrator.apps import replicas
 from hivemind.orchestrator.placing import placement
-from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
-from hivemind.orchestrator.volumes.groups import make_plan
-from hivemind.orchestrator.volumes.leases import Leases
+from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
+from hivemind.orchestrator.volumes.group_planning import plan_volume_groups
+from hivemind.orchestrator.volumes.writer_leases import WriterLeases
 from runtime import labels
 from runtime.agent import Agent
 from runtime.engine.base import VolumeState
-from runtime.volumes.fence.grants import LeaseRequester
-from runtime.volumes.fence.interface import EnforcedFence, FenceError, Timer
+from runtime.volumes.fence.interface import EnforcedFence, FenceError, LeaseTimer
 from runtime.volumes.fence.lease_renewer import FenceController
+from runtime.volumes.fence.lease_requests import LeaseRequester
 from runtime.volumes.results import VolumeUnreachable
 from tests.consensus.making import spec
 from tests.hivemind.orchestrator.test_volume_groups import Cluster
@@ -42,7 +42,7 @@ class FakeFence:
         return EnforcedFence(self.volumes, max(0.0, self.until_s - trio.current_time()))
 
     def start_timer(self, length_s):
-        return Timer(0, trio.current_time() + length_s)
+        return LeaseTimer(0, trio.current_time() + length_s)
 
     def enforce(self, volumes, timer):
         self.volumes, self.until_s = volumes, 0.0 if timer is None else timer.ends_at_s
@@ -70,13 +70,13 @@ class FakeKernel:
     def find(self, container):
         return self.fences[self.numbers[container.engine_id]]
 
-    def check(self):
+    def check_support(self):
         self.calls += 1
         if self.problem:
             raise FenceError(self.problem)
 
-    def locate(self, container):
-        self.check()
+    def identify_network(self, container):
+        self.check_support()
         return self.numbers[container.engine_id]
 
     def open(self, container, network):
@@ -108,7 +108,7 @@ class Machine:
     """`is_cut`: whether the leader is out of reach. `answer_s`: how late its answers arrive."""
 
     def __init__(self):
-        self.cluster, self.kernel, self.leases = Cluster(), FakeKernel(), Leases(-100.0)
+        self.cluster, self.kernel, self.leases = Cluster(), FakeKernel(), WriterLeases(-100.0)
         self.engine = Engine(self.kernel)
         self.is_cut, self.answer_s = False, 0.0
 
@@ -120,11 +120,11 @@ class Machine:
     def plan(self):
         cluster = self.cluster
         cluster.accepted(*replicas.plan(cluster.state, cluster.state.apps))
-        cluster.accepted(*placement.plan(cluster.state, NodeMetrics()))
+        cluster.accepted(*placement.plan(cluster.state, NodeLoadAndCoordinates()))
         for copy in list(cluster.state.live_copies.values()):
             if copy.status == "new":
                 cluster.accepted(c.ReportCopies(copy.node_id, present=(CopyName(copy.volume, copy.engine_name),)))
-        cluster.accepted(*make_plan(cluster.state, cluster.wall_s).commands)
+        cluster.accepted(*plan_volume_groups(cluster.state, cluster.wall_s).commands)
 
     def list_running(self):
         running = (each for each in self.engine.containers.values() if each.status == "running")
@@ -169,7 +169,7 @@ class Machine:
         keeper = FenceController(**common, kernel=self.kernel, grants=grants, obstacle=obstacle, **more)
         agent = Agent(**common, fences=keeper, now_s=trio.current_time)
         agent.volumes.ensure_engine_volume = self._find_volume
-        agent._clean_volumes = trio.sleep_forever
+        agent._run_volume_cleaner = trio.sleep_forever
         async with trio.open_nursery() as nursery:
             nursery.start_soon(keeper.run, agent)
             await nursery.start(partial(agent.run))

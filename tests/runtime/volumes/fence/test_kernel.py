@@ -68,7 +68,7 @@ class Replica:
 
     def open_fence(self):
         kernel = LinuxKernel()
-        fence = kernel.open(self.container, kernel.locate(self.container))
+        fence = kernel.open(self.container, kernel.identify_network(self.container))
         self.stack.callback(fence.release)
         return fence
 
@@ -176,12 +176,12 @@ def test_an_open_connection_is_silent_while_fenced_and_then_goes_on(replica):
 
 def test_no_other_network_than_the_containers_own_is_touched(replica):
     kernel = LinuxKernel()
-    kernel.check()
+    kernel.check_support()
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as on_host, pytest.raises(FenceError, match="host's network"):
-        kernel.locate(describe(on_host.pid))
+        kernel.identify_network(describe(on_host.pid))
     for foreign in ({"engine_id": "of-another-machine"}, {"pid": None}, {"pid": 2**30}):
         with pytest.raises(FenceError, match="does not see the process of db"):
-            kernel.locate(replace(replica.container, **foreign))
+            kernel.identify_network(replace(replica.container, **foreign))
     with pytest.raises(FenceError, match="has exited"):
-        kernel.open(replica.container, kernel.locate(replica.container) + 1)
+        kernel.open(replica.container, kernel.identify_network(replica.container) + 1)
     assert not subprocess.run(["nft", "list", "ruleset"], check=True, capture_output=True).stdout

@@ -12,7 +12,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.side_container import SideContainer
 from consensus.model.task import NETWORK_HOLDER, Health
 from consensus.model.volume_group import LEASE_S, VolumePolicy
-from runtime.tasks.observations import FENCED
+from runtime.tasks.health_observations import FENCED
 from runtime.volumes.fence.plan import FencePlan
 from tests.consensus.making import founded_machine
 from tests.hivemind.orchestrator.test_volume_groups import make_copied
@@ -157,7 +157,7 @@ async def test_no_packet_passes_later_than_the_leader_reckons(seed, autojump_clo
             if (main := machine.list_running().get("")) is not None:
                 fence = machine.kernel.find(main)
                 assert fence.volumes
-                assert fence.until_s <= machine.leases.compute_end_s(machine.cluster.group)
+                assert fence.until_s <= machine.leases.compute_expiry_s(machine.cluster.group)
 
     for _ in range(4):
         async with machine.daemon() as keeper:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from runtime import labels
-from runtime.engine.access import Access
 from runtime.engine.base import ContainerSpec, Mount
-from runtime.engine.docker import volume_access
+from runtime.engine.docker import volume_permissions
+from runtime.engine.volume_permissions import DirectoryPermissions
 from runtime.volumes.layers import container_copy
 from tests.runtime.local_cluster import NODE
 from tests.support.images import BUSYBOX_IMAGE
@@ -23,8 +23,8 @@ LIST = "cd /app/data; find . | sort | xargs stat -c '%n %F %a %u:%g %h'; md5sum 
 
 @pytest.mark.parametrize("is_reachable", [True, False])
 async def test_files_keep_their_owners_and_other_mounts_are_left_out(place, monkeypatch, is_reachable):
-    engine, own = place.engine, labels.own_labels(place.cluster_id, NODE)
-    for module in () if is_reachable else (container_copy, volume_access):
+    engine, own = place.engine, labels.make_node_ownership_labels(place.cluster_id, NODE)
+    for module in () if is_reachable else (container_copy, volume_permissions):
         monkeypatch.setattr(module, "is_reachable", lambda _: False)
 
     async def run(name, script, *mounts):
@@ -42,9 +42,9 @@ async def test_files_keep_their_owners_and_other_mounts_are_left_out(place, monk
     full, empty = [await engine.create_volume(f"{place.cluster_id}-{name}", labels=own) for name in ("full", "empty")]
     for _ in range(2):
         async with engine.read_files(old, "/app/data/") as archive:
-            await container_copy.fill_volume(engine, full, archive, "/app/data", ["/app/data/keys"], own)
+            await container_copy.unpack_archive_into_volume(engine, full, archive, "/app/data", ["/app/data/keys"], own)
     for volume in (full, empty):
-        await engine.set_access(volume, Access(owner=1234), image=BUSYBOX_IMAGE)
+        await engine.set_access(volume, DirectoryPermissions(owner=1234), image=BUSYBOX_IMAGE)
     mounts = (
         Mount(kind="volume", source=each.name, target=path) for each, path in ((full, "/app/data"), (empty, "/e"))
     )

@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from runtime.container_access import EngineTrouble, LayerRequest
-from runtime.engine.docker import changes
+from runtime.container_access import EngineTrouble, WritableLayerScanRequest
+from runtime.engine.docker import changed_files
 from runtime.engine.errors import EngineUnavailable
 from runtime.volumes.layers.layer_scans import LayerScanner
 
@@ -28,19 +28,19 @@ class SlowEngine:
 
 
 async def test_a_slow_scan_serves_later_callers_and_is_not_repeated_at_once(nursery, autojump_clock):
-    engine, request = SlowEngine(), LayerRequest(task_id="web.1.a", wait_s=1.0)
+    engine, request = SlowEngine(), WritableLayerScanRequest(task_id="web.1.a", wait_s=1.0)
     scanner = LayerScanner(engine, lambda task_id: SimpleNamespace(engine_id="c1"))
     nursery.start_soon(scanner.run)
     await trio.sleep(1000)
     assert engine.scans == 0
     for _ in range(2):
         with trio.fail_after(1.1), pytest.raises(EngineTrouble, match="not finished"):
-            await scanner.find(request)
+            await scanner.get_scan_result(request)
     await trio.sleep(60)
-    assert (await scanner.find(request), engine.scans) == ([], 1)
+    assert (await scanner.get_scan_result(request), engine.scans) == ([], 1)
 
     engine.is_down = True
-    assert await scanner.find(LayerRequest(task_id="web.1.a", wait_s=10.0, is_fresh=True)) == []
+    assert await scanner.get_scan_result(WritableLayerScanRequest(task_id="web.1.a", wait_s=10.0, is_fresh=True)) == []
     assert engine.scans == 2
 
 
@@ -59,7 +59,7 @@ async def test_a_long_list_of_changes_is_cut_between_two_entries(monkeypatch):
         await chunks.aclose()
 
     for limit in range(100, 140):
-        monkeypatch.setattr(changes, "MAX_BYTES", limit)
-        found = await changes.read_changes(SimpleNamespace(changes=open_changes))
+        monkeypatch.setattr(changed_files, "MAX_BYTES", limit)
+        found = await changed_files.read_changed_files(SimpleNamespace(changes=open_changes))
         assert list(found.items())[:2] == [('/app/,{"0', False), ('/app/,{"1', True)]
         assert len(found) < 5

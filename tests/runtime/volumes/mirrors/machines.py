@@ -16,9 +16,9 @@ from consensus.commands.volume_group import GroupPlan
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import VolumeMount
 from consensus.model.volume_group import Promotion, VolumePolicy
-from consensus.queries.volumes.volume_groups import find_group
-from runtime.peers.nodes import Nodes
-from runtime.tasks.image_pulls import ImagePulls
+from consensus.queries.volumes.volume_groups import find_volume_group
+from runtime.peers.rpc import NodeRpc
+from runtime.tasks.image_pulls import ImagePuller
 from runtime.volumes.mirrors.node import NodeVolumeReplication
 from runtime.volumes.mirrors.services import MIRROR_STATUS, PREPARE, PrepareRequest
 from runtime.volumes.pool import btrfs
@@ -90,7 +90,7 @@ class Machine:
         self.host = host = Host(site.world, self.node_id, self.host.disk, pool)
         host.provider.state = lambda: self.own_state or site.world.state
         site.net.channels[self.node_id] = channel = Channel(self.node_id, site)
-        self.nodes: Nodes = channel.nodes
+        self.nodes: NodeRpc = channel.nodes
         self.mirrors = NodeVolumeReplication(
             fsm=site.world.feed.fsm,
             proposer=site.world,
@@ -99,7 +99,7 @@ class Machine:
             pool=pool,
             provider=host.provider,
             cleaner=host.cleaner,
-            pulls=ImagePulls(host.engine, parallel_pulls=1),
+            pulls=ImagePuller(host.engine, parallel_pulls=1),
             caught_up=trio.lowlevel.checkpoint,
             period_s=site.period_s,
         )
@@ -176,7 +176,7 @@ class Site:
 
     @property
     def group(self):
-        return find_group(self.world.state, self.volumes[0])
+        return find_volume_group(self.world.state, self.volumes[0])
 
     def arrange(self, writer, *mirrors):
         replaced = {self.group.id: self.group.epoch} if self.group else {}

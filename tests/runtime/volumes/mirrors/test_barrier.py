@@ -6,7 +6,7 @@ import trio
 from consensus import commands as c
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute
-from runtime.volumes.mirrors import continuity
+from runtime.volumes.mirrors import write_loss_tracker
 from runtime.volumes.mirrors.barrier import NotConfirmed, ReplicationBarrier
 from runtime.volumes.mirrors.lag_clock import Stamp
 from tests.runtime.volumes.mirrors.machines import open_site, until
@@ -24,7 +24,7 @@ async def test_only_a_failover_or_a_reboot_fails_an_open_request(tmp_path, btrfs
         site.arrange(a, b)
         barrier = ReplicationBarrier(site.world.feed.fsm, proxy.nodes, trio.lowlevel.checkpoint)
         site.nursery.start_soon(barrier.run)
-        await until(lambda: site.group.in_sync_ids == ["b"])
+        await until(lambda: site.group.in_sync_mirror_ids == ["b"])
         began_s = trio.current_time()
 
         async def write(name):
@@ -54,6 +54,6 @@ async def test_only_a_failover_or_a_reboot_fails_an_open_request(tmp_path, btrfs
         began_s = trio.current_time()
         await barrier.wait("default", began_s)
 
-        monkeypatch.setattr(continuity, "read_stamp", lambda: Stamp("next boot", 0.0, 0.0))
+        monkeypatch.setattr(write_loss_tracker, "read_stamp", lambda: Stamp("next boot", 0.0, 0.0))
         with pytest.raises(NotConfirmed, match="its machine has restarted"):
             await barrier.wait("default", began_s)

@@ -9,7 +9,7 @@ from contextlib import ExitStack, asynccontextmanager
 import pytest
 import trio
 
-from runtime.volumes.mirrors import consistent_snapshots, freezer, rounds
+from runtime.volumes.mirrors import consistent_snapshots, freezer, snapshot_rounds
 from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.pool import btrfs
 
@@ -39,7 +39,10 @@ async def open_busy_rounds(pool, running):
     async def find_switches():
         return ["switch"]
 
-    taker, stop = rounds.Rounds(MirrorStore(pool), subvolumes, lambda: ["b"], find_switches), threading.Event()
+    taker, stop = (
+        snapshot_rounds.SnapshotRounds(MirrorStore(pool), subvolumes, lambda: ["b"], find_switches),
+        threading.Event(),
+    )
     await taker.open()
     running.set()
     async with trio.open_nursery() as nursery:
@@ -76,7 +79,7 @@ def running(monkeypatch):
         finally:
             event.set()
 
-    monkeypatch.setattr(rounds, "freeze", freeze)
+    monkeypatch.setattr(snapshot_rounds, "freeze", freeze)
     return event
 
 
@@ -84,7 +87,7 @@ def running(monkeypatch):
 async def test_busy_volumes_are_of_one_instant(btrfs_pool, running, count, monkeypatch, record_property):
     attempts = []
     monkeypatch.setattr(
-        rounds,
+        snapshot_rounds,
         "try_consistent_snapshots",
         lambda *given: attempts.append(consistent_snapshots.try_consistent_snapshots(*given)) or attempts[-1],
     )

@@ -14,8 +14,8 @@ import trio
 
 from consensus import commands as c
 from consensus.model.volume_group import PoolDamage, StoragePoolReport
-from consensus.queries.volumes.damage import list_problems
-from runtime.volumes.mirrors import health
+from consensus.queries.volumes.corruption_alerts import list_damage_problems
+from runtime.volumes.mirrors import pool_health
 from runtime.volumes.pool import btrfs, damage, scrub
 from tests.runtime.volumes.mirrors.machines import open_site, read_tree, until
 from tests.support.pools import damage_block
@@ -36,7 +36,7 @@ async def report(machine) -> dict[str, str]:
     machine.site.world.feed.accepted(c.ReportPool(pool))
     return {
         kind.get_lifecycle_id(subject): each.message
-        for (kind, subject), each in list_problems(machine.site.world.state)
+        for (kind, subject), each in list_damage_problems(machine.site.world.state)
     }
 
 
@@ -151,8 +151,8 @@ async def test_with_damage_on_both_nodes_nothing_is_replaced_until_the_writer_is
 
 
 async def test_a_regular_scrub_reports_errors_outside_of_volumes_until_they_are_gone(tmp_path, btrfs_pool, monkeypatch):
-    monkeypatch.setattr(health, "POLL_S", 0.02)
-    monkeypatch.setattr(health, "FIRST_SCRUB_S", 0.0)
+    monkeypatch.setattr(pool_health, "POLL_S", 0.02)
+    monkeypatch.setattr(pool_health, "FIRST_SCRUB_S", 0.0)
     async with open_site(tmp_path, btrfs_pool) as site:
         (a,) = await site.add("a")
         await site.create(a)
@@ -160,7 +160,7 @@ async def test_a_regular_scrub_reports_errors_outside_of_volumes_until_they_are_
         site.nursery.start_soon(a.mirrors.health.run)
         await until(lambda: a.mirrors.health.describe() not in (None, PoolDamage()))
         assert f"`btrfs device stats -z {a.root}`" in (await report(a))["pool-damaged.a"]
-        assert scrub.count_errors(a.root)
+        assert scrub.count_device_errors(a.root)
         await trio.run_process(["btrfs", "-q", "device", "stats", "-z", a.root], capture_stdout=True)
         await until(lambda: a.mirrors.health.describe() == PoolDamage())
 
@@ -179,7 +179,7 @@ async def test_an_inspection_reads_any_tree_and_follows_no_link(btrfs_pool):
         file.write(content := os.urandom(mmap.PAGESIZE + 1))
     damage_block(pool, *marks, content[:64])
     with closing(damage.DamageScan(top)) as inspection:
-        while not inspection.advance():
+        while not inspection.scan_next_step():
             pass
     found = inspection.result
     assert (found.count, len(found.files), found.files[0].path) == (12, damage.MAX_LISTED, b"a/b/sparse")
@@ -210,7 +210,7 @@ async def test_a_scrub_that_ends_after_the_repair_leaves_no_alert(tmp_path, btrf
 @pytest.mark.parametrize("role", ["writer", "replica"])
 async def test_a_transient_read_error_does_not_leave_intact_data_marked(tmp_path, btrfs_pool, monkeypatch, role):
     """A mark blocks the failover to a replica, and advises restoring a backup of a writer."""
-    monkeypatch.setattr(health, "_FIRST_RETRY_S", 0.0)
+    monkeypatch.setattr(pool_health, "_FIRST_RETRY_S", 0.0)
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         (data,) = await site.create(a)
@@ -261,8 +261,8 @@ async def test_files_that_change_during_an_inspection_are_not_damaged(btrfs_pool
         write(file := top / "folder" / "file")
         with closing(damage.DamageScan(top)) as inspection:
             for _ in range(steps):
-                inspection.advance()
+                inspection.scan_next_step()
             change(file)
-            while not inspection.advance():
+            while not inspection.scan_next_step():
                 pass
         assert inspection.result is None

@@ -53,7 +53,7 @@ async def test_the_newer_data_of_the_copy_is_kept_with_an_alert(tmp_path, btrfs_
 
         (kept,) = site.world.state.kept_copies.values()
         assert (kept.node_id, kept.reason, kept.expires) == ("b", "newer", False)
-        assert list_rows(b.host.pool.get_subvolume(kept.engine_name)) == ["today", "yesterday"]
+        assert list_rows(b.host.pool.get_subvolume_path(kept.engine_name)) == ["today", "yesterday"]
         assert list_rows(b.find_copy()) == ["yesterday"]
         alerts = {key: alert.severity for key, alert in site.world.state.alerts.items()}
         assert alerts == dict.fromkeys((f"copy-kept.{kept.id}", "disk-reverted.a"), Severity.CRITICAL)
@@ -104,7 +104,7 @@ def test_exactly_the_snapshots_after_the_saved_state_are_forgotten(runs, data):
         for number in range(1, count + 1)
     ]
     saved = data.draw(st.integers(0, len(names)))
-    taken = lineage.update_highest_numbers({}, names[:saved])
+    taken = lineage.update_highest_snapshot_numbers({}, names[:saved])
     assert [name for name in names if lineage.is_forgotten(taken, "copy", name)] == names[saved:]
     assert not any(lineage.is_forgotten(taken, "of another writer", name) for name in names)
     assert not lineage.is_forgotten(taken, "copy", "0123456789abcdef"), "the name of an earlier version"

@@ -16,7 +16,7 @@ from trio.testing import memory_stream_pair
 from consensus import commands as c
 from runtime.engine.errors import ImageNotFound
 from runtime.peers.errors import PeerError
-from runtime.volumes.mirrors import handover, programs, rounds, sender, wire
+from runtime.volumes.mirrors import btrfs_processes, handover, sender, snapshot_rounds, wire
 from runtime.volumes.mirrors.store import lock_folder
 from runtime.volumes.mirrors.wire import SERVICE, Follow, ReplicationStream, Reply
 from runtime.volumes.pool import btrfs
@@ -138,7 +138,7 @@ async def test_a_power_cut_after_any_step_leaves_one_whole_round(tmp_path, btrfs
 
 
 async def test_the_age_covers_stalls_skewed_clocks_and_restarts(tmp_path, btrfs_pool, monkeypatch):
-    monkeypatch.setattr(rounds, "clock", SimpleNamespace(now_s=lambda: time.time() + 86400))
+    monkeypatch.setattr(snapshot_rounds, "clock", SimpleNamespace(now_s=lambda: time.time() + 86400))
     async with open_site(tmp_path, btrfs_pool) as site:
         a, b = await site.add("ab")
         (data,) = await site.create(a)
@@ -339,13 +339,13 @@ async def test_a_handover_that_would_not_be_whole_is_given_up(tmp_path, btrfs_po
             assert await until(lambda: asked) == ["i"]
             cause = "node b cannot get image i"
         else:
-            deliver = handover.HandoverSteps._deliver
+            deliver = handover.HandoverRunner._deliver_round
 
             async def write_and_deliver(steps, patience_s):
                 (data / "rows").write_bytes(os.urandom(10))
                 return await deliver(steps, PATIENCE_S)
 
-            monkeypatch.setattr(handover.HandoverSteps, "_deliver", write_and_deliver)
+            monkeypatch.setattr(handover.HandoverRunner, "_deliver_round", write_and_deliver)
             cause = "a program on node a still writes"
         site.world.feed.accepted(c.BeginHandover("data", "b"))
         await until(lambda: site.end_tasks() or site.group.setback)
@@ -390,8 +390,8 @@ async def test_a_stream_cannot_write_outside_its_directory(tmp_path, btrfs_pool)
     stream += encode_command(8, (path, b"link"), (3, bytes(8)), (17, os.fsencode(outside)))
     stream += encode_command(3, (path, b"link/file"), (3, bytes(8)))
     with lock_folder(folder) as lock:
-        async with programs.start_receive(folder, lock) as program:
+        async with btrfs_processes.start_receive(folder, lock) as program:
             await program.socket.send(stream)
-            with pytest.raises(programs.ProgramFailed, match="link/file"):
+            with pytest.raises(btrfs_processes.ProgramFailed, match="link/file"):
                 await program.finish()
     assert not list(outside.iterdir())

@@ -7,10 +7,10 @@ import tarfile
 import pytest
 import trio
 
-from consensus.model.copy_record import Comparison
-from runtime.volumes.gateway import LIST_KEPT, PACK_KEPT, RECOVER_KEPT, KeptSelection
-from runtime.volumes.kept.extents import share_all_blocks
-from runtime.volumes.kept.node import KeptFiles
+from consensus.model.volume_copies import Comparison
+from runtime.volumes.gateway import LIST_KEPT, PACK_KEPT, RECOVER_KEPT, UnreplicatedFileSelection
+from runtime.volumes.kept.shared_extents import share_all_blocks
+from runtime.volumes.kept.unreplicated_files import UnreplicatedFiles
 from runtime.volumes.pool import btrfs
 from runtime.volumes.results import PathMissing
 from tests.runtime.volumes.mirrors.machines import open_site, until
@@ -22,7 +22,9 @@ async def bring_back(site, old, new):
     await old.start()
     for each in (old, new):
         parts = {"nodes": each.nodes, "engine": each.host.engine, "store": each.mirrors.store, "data": each.host.data}
-        files = KeptFiles(fsm=site.world.feed.fsm, proposer=site.world, caught_up=trio.lowlevel.checkpoint, **parts)
+        files = UnreplicatedFiles(
+            fsm=site.world.feed.fsm, proposer=site.world, caught_up=trio.lowlevel.checkpoint, **parts
+        )
         site.nursery.start_soon(files.run)
     await new.deliver(old)
     await old.host.cleaner.clean()
@@ -51,18 +53,22 @@ async def test_only_unreplicated_files_are_listed_fetched_and_recovered(tmp_path
         key = copies["data"].id
         assert copies["idle"].comparison == Comparison(is_identical=True)
         assert copies["data"].comparison == Comparison(missing=4, modified=1)
-        async with b.nodes.call_streaming("a", PACK_KEPT, KeptSelection(key, ("/up/one", "/rewritten"))) as pieces:
+        async with b.nodes.call_streaming(
+            "a", PACK_KEPT, UnreplicatedFileSelection(key, ("/up/one", "/rewritten"))
+        ) as pieces:
             packed = io.BytesIO(b"".join([piece async for piece in pieces]))
         with tarfile.open(fileobj=packed) as archive:
             assert archive.getnames() == [".", "./rewritten", "./up", "./up/one"]
         with pytest.raises(PathMissing, match="/u'"):
-            await b.nodes.call("a", RECOVER_KEPT, KeptSelection(key, ("/two", "/u")))
+            await b.nodes.call("a", RECOVER_KEPT, UnreplicatedFileSelection(key, ("/two", "/u")))
 
-        counts = [await b.nodes.call("a", RECOVER_KEPT, KeptSelection(key, paths)) for paths in (("/up",), (), ())]
+        counts = [
+            await b.nodes.call("a", RECOVER_KEPT, UnreplicatedFileSelection(key, paths)) for paths in (("/up",), (), ())
+        ]
         assert counts == [2, 1, 0]
         assert sorted(os.listdir(live)) == ["repeated", "rewritten", "two", "up"]
         assert ((live / "rewritten").read_text(), (live / "up/one").stat().st_gid) == ("later", 1001)
-        left = await b.nodes.call("a", LIST_KEPT, KeptSelection(key))
+        left = await b.nodes.call("a", LIST_KEPT, UnreplicatedFileSelection(key))
         assert [(each.path, each.kind) for each in left.changes] == [(b"db-wal", "missing"), (b"rewritten", "modified")]
         (alert,) = site.world.state.alerts.values()
         assert "(1 file only in this copy, 1 file modified)" in alert.message

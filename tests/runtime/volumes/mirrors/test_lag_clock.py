@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from runtime.volumes.mirrors.lag_clock import UNKNOWN_AGE_S, Stamp, advance_stamp, measure_age
+from runtime.volumes.mirrors.lag_clock import UNKNOWN_AGE_S, Stamp, advance_stamp, measure_stamp_age_s
 
 SECONDS = st.integers(0, 10**6)
 THEN = Stamp("boot", 500.0, 1.8e9)
@@ -17,10 +17,10 @@ def test_one_right_clock_is_enough(until_round_s, age_s, wrong_s, rate):
     since, passed_s = advance_stamp(THEN, until_round_s * rate), until_round_s + age_s
     for boot_error_s, wall_error_s in ((wrong_s, 0), (0, wrong_s)):
         now = Stamp("boot", THEN.boot_s + passed_s + boot_error_s, THEN.wall_s + passed_s + wall_error_s)
-        assert measure_age(since, now) >= age_s
+        assert measure_stamp_age_s(since, now) >= age_s
 
 
 def test_the_wall_clock_spans_a_reboot_unless_it_was_set_back():
-    assert measure_age(THEN, Stamp("next", 30.0, THEN.wall_s + 100)) == 100
-    assert measure_age(THEN, Stamp("next", 30.0, THEN.wall_s + 20)) == UNKNOWN_AGE_S
-    assert measure_age(THEN, Stamp("next", 30.0, 30.0)) == UNKNOWN_AGE_S
+    assert measure_stamp_age_s(THEN, Stamp("next", 30.0, THEN.wall_s + 100)) == 100
+    assert measure_stamp_age_s(THEN, Stamp("next", 30.0, THEN.wall_s + 20)) == UNKNOWN_AGE_S
+    assert measure_stamp_age_s(THEN, Stamp("next", 30.0, 30.0)) == UNKNOWN_AGE_S

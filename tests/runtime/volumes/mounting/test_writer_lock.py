@@ -22,13 +22,13 @@ from consensus.commands import (
     SetNodeStatus,
     StartNode,
 )
-from consensus.log.features import LEVEL
+from consensus.log.feature_levels import LEVEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.task import TaskState
 from consensus.model.volume import Volume
-from consensus.queries.volumes.writers import awaits_end_of
+from consensus.queries.volumes.single_writer_rule import waits_only_for_task_to_stop
 from tests.runtime.fake_engine import FakeEngine
 from tests.runtime.local_cluster import FACTS, NODE, LocalCluster
 from tests.runtime.test_agent import running
@@ -166,7 +166,7 @@ async def test_a_successor_prepares_and_reports_which_task_it_waits_for(
         await cluster.replace(before, retire=False)
         await trio.sleep(5)
         (after,) = (task for task in cluster.fsm.state.list_app_tasks("pg") if task.id != before)
-        assert awaits_end_of(after, cluster.task(before))
+        assert waits_only_for_task_to_stop(after, cluster.task(before))
         assert [container.status for container in engine.containers.values()] == ["running", "created"]
         # If the old task crashes, either it or its successor starts.
         engine.die(engine.by_task(before).engine_id)

@@ -12,13 +12,13 @@ from consensus.log.errors import Unavailable
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import VolumeMount
 from consensus.model.volume import Volume
-from consensus.queries.volumes.volume_groups import find_group, is_in_pool
+from consensus.queries.volumes.volume_groups import find_volume_group, is_in_pool
 from runtime.engine.base import ContainerSpec, Mount
 from runtime.volumes.copying import pool_moves
 from runtime.volumes.copying.pool_moves import PoolMoves, is_worth_another_pass
 from runtime.volumes.pool import quotas
 from runtime.volumes.results import VolumeBusy
-from runtime.volumes.sync import sync_base
+from runtime.volumes.sync import last_sync_record
 from tests.runtime.volumes.hosts import World, pieces_of
 from tests.support.pools import MIB
 from tests.support.waiting import wait_until_async
@@ -53,8 +53,8 @@ async def moving(host):
 
 async def reach(world, is_reached):
     with trio.fail_after(600):
-        while not is_reached(find_group(world.state, "data")):
-            await world.feed.fsm.watch.wait_past(world.feed.fsm.watch.index)
+        while not is_reached(find_volume_group(world.state, "data")):
+            await world.feed.fsm.watch.wait_past_index(world.feed.fsm.watch.index)
 
 
 async def stop_app(host, folders):
@@ -68,12 +68,12 @@ async def stop_app(host, folders):
 
 async def await_end(host):
     await reach(host.world, lambda group: group.handover is None)
-    return find_group(host.world.state, "data").setback
+    return find_volume_group(host.world.state, "data").setback
 
 
 async def test_the_volumes_arrive_together_with_the_last_writes_and_the_old_copies_go(host):
     world, folders = host.world, [await host.mount(name) for name in NAMES]
-    sync_base.write_base(folders[0], b"base")
+    last_sync_record.write_sync_record(folders[0], b"base")
     line = host.data.line("data")
     async with moving(host):
         await reach(world, lambda group: group.is_stopping)
@@ -91,7 +91,7 @@ async def test_the_volumes_arrive_together_with_the_last_writes_and_the_old_copi
     assert [await host.rows(name) for name in NAMES] == [{"monday", "last"}] * 2
     assert all(is_in_pool(world.state, name) for name in NAMES)
     assert (quotas.read_usage(data).limit_bytes, host.data.line("data")) == (8 * MIB, line)
-    assert sync_base.read_sync_record(data) == b"base"
+    assert last_sync_record.read_sync_record(data) == b"base"
     assert not world.state.kept_copies
     assert not [folder for folder in folders if folder.exists()]
     assert not os.listdir(host.pool.root / "tmp")
@@ -110,7 +110,7 @@ async def test_a_failure_is_shown_before_the_app_is_stopped(host, monkeypatch, f
     if fault == "size":
         (data / "monday").write_bytes(bytes(9 * MIB))
     elif fault == "room":
-        monkeypatch.setattr(pool_moves, "count_allocated", lambda root: 0 if root == data else 1 << 40)
+        monkeypatch.setattr(pool_moves, "count_allocated_bytes", lambda root: 0 if root == data else 1 << 40)
     elif fault == "pool":
         (host.pool.root / "in-the-way").mkdir(parents=True)
     else:
@@ -143,7 +143,7 @@ async def test_a_writer_outside_of_containers_fails_the_move_and_the_app_is_not_
         tasks = world.state.tasks
         world.feed.accepted(c.BeginHandover("data", "a", "pool"))
         await reach(world, lambda group: group.is_stopping or group.handover is None)
-    assert "files have changed" in find_group(world.state, "data").setback.problem
+    assert "files have changed" in find_volume_group(world.state, "data").setback.problem
     assert (world.state.tasks, await host.mount("data")) == (tasks, folders[0])
 
 

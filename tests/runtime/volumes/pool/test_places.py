@@ -10,9 +10,9 @@ import trio
 from hypothesis import given
 from hypothesis import strategies as st
 
-from hivemind.machine import findings
-from runtime.node.disks import Disk
-from runtime.volumes.pool import btrfs, image, location, support
+from hivemind.machine import doctor_findings
+from runtime.node.disks import DiskSpace
+from runtime.volumes.pool import btrfs, image_file, location, support
 from runtime.volumes.pool import pool as pool_module
 from runtime.volumes.pool.growth import GrowthPolicy
 from runtime.volumes.pool.pool import PoolUnavailable, StoragePool
@@ -24,11 +24,11 @@ sizes = st.integers(0, 1 << 26).map(lambda mib: mib * MIB)
 
 @given(sizes, sizes, sizes, sizes, sizes, st.none() | sizes)
 def test_growth_makes_room_but_never_shrinks_the_file_or_fills_the_disk(size, free, disk_free, used, extra, most):
-    growth, free, disk = GrowthPolicy(max_bytes=most), min(free, size), Disk(size + disk_free + used, disk_free)
+    growth, free, disk = GrowthPolicy(max_bytes=most), min(free, size), DiskSpace(size + disk_free + used, disk_free)
     chosen = growth.choose_size(size, disk, free_bytes=free, extra_bytes=extra)
     assert chosen >= size
     if chosen > size:
-        assert Disk(disk.total, disk_free - (chosen - size)).room >= 1
+        assert DiskSpace(disk.total, disk_free - (chosen - size)).free_to_minimum_ratio >= 1
         assert most is None or chosen <= most
     assert free + chosen - size >= extra + growth.headroom_bytes or chosen == growth.find_max_size(size, disk)
 
@@ -39,22 +39,22 @@ def test_the_setting_never_leaves_a_pool_behind(tmp_path):
     for folder in (directory / "root", first, second):
         folder.mkdir(parents=True)
     with pytest.raises(location.PoolElsewhere, match="expected an existing directory"):
-        location.apply_pool_dir(data, tmp_path / "typo")
-    location.apply_pool_dir(data, first)
+        location.link_pool_directory(data, tmp_path / "typo")
+    location.link_pool_directory(data, first)
     (directory / "pool.img").write_text("data")
 
     for setting in (None, first):
-        location.apply_pool_dir(data, setting)
+        location.link_pool_directory(data, setting)
     with pytest.raises(location.PoolElsewhere, match="move it to"):
-        location.apply_pool_dir(data, second)
+        location.link_pool_directory(data, second)
     aside = (first / "hivemind-pool").rename(tmp_path / "not mounted")
-    location.apply_pool_dir(data, first)
+    location.link_pool_directory(data, first)
     assert location.is_broken_link(directory)
     with pytest.raises(location.PoolElsewhere, match="move it to"):
-        location.apply_pool_dir(data, second)
+        location.link_pool_directory(data, second)
 
     aside.rename(second / "hivemind-pool")
-    location.apply_pool_dir(data, second)
+    location.link_pool_directory(data, second)
     assert (directory / "pool.img").read_text() == "data"
 
 
@@ -73,7 +73,7 @@ async def test_a_running_pool_grows_with_its_data_fills_holes_and_returns_after_
     unmount_pool(earlier.directory)
     await trio.run_process(["fallocate", "--dig-holes", earlier.file])
     os.truncate(earlier.file, earlier.file.stat().st_size + 32 * MIB)
-    assert image.has_holes(earlier.file)
+    assert image_file.has_holes(earlier.file)
     pool = StoragePool(earlier.directory, growth=SMALL)
 
     async def wait_for(condition):
@@ -83,9 +83,11 @@ async def test_a_running_pool_grows_with_its_data_fills_holes_and_returns_after_
     async with trio.open_nursery() as nursery:
         nursery.start_soon(pool.run)
         await wait_for(lambda: pool.is_open and shutil.disk_usage(pool.root).total == pool.file.stat().st_size)
-        assert not image.has_holes(pool.file)
+        assert not image_file.has_holes(pool.file)
         for number in range(10):
-            await wait_for(lambda: shutil.disk_usage(pool.root).total - btrfs.count_allocated(pool.root) >= 64 * MIB)
+            await wait_for(
+                lambda: shutil.disk_usage(pool.root).total - btrfs.count_allocated_chunk_bytes(pool.root) >= 64 * MIB
+            )
             with (pool.root / f"volumes/{number}").open("wb") as file:
                 os.posix_fallocate(file.fileno(), 0, 48 * MIB)
         await trio.run_process(["umount", "-l", pool.root])
@@ -124,7 +126,7 @@ async def test_a_node_without_a_pool_can_have_one_again_when_the_cause_is_gone(b
 async def test_an_existing_pool_opens_without_the_programs_of_btrfs(btrfs_pool, monkeypatch):
     earlier = await btrfs_pool()
     unmount_pool(earlier.directory)
-    monkeypatch.setattr(image, "MKFS", "removed")
+    monkeypatch.setattr(image_file, "MKFS", "removed")
     pool = StoragePool(earlier.directory, growth=SMALL)
     await pool.open()
     assert pool.is_open
@@ -168,7 +170,7 @@ def test_an_engine_must_see_the_mounts(start, uid, problem, tmp_path, monkeypatc
 def test_a_remote_engine_is_a_note_of_doctor_and_a_problem_once_there_is_data(tmp_path):
     found = support.detect_support(tmp_path, "tcp://127.0.0.1:2375")
     note, problem = (
-        findings.evaluate_storage_pool("/data/pool", found, has_data=has_data) for has_data in (False, True)
+        doctor_findings.evaluate_storage_pool("/data/pool", found, has_data=has_data) for has_data in (False, True)
     )
     assert (note.level, problem.level) == ("note", "problem")
     assert "reached over the network" in note.text
@@ -203,7 +205,7 @@ async def test_a_pool_that_was_full_has_room_for_small_files(btrfs_pool, monkeyp
     async with trio.open_nursery() as nursery:
         nursery.start_soon(pool.run)
         with trio.fail_after(120):
-            while shutil.disk_usage(pool.root).total - btrfs.count_allocated(pool.root) < 96 * MIB:  # noqa: ASYNC110
+            while shutil.disk_usage(pool.root).total - btrfs.count_allocated_chunk_bytes(pool.root) < 96 * MIB:  # noqa: ASYNC110
                 await trio.sleep(0.1)
         for number in range(60_000):
             (pool.root / f"volumes/small-{number}").write_bytes(bytes(1500))

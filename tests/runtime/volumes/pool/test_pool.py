@@ -10,8 +10,8 @@ import pytest
 import trio
 
 from runtime.node import disks
-from runtime.node.disks import Disk
-from runtime.volumes.pool import btrfs, image, loop
+from runtime.node.disks import DiskSpace
+from runtime.volumes.pool import btrfs, image_file, loop_device
 from runtime.volumes.pool.pool import StoragePool
 from tests.support.pools import MIB, SMALL, unmount_pool
 
@@ -25,7 +25,7 @@ async def test_a_pool_is_mounted_again_with_its_data_and_without_its_temporary_f
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:  # noqa: ASYNC220
         other.stdout.readline()
         unmount_pool(pool.directory)
-        assert loop.find_device(pool.file) is None
+        assert loop_device.find_device(pool.file) is None
 
     await StoragePool(pool.directory, growth=SMALL).open()
 
@@ -36,7 +36,7 @@ async def test_a_pool_is_mounted_again_with_its_data_and_without_its_temporary_f
 async def test_a_file_that_is_still_mounted_elsewhere_gets_no_second_device(btrfs_pool, tmp_path):
     """A container keeps the file system alive after the pool's own mount is gone."""
     pool = await btrfs_pool()
-    device = loop.find_device(pool.file)
+    device = loop_device.find_device(pool.file)
     with (pool.root / "volumes/file").open("w") as held:
         await trio.run_process(["umount", "-l", pool.root])
         await StoragePool(pool.directory, growth=SMALL).open()
@@ -52,7 +52,7 @@ async def test_a_pool_grows_up_to_its_limit_and_trimming_leaves_no_holes(btrfs_p
     await pool.ensure_free_space(400 * MIB)
     assert shutil.disk_usage(pool.root).free > 400 * MIB
     await trio.run_process(["fstrim", pool.root], check=False, capture_stderr=True)
-    assert not image.has_holes(pool.file)
+    assert not image_file.has_holes(pool.file)
 
     with pytest.raises(OSError, match="cannot grow") as raised:
         await pool.ensure_free_space(2000 * MIB)
@@ -61,15 +61,17 @@ async def test_a_pool_grows_up_to_its_limit_and_trimming_leaves_no_holes(btrfs_p
 
 
 async def test_a_pool_on_a_full_disk_names_the_disk(btrfs_pool, monkeypatch):
-    pool, measure = await btrfs_pool(), disks.measure
-    monkeypatch.setattr(disks, "measure", lambda path: Disk(1 << 40, 0) if path == pool.directory else measure(path))
+    pool, measure = await btrfs_pool(), disks.measure_disk
+    monkeypatch.setattr(
+        disks, "measure_disk", lambda path: DiskSpace(1 << 40, 0) if path == pool.directory else measure(path)
+    )
     with pytest.raises(OSError, match=f"cannot grow: free or enlarge the disk of {pool.directory}, or delete"):
         await pool.ensure_free_space(400 * MIB)
 
 
 @pytest.mark.parametrize(("listed", "is_small"), [("4096 65536\n", True), ("65536\n", False), (None, False)])
 def test_with_large_pages_blocks_have_4_kib_if_the_kernel_supports_that(tmp_path, monkeypatch, listed, is_small):
-    monkeypatch.setattr(image, "mmap", SimpleNamespace(PAGESIZE=65536))
-    monkeypatch.setattr(image, "_SECTOR_SIZES", tmp_path / "sizes")
-    monkeypatch.setattr(image, "_run", lambda *command: listed and (tmp_path / "sizes").write_text(listed))
-    assert image._choose_block_sizes() == ("--sectorsize", "4096", "--nodesize", "4096") * is_small
+    monkeypatch.setattr(image_file, "mmap", SimpleNamespace(PAGESIZE=65536))
+    monkeypatch.setattr(image_file, "_SECTOR_SIZES", tmp_path / "sizes")
+    monkeypatch.setattr(image_file, "_run_command", lambda *command: listed and (tmp_path / "sizes").write_text(listed))
+    assert image_file._choose_block_sizes() == ("--sectorsize", "4096", "--nodesize", "4096") * is_small

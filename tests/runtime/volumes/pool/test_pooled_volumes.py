@@ -13,13 +13,13 @@ from consensus import commands as c
 from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumePolicy
 from consensus.queries.volumes.copy_records import find_live_copy
-from hivemind.node.monitors.volume_watch import plan
+from hivemind.node.monitors.volume_space_watch import plan_volume_full_alerts
 from runtime.engine.base import ContainerSpec, Mount
 from runtime.engine.errors import EngineError, PathNotFound
+from runtime.volumes.free_space import VolumeFreeSpaceMeter
 from runtime.volumes.pool import btrfs, quotas
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.results import VolumeBusy, VolumeNotHere, VolumeStorageFull
-from runtime.volumes.space import VolumeSpace
 from tests.runtime.volumes.hosts import Host, World
 from tests.support.pools import MIB, SMALL, unmount_pool
 from tests.support.waiting import wait_until
@@ -64,10 +64,10 @@ async def wait_for_deletions(root):
 
 
 async def list_alerts(world, host):
-    space = VolumeSpace(host.engine, "c1", "a", host.pool)
-    await space.choose(world.state, ["data"])
+    space = VolumeFreeSpaceMeter(host.engine, "c1", "a", host.pool)
+    await space.select_volumes(world.state, ["data"])
     space.measure(world.state, None)
-    return [str(command) for command in plan(world.state, "a", {}, space.disks, refresh=True)]
+    return [str(command) for command in plan_volume_full_alerts(world.state, "a", {}, space.disks, refresh=True)]
 
 
 async def test_plain_volumes_make_no_pool(world, host):
@@ -263,13 +263,13 @@ async def test_quotas_forget_deleted_snapshots_and_end_with_the_last_limit(btrfs
     assert await show() > groups
     btrfs.delete_subvolume(root / "old")
     await wait_for_deletions(root)
-    quotas.maintain(root, may_disable=True)
+    quotas.maintain_quota_groups(root, may_disable=True)
     assert await show() == groups
 
     quotas.set_limit(root / "data", None)
-    quotas.maintain(root, may_disable=False)
+    quotas.maintain_quota_groups(root, may_disable=False)
     assert await show() == groups
-    quotas.maintain(root, may_disable=True)
+    quotas.maintain_quota_groups(root, may_disable=True)
     assert await show() is None
 
 

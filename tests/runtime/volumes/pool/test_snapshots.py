@@ -9,19 +9,19 @@ import pytest
 import trio
 
 from consensus import commands as c
-from consensus.model.copy_record import is_pooled
 from consensus.model.deployment import Change
 from consensus.model.mounts import VolumeMount
 from consensus.model.volume import Volume
+from consensus.model.volume_copies import is_pooled
 from consensus.model.volume_group import VolumePolicy
 from runtime.engine.errors import EngineError
 from runtime.volumes.archives.archive import read_archive
 from runtime.volumes.copying import update_snapshots
-from runtime.volumes.copying.update_snapshots import SnapshotTaker
+from runtime.volumes.copying.update_snapshots import PreUpdateSnapshotTaker
 from runtime.volumes.pool import btrfs, quotas
 from runtime.volumes.results import VolumeBusy
-from tests.consensus.apply.test_deploy_point import LABELS, begin_deploy
-from tests.consensus.apply.test_update_snapshot import begin_migration
+from tests.consensus.apply.test_deploy_recovery_point import LABELS, begin_deploy
+from tests.consensus.apply.test_pre_update_snapshot import begin_migration
 from tests.consensus.making import spec
 from tests.runtime.volumes.hosts import World, pieces_of
 from tests.runtime.volumes.sync.test_folder_sync import read, write
@@ -96,7 +96,7 @@ async def test_subvolumes_that_a_program_has_made_are_in_backups_and_snapshots(h
     btrfs.create_subvolume(data / "inner")
     (data / "inner/row").write_text("row")
     task_id = begin_update(host)
-    await SnapshotTaker(host.provider, host.cleaner, list).take_due_snapshots(task_id, MOUNTS)
+    await PreUpdateSnapshotTaker(host.provider, host.cleaner, list).take_due_snapshots(task_id, MOUNTS)
     (automatic,) = list_snapshots(host)
     copies = (
         unpack(await host.backup("data"), tmp_path / "read"),
@@ -150,7 +150,7 @@ def begin_update(host):
     world = host.world
     world.place("data", "a")
     world.feed.accepted(c.CreateDeployment(app="app-data", change=Change(image="new"), execute=True))
-    revision = world.state.find_deployment(world.state.apps["app-data"]).new_revision
+    revision = world.state.find_active_deployment(world.state.apps["app-data"]).new_revision
     world.feed.accepted(c.CreateTasks("app-data", [1], revision))
     return next(task.id for task in world.state.tasks.values() if task.revision == revision)
 
@@ -162,7 +162,7 @@ def list_snapshots(host):
 async def test_no_container_starts_before_its_snapshot_is_recorded_and_a_crash_leaves_no_second_one(host):
     world, task_id = host.world, begin_update(host)
     (old,) = world.state.tasks.keys() - {task_id}
-    taker = SnapshotTaker(host.provider, host.cleaner, list)
+    taker = PreUpdateSnapshotTaker(host.provider, host.cleaner, list)
     await taker.take_due_snapshots(old, MOUNTS)
     await taker.take_due_snapshots(task_id, [VolumeMount("data", "/data", read_only=True)])
     assert len(await host.provider.list_local_volumes()) == 1
@@ -174,7 +174,7 @@ async def test_no_container_starts_before_its_snapshot_is_recorded_and_a_crash_l
     host = world.bring_back(host)
     await host.clean()
     for row in ("first start", "second start"):
-        await SnapshotTaker(host.provider, host.cleaner, list).take_due_snapshots(task_id, MOUNTS)
+        await PreUpdateSnapshotTaker(host.provider, host.cleaner, list).take_due_snapshots(task_id, MOUNTS)
         (await host.mount("data") / row).touch()
 
     (name,) = list_snapshots(host)
@@ -186,7 +186,7 @@ async def test_a_snapshot_that_fails_fails_the_start_until_they_are_turned_off(h
     def refuse(source: Path, target: Path, *, read_only: bool) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    task_id, taker = begin_update(host), SnapshotTaker(host.provider, host.cleaner, list)
+    task_id, taker = begin_update(host), PreUpdateSnapshotTaker(host.provider, host.cleaner, list)
     monkeypatch.setattr(btrfs, "snapshot", refuse)
     with pytest.raises(EngineError, match=r"No space left.*volumes.update_snapshots 0") as raised:
         await taker.take_due_snapshots(task_id, MOUNTS)
@@ -205,19 +205,19 @@ async def test_a_hook_on_another_node_waits_for_the_snapshot_and_fails_with_it(h
     world.place("data", "a")
     hook = begin_migration(world.feed, "app-data", Change(image="new"))
     owner, stranger = (
-        SnapshotTaker(host.provider, host.cleaner, list),
-        SnapshotTaker(other.provider, other.cleaner, list),
+        PreUpdateSnapshotTaker(host.provider, host.cleaner, list),
+        PreUpdateSnapshotTaker(other.provider, other.cleaner, list),
     )
     monkeypatch.setattr(update_snapshots, "_HOOK_WAIT_S", 0)
     world.leaderless = True
-    assert (await stranger.take_for_hooks(), await owner.take_for_hooks()) == (True, False)
+    assert (await stranger.take_snapshots_for_hooks(), await owner.take_snapshots_for_hooks()) == (True, False)
     world.leaderless = False
     with pytest.raises(VolumeBusy, match="waits for the snapshot of volume data on node a"):
         await stranger.take_due_snapshots(hook.id, [])
 
     if is_full:
         monkeypatch.setattr(host.provider, "create_from", refuse)
-    assert await owner.take_for_hooks()
+    assert await owner.take_snapshots_for_hooks()
     if is_full:
         with pytest.raises(EngineError, match="No space left"):
             await stranger.take_due_snapshots(hook.id, [])
@@ -243,7 +243,7 @@ async def test_a_deploy_waits_for_the_snapshot_of_another_node_but_never_fails_w
         c.DeployApp(spec("sql", labels=LABELS, volumes=MOUNTS)), c.DeployApp(spec("web", labels=LABELS))
     )
     task_id, started, creating = begin_deploy(world.feed, "new"), trio.Event(), trio.Event()
-    owner, starter = (SnapshotTaker(each.provider, each.cleaner, list) for each in (host, other))
+    owner, starter = (PreUpdateSnapshotTaker(each.provider, each.cleaner, list) for each in (host, other))
     world.feed.accepted(c.RequestDeployPoint(task_id))
 
     async def create_with_fault(*args, like):
@@ -255,7 +255,7 @@ async def test_a_deploy_waits_for_the_snapshot_of_another_node_but_never_fails_w
         return await create(*args, like=like)
 
     async def take():
-        await owner.take_for_deploys()
+        await owner.take_snapshots_for_deploys()
         starter.on_state_change()
 
     monkeypatch.setattr(host.provider, "create_from", create_with_fault)

@@ -16,13 +16,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from api.formats.compose.loader.loading import VolumeFolder
-from hivemind.deploying.folder_archives import index_folder
+from api.formats.compose.loader.loading import FolderBackedVolume
+from hivemind.deploying.folder_upload import index_folder
 from runtime.volumes.archives.archive import ArchiveError
 from runtime.volumes.results import VolumeBusy
 from runtime.volumes.sync import folder_sync
 from runtime.volumes.sync.folder_sync import sync_folder
-from runtime.volumes.sync.sync_base import write_base
+from runtime.volumes.sync.last_sync_record import write_sync_record
 
 
 def pack(members):
@@ -65,7 +65,7 @@ def read(top):
 class Pair:
     def __init__(self, top, files, **folder):
         self.local, self.volume = top / "local", top / "volume/_data"
-        self.folder = VolumeFolder(self.local, **folder)
+        self.folder = FolderBackedVolume(self.local, **folder)
         self.local.mkdir()
         self.volume.mkdir(parents=True)
         write(self.local, files)
@@ -159,7 +159,7 @@ def test_a_clone_without_the_data_deletes_none(tmp_path, read_only, deleted, goe
 )
 def test_a_volume_that_an_earlier_version_has_filled(tmp_path, read_only, modified_at_s, conflicts):
     pair = Pair(tmp_path, {"page": "one", "same": "x"}, read_only=read_only)
-    write_base(pair.volume, None)
+    write_sync_record(pair.volume, None)
     os.utime(pair.volume / "page", (modified_at_s, modified_at_s))
     write(pair.local, {"page": "two", "new": "x"})
     assert pair.sync(created_at_s=100.0).conflicts == conflicts
@@ -176,13 +176,13 @@ def test_a_file_that_is_mounted_alone_keeps_its_inode(tmp_path):
 
 
 def test_a_write_between_the_comparison_and_the_copy_stays(tmp_path, monkeypatch):
-    pair, create = Pair(tmp_path, {"state": "seed"}), folder_sync._create
+    pair, create = Pair(tmp_path, {"state": "seed"}), folder_sync._create_entry
 
     def write_first(*arguments):
         write(pair.volume, {"state": "an order"})
         create(*arguments)
 
-    monkeypatch.setattr(folder_sync, "_create", write_first)
+    monkeypatch.setattr(folder_sync, "_create_entry", write_first)
     write(pair.local, {"state": "mine"})
     with pytest.raises(VolumeBusy, match="has just changed 'state'"):
         pair.sync()

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 import trio
 
-from hivemind.node.components.wiring import Components
-from hivemind.reboots import machine
+from hivemind.node.components.wiring import NodeComponents
+from hivemind.reboots import machine_rebooter
 from runtime.backups.repository.repository import Repository
 from tests.sim.cluster.histories.commands import (
     CLONE,
@@ -345,17 +345,17 @@ class _SimulatedRun(Run):
             await trio.sleep(_FETCH_S if trio.current_time() < record.closing_s else 0)
             return await restore_files(*arguments, **options)
 
-        def note_replica(parts: Components, core: Any, membership: Any) -> None:
+        def note_replica(parts: NodeComponents, core: Any, membership: Any) -> None:
             make_parts(parts, core, membership)
             self._replicas[core.node_id] = parts.api.services.deps.replica
 
         self._replicas: dict[str, Any] = {}
-        make_parts = Components.__init__
-        patch.setattr(Components, "__init__", note_replica)
+        make_parts = NodeComponents.__init__
+        patch.setattr(NodeComponents, "__init__", note_replica)
         patch.setattr(Repository, "restore_files", fetch_slowly)
-        patch.setattr(machine, "run_command", self._order_reboot)
+        patch.setattr(machine_rebooter, "run_reboot_command", self._order_reboot)
         # The simulated engine runs the program that has the image's name.
-        patch.setattr("consensus.model.engine_support._needs_image", lambda _: False)
+        patch.setattr("consensus.model.process_engine_support._runs_program_from_image", lambda _: False)
         self._repository, self._build_times = MemoryRepository(), random.Random(record.history.seed)
         simulate_runs(patch, self._repository, self._build)
 

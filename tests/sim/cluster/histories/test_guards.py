@@ -22,12 +22,12 @@ def empty(*_, **__):
 
 
 GUARDS = {
-    "consensus.queries.stacks.claims:_list_migrations": (
+    "consensus.queries.stacks.operation_claims:_list_migrations": (
         empty,
         "migration-keeps-database",
         "3 copies+; deploy; until migrating; move spare",
     ),
-    "consensus.queries.stacks.operations:find_move_conflict": (
+    "consensus.queries.stacks.operation_conflicts:find_move_conflict": (
         nothing,
         "migration-keeps-database",
         "3 copies+; deploy; until migrating; drain data",

@@ -10,8 +10,8 @@ type FloatingAddress struct {
 	// Status: held by one node, contested by several, or unheld. It is unknown if only an unresponsive node could hold
 	// it, and suspended after a backup is restored, until the address is created again.
 	Status string `json:"status"`
-	// Holders: the nodes that currently report holding the address. In a cloud, the node to which the provider last had
-	// it assigned, if that node responds.
+	// Holders: the nodes that currently report holding the address. In a cloud, this is the node that the provider last
+	// assigned the address to, if that node responds.
 	Holders []string `json:"holders"`
 	// Message: the current problem, or why the address could not fail over.
 	Message string `json:"message"`
@@ -29,8 +29,8 @@ type FloatingAddress struct {
 // AddressCandidate is a node that matches the node selector of a floating IP address.
 type AddressCandidate struct {
 	NodeID string `json:"node_id"`
-	// State: a standby node can take over the address. A drained or unfit node does so only as a last resort, if at
-	// all.
+	// State: a standby node can take over the address. A drained or unfit node takes it over only as a last resort, if
+	// at all.
 	State string `json:"state"`
 	// Interface: the network interface on which the node has, or would have, the address.
 	Interface string `json:"interface"`

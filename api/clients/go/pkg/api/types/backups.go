@@ -155,7 +155,7 @@ type StackBackup struct {
 	OrphanedPoints []string `json:"orphaned_points"`
 }
 
-// UnprotectedData is a volume, host path or image that has no backup. Pending says whether the next backup will include
+// UnprotectedData is a volume, host path or image that has no backup. Pending is true if the next backup will include
 // it.
 type UnprotectedData struct {
 	Name    string `json:"name"`

@@ -4,7 +4,7 @@ package types
 
 import "time"
 
-// Database is a managed database, which is an app with database set.
+// Database is a managed database, which is an app whose spec has the database field set.
 type Database struct {
 	Name      string `json:"name"`
 	Namespace string `json:"namespace"`

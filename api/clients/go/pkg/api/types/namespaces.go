@@ -2,8 +2,8 @@
 
 package types
 
-// Namespace is a namespace, with the numbers of its apps, jobs, services, volumes, secrets and config files. Kinds that
-// the client may not read in this namespace count as 0.
+// Namespace is a namespace, with the numbers of its apps, jobs, services, volumes, secrets and config files. A count is
+// 0 if the client may not read that resource type in this namespace.
 type Namespace struct {
 	Name        string `json:"name"`
 	Apps        int    `json:"apps"`

@@ -21,8 +21,8 @@ type NetworkPolicy struct {
 	// Containers: the containers that it currently selects.
 	Containers []string `json:"containers,omitempty"`
 	// NotEnforcedOn: the nodes that do not fully enforce the policy. These are nodes with the condition no_isolation,
-	// and nodes without the overlay network, where it applies only to connections to published ports. A node's network
-	// says why it has no overlay.
+	// and nodes without the overlay network. Without the overlay, the policy applies only to connections to published
+	// ports. A node's network says why it has no overlay.
 	NotEnforcedOn []string `json:"not_enforced_on,omitempty"`
 
 	rest string // of a newer server

@@ -20,8 +20,8 @@ type Owned struct {
 	// StopsWithOwner: whether it stops when its owner is deleted. Otherwise, the user who deletes the owner becomes its
 	// new owner.
 	StopsWithOwner bool `json:"stops_with_owner"`
-	// ChosenBy: maps each field that names a data destination or code source to the user who last changed it, or to
-	// null if that user was deleted. The automation also stops if one of these users is deleted or lacks the
+	// ChosenBy: for each field that sets where data is sent or where code comes from, the user who last changed that
+	// field (null if the user was deleted). The automation also stops if one of these users is deleted or lacks the
 	// permissions.
 	ChosenBy *map[string]string `json:"chosen_by"`
 	// Responsible: all the users in Owner, GrantedBy and ChosenBy.

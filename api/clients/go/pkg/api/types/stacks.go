@@ -193,10 +193,11 @@ type StackDeploySummary struct {
 
 // StackSummary is a summary of a stack's current state: one overall status, with its explanation.
 type StackSummary struct {
-	// Status: the first that applies of: restoring, deploying, rolling_back or building; the stack's own Status unless
-	// that is running; deploy_failed or restore_failed, while the previous version runs; unreadable if its git
-	// repository cannot be read; rolled_back if it was rolled back to an earlier commit; drifted if it was changed
-	// manually; unapplied if a newer commit, a domain or a setting is not deployed yet; running.
+	// Status: the first of the following that applies: restoring, deploying, rolling_back or building during that
+	// operation; the stack's own Status if the stack is not running normally; deploy_failed or restore_failed if that
+	// operation failed and the previous version still runs; unreadable if its git repository cannot be read;
+	// rolled_back if it was rolled back to an earlier commit; drifted if it was changed manually; unapplied if a newer
+	// commit, a domain or a setting is not deployed yet; otherwise running.
 	Status string `json:"status"`
 	// Tone: the style in which to display the status.
 	Tone string `json:"tone"`
@@ -291,8 +292,8 @@ type StackLayerData struct {
 
 // StackFailureCause is the root cause of a failed deploy or build, which is its first failure.
 type StackFailureCause struct {
-	// Entry: the ID of its history entry. Deploy is the deploy's number, or null for a build that has submitted no
-	// deploy.
+	// Entry: the ID of the failure's entry in the stack's history. Deploy is the number of the failed deploy, or null
+	// for a build that has submitted no deploy.
 	Entry  string `json:"entry"`
 	Deploy *int   `json:"deploy"`
 	RunID  string `json:"run_id"`

@@ -163,8 +163,8 @@ type Recovery struct {
 
 // ReplicationProgress is the step that a volume is waiting for before it is replicated as configured.
 type ReplicationProgress struct {
-	// Stage: moving into the storage pool, syncing a replica, preparing during the short steps before and after a move
-	// or sync, starting its apps, or blocked if waiting will not help.
+	// Stage: moving (into the storage pool), syncing (a replica), preparing (the short steps before and after a move or
+	// sync), starting (the volume's apps), or blocked (waiting will not help).
 	Stage   string `json:"stage"`
 	Message string `json:"message"`
 }
@@ -332,8 +332,8 @@ type KeptCopy struct {
 	ExpiresAt *time.Time `json:"expires_at"`
 	// IsUndo: whether POST /volumes/{volume_name}/undo restores this copy.
 	IsUndo bool `json:"is_undo"`
-	// IsPartial: whether it has only the files that a deploy, or the undo of one, changed. Only an undo can restore
-	// such a copy.
+	// IsPartial: whether the copy contains only the files that were changed by a deploy or by undoing a deploy. Only an
+	// undo can restore such a copy.
 	IsPartial bool `json:"is_partial"`
 	// Unreplicated: the changes that were lost in a failover. Null unless the copy is from a failover and its node has
 	// compared the files.

@@ -1,0 +1,92 @@
+"""Reapplies a service's manual changes to its newly rendered spec, like Helm's three-way merge."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from api.deploy_engine.route_guards import find_serving_route, inherit_guards
+from api.specs.image_digest_pinning import ResolvedDigests
+from consensus.apply.manual_changes import strip_cluster_filled_fields
+from consensus.model.app_spec import AppSpec
+from consensus.model.image import get_digest_from_reference
+from consensus.model.image_pin import digests_by_image
+from consensus.model.mounts import DataMount
+from consensus.model.spec_merge import Path, merge_three_way
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.apps.secret_and_config_usage import (
+    FIELDS,
+    list_secret_or_config_mounts,
+    transform_secret_and_config_mounts,
+)
+
+W = TypeVar("W", bound=WorkloadSpec)
+
+
+def keep_manual_changes(rendered: W, applied: W, live: W, named: Collection[Path] = ()) -> W:
+    """Return `rendered` plus the manual changes: the diff from `applied`, the previous render, to `live`.
+
+    Manual changes to the `named` fields are dropped, because the user has just set those fields. The result uses the
+    newest versions of its secrets and config files.
+    """
+    present = strip_cluster_filled_fields(live)
+
+    def is_kept(path: Path, _: bool) -> bool:
+        return not any(path[: i + 1] in named for i in range(len(path)))
+
+    merged: Any = merge_three_way(
+        strip_cluster_filled_fields(rendered), strip_cluster_filled_fields(applied), present, is_kept
+    )
+    if isinstance(applied, AppSpec) and isinstance(live, AppSpec):
+        merged = _keep_routed_ports(_keep_manual_access_guards(merged, applied, live), live)
+    # Keep the running order of mounts and ports, because a different order would replace the containers.
+    ordered: W = merge_three_way(present, present, merged, lambda *_: True)
+    # A digest that has changed since the last render, as by an automatic image update, is a manual change, too.
+    running, previous = digests_by_image(live), digests_by_image(applied)
+    digests = running | {
+        tag: found
+        for tag, found in digests_by_image(rendered).items()
+        if found.digest and running.get(tag, previous.get(tag)) == previous.get(tag)
+    }
+    if ordered.image == rendered.image and get_digest_from_reference(rendered.image):
+        ordered = replace(ordered, image_architectures=rendered.image_architectures)
+    return ResolvedDigests(digests, []).pin_spec(ordered)
+
+
+def keep_secret_and_config_versions(spec: W, live: W, renewed: Collection[tuple[str, str]] = ()) -> W:
+    """Return `spec` with the secret and config versions that `live` uses, except for the `renewed` ones."""
+    running = {(table, mount.name): mount for table in FIELDS for mount in list_secret_or_config_mounts(live, table)}
+
+    def pin(table: str, mount: DataMount) -> DataMount:
+        own = running.get((table, mount.name))
+        if own is None or own.has_fixed_version or mount.has_fixed_version or (table, mount.name) in renewed:
+            return mount
+        return replace(mount, version=own.version, pinned=own.pinned, skipped=own.skipped)
+
+    return transform_secret_and_config_mounts(spec, pin)
+
+
+def _keep_manual_access_guards(spec: AppSpec, applied: AppSpec, live: AppSpec) -> AppSpec:
+    """Copy manually added access guards to new routes that take over their requests, so that nothing is exposed."""
+    manual = {route.key: route for route in live.routes if route not in applied.routes}
+    routes = [
+        each if each in live.routes else inherit_guards(each, find_serving_route(manual, each)) for each in spec.routes
+    ]
+    return replace(spec, routes=routes)
+
+
+def _keep_routed_ports(spec: AppSpec, live: AppSpec) -> AppSpec:
+    """Keep the ports that the service's remaining routes rely on.
+
+    A manually added route may rely on a port that a setting added, or on the app having only one port.
+    """
+    kept = [route for route in spec.routes if route in live.routes and route.redirect is None]
+    needed = replace(live, routes=kept).routed_ports - {port.container_port for port in spec.ports}
+    spec = replace(spec, ports=[*spec.ports, *(port for port in live.ports if port.container_port in needed)])
+    before, after = ({port.container_port for port in each.ports if port.protocol == "tcp"} for each in (live, spec))
+    if len(before) != 1 or len(after) < 2 or not before <= after:
+        return spec
+    routes = [replace(each, port=min(before)) if each in kept and each.port is None else each for each in spec.routes]
+    return replace(spec, routes=routes)

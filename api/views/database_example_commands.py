@@ -1,0 +1,55 @@
+"""Generates example shell commands for a database that was added with `hivemind database add`.
+
+The commands connect to the database, import a dump and change the password.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from consensus.model.database_connections import LOGINS, Engine
+
+_LOCAL_PORT_OFFSET = 10_000
+"""The offset of a forwarded local port from the database's default port, which may be in use locally."""
+# Only root may import triggers and views that name another definer.
+_MARIADB_ROOT_CLIENT = "sh -c 'MYSQL_PWD=$MYSQL_ROOT_PASSWORD exec mariadb -u root app'"
+
+
+class DatabaseCommand(Struct, frozen=True):
+    """A shell command, with a short description of its purpose."""
+
+    purpose: str
+    command: str
+
+
+def choose_local_forwarding_port(engine: Engine) -> int:
+    return _LOCAL_PORT_OFFSET + LOGINS[engine].port
+
+
+def list_example_commands(stack: str, name: str, engine: Engine) -> list[DatabaseCommand]:
+    """Return the commands to show to the user of an added database.
+
+    The local clients prompt for the password. Stack and database names never need shell quoting.
+    """
+    target, port = f"{name} -n {stack}", choose_local_forwarding_port(engine)
+    if engine == "postgres":
+        client = f"psql -h 127.0.0.1 -p {port} -U postgres postgres"
+        console = "psql -U postgres"
+        imports = {
+            "import an SQL dump": "psql -U postgres -v ON_ERROR_STOP=1 --single-transaction -f - < dump.sql",
+            "import a pg_dump -Fc archive": "pg_restore -U postgres -d postgres --no-owner --no-acl -1 < dump.pgdump",
+        }
+    elif engine == "mariadb":
+        client = f"mariadb -h 127.0.0.1 -P {port} -u app -p app"
+        console, imports = _MARIADB_ROOT_CLIENT, {"import an SQL dump": f"{_MARIADB_ROOT_CLIENT} < dump.sql"}
+    else:
+        client = f"redis-cli -h 127.0.0.1 -p {port} --askpass"
+        console, imports = "redis-cli", {"import a file of commands": "redis-cli --pipe < dump.redis"}
+    return [
+        DatabaseCommand("open a console", f"hivemind exec -it {target} -- {console}"),
+        DatabaseCommand("forward a local port", f"hivemind port-forward {target} {port}:{LOGINS[engine].port}"),
+        DatabaseCommand("then connect a local client", client),
+        DatabaseCommand("show the password and URL", f"hivemind database info {target} --show-url"),
+        *(DatabaseCommand(purpose, f"hivemind exec -i {target} -- {text}") for purpose, text in imports.items()),
+        DatabaseCommand("change the password", f"hivemind database password {target}"),
+    ]

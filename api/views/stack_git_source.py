@@ -1,0 +1,174 @@
+"""API structs for a stack's source: the git repository from which the stack is deployed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from api.views.automation_owner import find_owner_name
+from api.views.build_settings_update import BuildChange
+from api.views.pipeline_run import explain_pipeline_run_status
+from consensus.apply.pipeline_run import runs_of
+from consensus.encoding.timestamp import format_utc
+from consensus.model.namespace import Name
+from consensus.model.pipeline import FIRST_POLL_INTERVAL, PipelineBuild, PipelineSpec
+from consensus.model.pipeline_run import PipelineRun, PipelineRunStatus
+from consensus.model.pipeline_stack import IgnoredFile, PipelineStack, StackFormat
+from consensus.model.sizes_and_durations import Duration
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.stacks.stack_drift import Drift, list_drift
+from consensus.store.state import State
+
+
+class RepositoryInspectionBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The request to inspect a git repository. The fields have the same meaning as in a stack's source.
+
+    Attributes:
+        branch: defaults to the repository's default branch.
+        build: changes to the stack's build settings, to preview their effect.
+    """
+
+    repository_url: Annotated[str, Meta(min_length=1, max_length=2048)]
+    repository_secret: Name | None = None
+    host_key: Annotated[str, Meta(max_length=8192)] = ""
+    branch: Annotated[str, Meta(max_length=255)] = ""
+    path: Annotated[str, Meta(max_length=1024)] = ""
+    format: StackFormat = "auto"
+    build: BuildChange = BuildChange()
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Yield a (field, message) pair for each validation error that the field types cannot catch."""
+        spec = PipelineSpec(
+            repository_url=self.repository_url,
+            repository_secret=self.repository_secret,
+            branch=self.branch or "main",
+            build_config=PipelineBuild(host_key=self.host_key),
+            stack_config=PipelineStack(path=self.path),
+        )
+        return ((field.rpartition(".")[2], text) for field, text in spec.problems())
+
+
+class StackSourceBody(PipelineSpec, frozen=True, kw_only=True):
+    """The request to deploy a stack from a git repository. These are the settings of the stack's pipeline.
+
+    Attributes:
+        repository_url: the URL of a git repository, such as ``https://github.com/user/repo``.
+        branch: defaults to `main`, or to the repository's default branch if it has no `main`.
+        repository_secret: the name of a secret in the stack's namespace that has the repository's credentials.
+        poll_interval: how often to poll for a new commit or tag, such as ``1m``. The default is every 5 minutes if the
+            stack has a webhook, and otherwise never.
+        trigger_config: the events that start a run. By default, every push to the branch that changes the stack's
+            folder does.
+        steps: commands to run in containers, such as tests, which must succeed before the deploy.
+        status_config: reports the result of each commit to the git server. By default, no status is reported.
+        stack_config: the folder, the files and their variables. Defaults to the conventional files in the repository's
+            root.
+    """
+
+    stack_config: PipelineStack = PipelineStack()
+
+
+class StackRun(Struct, frozen=True, kw_only=True):
+    """A summary of a run of a stack's pipeline.
+
+    Attributes:
+        status: pending, running, success, failed or canceled.
+        commit_hash: null until the repository has been read.
+        message: why the run failed, or what it is waiting for.
+        deployed_by: if the run failed, the number of a later deploy that got its commit running, such as a settings
+            change.
+    """
+
+    id: str
+    number: int
+    status: str
+    commit_hash: str | None
+    message: str
+    deployed_by: int | None = None
+
+
+class StackSource(Struct, frozen=True, kw_only=True):
+    """The git repository from which a stack is deployed.
+
+    The full settings and the runs are in the pipeline with the same name as the stack.
+
+    Attributes:
+        path: the folder in the repository. Empty for its root.
+        owner: the user with whose permissions the deploys run. Null if that user was deleted.
+        commit_hash, commit_message, deployed_at: describe the running version. Null if that version is not known to
+            come from git.
+        rolled_back: whether a rollback or restore returned the stack to that commit. It then stays there until the next
+            push.
+        drifted: whether the stack differs from the result of that deploy. Null before the first deploy, and during a
+            run.
+        drift: the objects that differ.
+        last_run: the newest run. Null before the first run.
+        seen_at: when a poll or a deploy last read the repository, accurate to a few minutes. Null if none has.
+        poll_error: why the latest polls failed, or null if they succeeded.
+        ignored_file: a file that the last run found but ignored, because it belongs to a different build method than
+            the stack's. Null if there is none.
+    """
+
+    repository_url: str
+    branch: str
+    path: str
+    owner: str | None
+    has_webhook: bool
+    poll_interval: Duration | None
+    commit_hash: str | None
+    commit_message: str | None
+    deployed_at: str | None
+    rolled_back: bool
+    drifted: bool | None
+    drift: list[Drift]
+    last_run: StackRun | None
+    seen_at: str | None = None
+    poll_error: str | None = None
+    ignored_file: IgnoredFile | None = None
+
+
+def _describe_pipeline_run(state: State, run: PipelineRun) -> StackRun:
+    commit_hash = None if run.commit is None else run.commit.hash or None
+    message = explain_pipeline_run_status(state, run)
+    return StackRun(
+        id=run.id,
+        number=run.number,
+        status=run.status.value,
+        commit_hash=commit_hash,
+        message=message,
+        deployed_by=run.deployed_by or None,
+    )
+
+
+def describe_git_source(state: State, stack: str) -> StackSource | None:
+    """Return the view of the stack's git source, or None if the stack is not deployed from git."""
+    pipeline = find_stack_pipeline(state, stack)
+    if pipeline is None or pipeline.spec.stack_config is None:
+        return None
+    runs, deployed = runs_of(state, pipeline.name), pipeline.running_commit
+    drift = None
+    if deployed is not None and not any(run.status is PipelineRunStatus.RUNNING for run in runs):
+        drift = list_drift(state, stack, deployed.objects)
+    # A rollback reads a specific commit, so it does not count as checking the branch.
+    by_run = pipeline.deployed
+    seen_at_s = max(pipeline.seen_at_s, 0.0 if by_run is None or by_run.is_rollback else by_run.at_s)
+    return StackSource(
+        repository_url=pipeline.spec.repository_url,
+        branch=pipeline.spec.branch,
+        path=pipeline.spec.stack_config.path,
+        owner=find_owner_name(state, "pipeline", pipeline.name),
+        has_webhook=bool(pipeline.hook),
+        poll_interval=pipeline.spec.poll_interval or (FIRST_POLL_INTERVAL if pipeline.is_waiting_for_webhook else None),
+        commit_hash=None if deployed is None else deployed.commit.hash or None,
+        commit_message=None if deployed is None or not deployed.commit.hash else deployed.commit.message,
+        deployed_at=None if deployed is None else format_utc(deployed.at_s),
+        rolled_back=deployed is not None and deployed.is_rollback,
+        drifted=None if drift is None else bool(drift),
+        drift=drift or [],
+        last_run=_describe_pipeline_run(state, runs[-1]) if runs else None,
+        seen_at=format_utc(seen_at_s) if seen_at_s else None,
+        poll_error=pipeline.poll_error or None,
+        ignored_file=pipeline.ignored_file,
+    )

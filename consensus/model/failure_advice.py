@@ -1,0 +1,72 @@
+"""Suggests how to fix a failing container, based on its failure reason. The API and the CLI share this advice."""
+
+from __future__ import annotations
+
+ADVICE = "`hivemind "
+"""A failure reason that contains this text already suggests a command, and needs no further advice."""
+_DISK_FULL_TEXT = "o space left on device"
+"""The message of ENOSPC without its first letter, which C programs capitalize and Go programs do not."""
+_IN_STACK = " (in a stack, use `hivemind set {app}` instead, or edit the compose file)"
+"""A note for advice that suggests `app update`, whose changes the next deploy of a stack reverts."""
+CANNOT_RUN_IMAGE = "the process engine cannot run the image"
+_USE_DOCKER = "start a node with Docker or Podman (--runtime docker), or try hivemind/whoami as a web service"
+_REMEDIES = (
+    (CANNOT_RUN_IMAGE, _USE_DOCKER),
+    (
+        _DISK_FULL_TEXT,
+        "a volume or a disk is full: `hivemind volume ls{scope}` shows the size limits, and `hivemind node ls` full"
+        " disks; `hivemind help disk-space` says how to free space",
+    ),
+    ("pull", "check the image's name; `hivemind registry login HOST` gives access to a private registry"),
+    (
+        "no node fits",
+        "`hivemind node ls` shows what is free; `hivemind app update {app}` changes the app's requirements" + _IN_STACK,
+    ),
+    ("nothing listens on", "set the route or the published port to the port that the program listens on, at 0.0.0.0"),
+    (
+        "health check",
+        "`hivemind logs {app}` shows its output, `hivemind app update {app} --health-http [PORT]/PATH` changes it"
+        + _IN_STACK,
+    ),
+    ("exited with code", "`hivemind logs {app}` shows the whole output"),
+    ("memory", "`hivemind app update {app} --memory-limit SIZE` gives it more" + _IN_STACK),
+)
+"""Pairs of a substring of a failure reason and the advice for it. The first match applies."""
+_CORRECTIONS = (
+    ((CANNOT_RUN_IMAGE,), _USE_DOCKER),
+    (("nothing listens on",), "set the port that the program listens on"),
+    (("out of memory",), "raise the memory limit"),
+    (("pull", "no image"), "correct the image's name, or log in to its registry with `hivemind registry login HOST`"),
+    (("exited with code 126", "exited with code 127"), "correct the command, which the image cannot run"),
+    (("exited with code",), "check the logs for a wrong variable, config file or command, and correct it"),
+)
+"""Pairs of substrings of a rollback's reason and the correction to suggest. The first match applies."""
+
+
+def suggest_next_step(app: str, reason: str) -> str:
+    """Return advice for an app's failure `reason`, by default `app info`; "" if the reason already has advice."""
+    if ADVICE in reason:
+        return ""
+    return _find_remedy(app, reason) or f"`hivemind app info {app}` shows more"
+
+
+def suggest_fix_after_rollback(reason: str) -> str:
+    """Return advice on what to correct after a rollback.
+
+    The mistake is in the user's file or flags, since the rollback has restored the app's previous spec.
+    """
+    known = (correction for parts, correction in _CORRECTIONS if any(part in reason for part in parts))
+    return f"{next(known, 'correct the cause that is shown above')}, then deploy again"
+
+
+def suggest_remedy(app: str, reason: str, output: str) -> str:
+    """Return advice for a container's failure `reason` and last log lines (`output`), or "" if there is none."""
+    return _find_remedy(app, _DISK_FULL_TEXT if _DISK_FULL_TEXT in output and ADVICE not in reason else reason)
+
+
+def _find_remedy(app: str, reason: str) -> str:
+    """Return the advice in `_REMEDIES` that matches `reason`; "" if none matches or the reason already has advice."""
+    if ADVICE in reason:
+        return ""
+    scope = "".join(app.partition(" ")[1:]) or (f" -n {app.partition('/')[0]}" if "/" in app else "")
+    return next((step for part, step in _REMEDIES if part in reason), "").format(app=app, scope=scope)

@@ -1,0 +1,88 @@
+"""Replicates the Raft log to learners (non-voting nodes) in rounds, outside the commit path.
+
+Learners get only committed entries, in one message together with the commit index. Entries committed during a round
+wait for the next round, and each tick spends a limited time on learners.
+
+Stock PySyncObj sends each entry to every learner in the step that appends it, sends its commit separately, and scans
+all learners after each response. With 300 learners, that cost the leader 28 ms per write.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from typing import Any
+
+from consensus.raft.pysyncobj_types import Message, Node
+
+from ..follower_progress import FollowerProgress
+from .replication import Replication
+
+_ROUNDS_PER_HEARTBEAT = 4
+
+
+class LearnerReplication(Replication):
+    """Mixin that replicates to learners. Acts only on the leader."""
+
+    def __init__(self, **parts: Any) -> None:
+        self._round: deque[Node] = deque()
+        """The learners still to be served in this round."""
+        self._round_began_s = -math.inf
+        self._round_commit = 0
+        """The commit index when the round began; later commits wait for the next round."""
+        super().__init__(**parts)
+
+    def replicate_to_learners(self) -> None:
+        """Continue the current round within one time budget, or start a round if one is due.
+
+        Sets `wants_pump` to request another tick if learners remain.
+        """
+        now_s = self.clock()
+        if not self._round and now_s >= self.next_round_s():
+            self._round_began_s, self._round_commit = now_s, self.raftCommitIndex
+            self._round.extend(self._SyncObj__readonlyNodes & self._SyncObj__connectedNodes)
+        end_s = now_s + self.settings.fan_out_slice_s
+        while self._round:
+            node = self._round.popleft()
+            if node in self._SyncObj__connectedNodes and self.is_follower(node):
+                self._replicate_to(node, now_s)
+            if self._round and self.clock() >= end_s:
+                self.wants_pump = True
+                return
+
+    def next_round_s(self) -> float:
+        """Return when the next round may start: soon after a commit, otherwise after a fraction of a heartbeat."""
+        learners = len(self._SyncObj__readonlyNodes)
+        if not learners:
+            return math.inf
+        if self.raftCommitIndex > self._round_commit:
+            return self._round_began_s + learners * self.settings.learner_pace_s
+        return self._round_began_s + self.settings.learner_heartbeat_s / _ROUNDS_PER_HEARTBEAT
+
+    def last_sendable_index(self, node: Node) -> int:
+        if node in self._SyncObj__otherNodes:
+            return super().last_sendable_index(node)
+        committed: int = self.raftCommitIndex
+        return committed
+
+    def on_append_response(self, node: Node, progress: FollowerProgress, message: Message) -> None:
+        super().on_append_response(node, progress, message)
+        self._requeue_if_behind(node)
+
+    def on_snapshot_response(self, node: Node, progress: FollowerProgress, message: Message) -> None:
+        super().on_snapshot_response(node, progress, message)
+        self._requeue_if_behind(node)
+
+    def _SyncObj__onBecomeLeader(self) -> None:
+        self._round.clear()
+        self._round_began_s, self._round_commit = -math.inf, 0
+        super()._SyncObj__onBecomeLeader()
+
+    def _SyncObj__onReadonlyNodeConnected(self, node: Node) -> None:
+        super()._SyncObj__onReadonlyNodeConnected(node)
+        self._round.append(node)
+
+    def _requeue_if_behind(self, node: Node) -> None:
+        """Queue a learner again if it still lacks entries of this round."""
+        if node in self._SyncObj__readonlyNodes and self._SyncObj__raftNextIndex[node] <= self._round_commit:
+            self._round.append(node)

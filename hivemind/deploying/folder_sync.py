@@ -1,0 +1,376 @@
+"""Sync the local folders that a compose project bind-mounts to the cluster volumes that replace them.
+
+The first deploy fills each volume, and later deploys copy the local edits.
+"""
+
+from __future__ import annotations
+
+import os
+import shlex
+import tempfile
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.views.stack import FOLDER_LABEL, LABEL
+from hivemind.client.address import path_part
+from hivemind.client.errors import ApiError
+from hivemind.deploying.errors import DeployError, InvalidInput
+from hivemind.deploying.events import DeployWarning, Notice, Report
+from hivemind.deploying.folder_conflict_choices import FolderConflictChoices
+from hivemind.deploying.folder_upload import Write, index_folder, sync_files_to_volume, upload_packed_archive
+from runtime.portable_files import make_relative
+from runtime.volumes.archives import archive
+from runtime.volumes.sync.folder_plan import ROOT, FolderIndex, SyncReport, is_within
+
+if TYPE_CHECKING:
+    from api.formats.compose.loader.loading import FolderBackedVolume, Project
+    from hivemind.client import Client
+
+ALL_NODES = "*"
+"""Used in place of a node ID for a volume of type `folder`, which exists on all nodes."""
+_CLEANUP_TIMEOUT_S = 30.0
+_MAX_LISTED_FILES = 10
+
+
+class FolderEdits(Struct, frozen=True):
+    """The differences between a local folder and its volume."""
+
+    folder: FolderBackedVolume
+    index: FolderIndex
+    report: SyncReport
+    choices: FolderConflictChoices
+
+    @property
+    def will_change_files(self) -> bool:
+        return not self.report.conflicts and bool(self.report.copied or self.report.removed)
+
+    def affects_path(self, part: str) -> bool:
+        """Return whether any file at or below the volume path `part` differs."""
+        paths = (*self.report.copied, *self.report.removed, *self.report.conflicts)
+        return not self.report.complete or any(is_within(path, [part]) for path in paths)
+
+
+def validate_conflict_choices(project: Project, choices: FolderConflictChoices) -> None:
+    """Raise InvalidInput if an --overwrite or --keep path is unrelated to every mounted folder."""
+    for option, paths in (("--overwrite", choices.overwrite), ("--keep", choices.keep)):
+        for path in paths:
+            if not any(_list_overlapping_paths([path], folder) for folder in project.folders.values()):
+                raise InvalidInput(f"{option}: expected a path of the project that is in a volume, got {path}")
+
+
+def _list_overlapping_paths(paths: Sequence[Path], folder: FolderBackedVolume) -> list[str]:
+    """Return the local `paths` that overlap with `folder`, made relative to it."""
+    top, related = Path(os.path.abspath(folder.path)), []
+    for path in (Path(os.path.abspath(each)) for each in paths):
+        if top.is_relative_to(path):
+            related += ["", ROOT] if path == top else [""]
+        elif path.is_relative_to(top):
+            name = path.relative_to(top).as_posix()
+            related += (
+                [name] if any(is_within(name, [part]) or is_within(part, [name]) for part in folder.parts) else []
+            )
+    return related
+
+
+async def compare_folders_with_volumes(
+    client: Client, project: Project, homes: Mapping[str, str | None], choices: FolderConflictChoices, report: Report
+) -> dict[str, FolderEdits]:
+    """Compare the mounted folders with their volumes, and warn about anything that the deploy will not copy.
+
+    `homes` maps each of the stack's volumes to its node.
+
+    Raises:
+        ClientError: the server does not respond.
+    """
+    found = {}
+    mounted = {mount["source"] for _, mount in _list_folder_mounts(project)}
+    for name, folder in project.folders.items():
+        if name not in mounted:
+            continue
+        path = _format_local_path_for_display(folder.path)
+        if folder.read_only and not folder.path.exists():
+            text = f"{path} does not exist, so the services that mount it get a directory without its files"
+            report(DeployWarning(text))
+        elif name not in homes and not folder.read_only and not _should_copy_folder(project, name):
+            text = f"{path} has no files, so its volume {name} begins with those that the image has there"
+            report(DeployWarning(text))
+        if not homes.get(name) or not any((folder.path / part).exists() for part in folder.parts):
+            continue
+        try:
+            index = await trio.to_thread.run_sync(index_folder, folder)
+            index = replace(
+                index,
+                overwrite=_list_overlapping_paths(choices.overwrite, folder),
+                keep=_list_overlapping_paths(choices.keep, folder),
+            )
+            found[name] = FolderEdits(
+                folder, index, await sync_files_to_volume(client, name, folder, index, None), choices
+            )
+        except (OSError, ApiError) as error:
+            report(DeployWarning(f"edits of {path} are not copied: it cannot be compared with volume {name}: {error}"))
+            continue
+        for warning in _describe_skipped_edits(name, found[name]):
+            report(DeployWarning(warning))
+    for name, mount in _list_folder_mounts(project):
+        is_global = (project.document["services"][name].get("deploy") or {}).get("mode") == "global"
+        folder = project.folders[mount["source"]]
+        if is_global and not folder.on_all_nodes and _has_files(folder):
+            report(
+                DeployWarning(
+                    f"services.{name}: {_format_local_path_for_display(folder.path)} is a volume, whose files only one of the nodes gets"
+                )
+            )
+    return found
+
+
+def _describe_skipped_edits(name: str, edits: FolderEdits) -> Iterator[str]:
+    top, sync = edits.folder.path, edits.report
+    if sync.conflicts:
+        yield (
+            f"no edits of {_format_local_path_for_display(top)} are copied to volume {name}, because these files differ,"
+            " and containers may"
+            f" have changed them: {_format_file_list(top, sync.conflicts)}. To replace them with yours, run"
+            f" `{_make_suggested_command(edits.choices, '--overwrite', top, sync.conflicts)}`; to copy only your other edits,"
+            f" run `{_make_suggested_command(edits.choices, '--keep', top, sync.conflicts)}`"
+        )
+    for database in sync.skipped_databases:
+        paths = [database.path]
+        yield (
+            f"skipping {_format_file_list(top, database.files)}: containers use the database"
+            f" {_format_local_path_for_display(top / database.path)}"
+            f" ({database.kind}) in volume {name}. To stop them and replace its data with yours, run"
+            f" `{_make_suggested_command(edits.choices, '--overwrite', top, paths)}`; --keep instead silences this warning"
+        )
+    if sync.left:
+        yield (
+            f"volume {name} still has files that are gone here: {_format_file_list(top, sync.left)}. To"
+            " delete them, run"
+            f" `{_make_suggested_command(edits.choices, '--overwrite', top, sync.left)}`; --keep instead silences this warning"
+        )
+
+
+def _format_file_list(top: Path, paths: Sequence[str]) -> str:
+    more = f" and {len(paths) - _MAX_LISTED_FILES} more" if len(paths) > _MAX_LISTED_FILES else ""
+    return ", ".join(_format_local_path_for_display(top / path) for path in paths[:_MAX_LISTED_FILES]) + more
+
+
+def _make_suggested_command(choices: FolderConflictChoices, option: str, top: Path, paths: Sequence[str]) -> str:
+    """Return a deploy command that passes `option` for each path, or for their common folder if there are many."""
+    named = paths if len(paths) <= _MAX_LISTED_FILES else [os.path.commonpath(paths)]
+    return shlex.join(
+        [*choices.command, *(word for path in named for word in (option, _format_local_path_for_display(top / path)))]
+    )
+
+
+def _format_local_path_for_display(path: Path) -> str:
+    relative = make_relative(path, Path())
+    if relative.startswith("../..") or os.path.isabs(relative):
+        return str(path)
+    return relative if relative.startswith(".") else f"./{relative}"
+
+
+def reject_conflicts_in_read_only_mounts(project: Project, edits: Mapping[str, FolderEdits]) -> None:
+    """Raise DeployError if sync conflicts would leave a service with outdated files that it only reads."""
+    for name, mount in _list_folder_mounts(project):
+        found, part = edits.get(mount["source"]), mount["volume"].get("subpath", "")
+        if found is None or not found.report.conflicts or not found.affects_path(part):
+            continue
+        is_inner_file = "" in found.folder.parts and (found.folder.path / part).is_file()
+        if found.folder.read_only or (part and mount.get("read_only")) or is_inner_file:
+            path = _format_local_path_for_display(found.folder.path / part)
+            raise DeployError(f"{name} would not get your {path}: use --overwrite or --keep. Nothing was changed")
+
+
+def list_services_to_restart(project: Project, edits: Mapping[str, FolderEdits]) -> set[str]:
+    """Return the services that mount edited files read-only or as single files.
+
+    Their containers are replaced, as they would be after a config change.
+    """
+    readers = set()
+    for name, mount in _list_folder_mounts(project):
+        found, part = edits.get(mount["source"]), mount["volume"].get("subpath", "")
+        if found is not None and found.will_change_files and found.affects_path(part):
+            readers |= {name.lower()} if mount.get("read_only") or (found.folder.path / part).is_file() else set()
+    return readers
+
+
+def _list_folder_mounts(project: Project) -> Iterator[tuple[str, Mapping[str, Any]]]:
+    """Yield (service name, mount) for each mount of one of `project.folders`."""
+    for name, service in project.document["services"].items():
+        for mount in service.get("volumes", ()):
+            if mount["type"] == "volume" and mount.get("source") in project.folders:
+                yield name, mount
+
+
+async def copy_local_edits_to_volumes(client: Client, edits: Mapping[str, FolderEdits], report: Report) -> None:
+    """Copy local edits to the volumes, skipping folders that have conflicts.
+
+    Raises:
+        ClientError: a request failed.
+        DeployError: a file cannot be read, or a container has changed it since the comparison.
+    """
+    for name, each in edits.items():
+        if each.report.conflicts or each.report.up_to_date:
+            continue
+        if each.will_change_files:
+            files = _format_file_list(each.folder.path, [*each.report.copied, *each.report.removed])
+            report(Notice(f"updating volume {name}: {files}"))
+        for database in each.report.replaced_databases:
+            path = _format_local_path_for_display(each.folder.path / database.path)
+            report(Notice(f"stopping the containers that write to volume {name}, to replace the database {path}"))
+        paths = each.report.copied if each.report.complete else each.index.entries
+        try:
+            sync = await sync_files_to_volume(client, name, each.folder, each.index, paths)
+        except OSError as error:
+            raise DeployError(f"{each.folder.path}: {error}") from error
+        if sync.conflicts:
+            raise DeployError(next(_describe_skipped_edits(name, replace(each, report=sync))))
+        if sync.kept:
+            report(Notice(f"volume {name}: {sync.kept}"))
+
+
+async def fill_empty_volumes(
+    client: Client, project: Project, present: Mapping[str, str | None], report: Report
+) -> set[str]:
+    """Copy `project.folders` to those of their volumes that have no data yet, and return the volumes' names.
+
+    A new volume whose files did not arrive is deleted, so that the next deploy tries again. `present` maps each of the
+    stack's volumes to its node.
+
+    Raises:
+        ClientError: a request failed.
+        DeployError: a file cannot be read.
+    """
+    homes, filled = dict(present), set()
+    mounted = {mount["source"] for _, mount in _list_folder_mounts(project)}
+    for name, folder in project.folders.items():
+        if name not in mounted or homes.get(name) or not _should_copy_folder(project, name):
+            continue
+        if name not in present and await _create_folder_volume(client, project, name, folder):
+            homes[name] = ALL_NODES
+        report(Notice(_describe_folder_copy(project, name, on_all_nodes=homes.get(name) == ALL_NODES)))
+        try:
+            if homes.get(name) == ALL_NODES:
+                index = await trio.to_thread.run_sync(index_folder, folder)
+                await sync_files_to_volume(client, name, folder, index, index.entries)
+            else:
+                homes[name] = await _copy_folder_to_empty_volume(
+                    client, name, folder, report, node=_find_co_mounted_volume_node(project, name, homes)
+                )
+        except BaseException as error:
+            if name not in present:
+                # Ignore API errors: pipeline runs are not allowed to delete volumes, and the next deploy fills an empty
+                # volume anyway.
+                with trio.move_on_after(_CLEANUP_TIMEOUT_S, shield=True), suppress(ApiError):
+                    await client.post("/volumes/delete", {"name": name, "force": True})
+            if isinstance(error, OSError):
+                raise DeployError(f"{folder.path}: {error}") from error
+            raise
+        filled.add(name)
+    return filled
+
+
+async def _create_folder_volume(client: Client, project: Project, name: str, folder: FolderBackedVolume) -> bool:
+    """Create the volume for a folder, and return whether it exists on all nodes. Raises ClientError."""
+    stack = project.name
+    body = {"name": name, "namespace": stack, "labels": {LABEL: stack, FOLDER_LABEL: "true"}}
+    if folder.on_all_nodes:
+        try:
+            await client.post("/volumes/create", {**body, "type": "folder"})
+        except ApiError as error:
+            # Nodes below feature level 5 refuse the type.
+            if error.status not in (400, 409, 422):
+                raise
+        else:
+            return True
+    await client.post("/volumes/create", body)
+    return False
+
+
+def _describe_folder_copy(project: Project, name: str, *, on_all_nodes: bool) -> str:
+    copying = f"copying {', '.join(map(_format_local_path_for_display, _list_mounted_paths(project.folders[name])))} to volume {name}"
+    if on_all_nodes:
+        return f"{copying}, which every node can mount"
+    services = ", ".join(dict.fromkeys(each for each, mount in _list_folder_mounts(project) if mount["source"] == name))
+    return (
+        f"{copying}; all replicas of {services} will run on the volume's node, and wait while that node is down, unless"
+        " the file has `x-hivemind: {copies: 2}` at its top"
+    )
+
+
+def _list_mounted_paths(folder: FolderBackedVolume) -> Collection[Path]:
+    return [folder.path] if "" in folder.parts else [folder.path / part for part in sorted(folder.parts)]
+
+
+def _should_copy_folder(project: Project, name: str) -> bool:
+    return _has_files(project.folders[name]) or _is_owned_by_service_user(project, name)
+
+
+def _has_files(folder: FolderBackedVolume) -> bool:
+    """Return whether a folder contains any files. An unreadable folder counts as containing files."""
+    return any(
+        path.is_file() or (path.is_dir() and (not os.access(path, os.R_OK) or any(path.iterdir())))
+        for path in _list_mounted_paths(folder)
+    )
+
+
+def _is_owned_by_service_user(project: Project, name: str) -> bool:
+    """Return whether a volume's local folder is owned by the non-root `user` of a service that mounts it.
+
+    Such a folder is copied even if it is empty, because the service could not write to a fresh volume. Other empty
+    folders are not copied, so the image determines the owner.
+    """
+    services = project.document["services"]
+    users = {
+        str(services[each].get("user")).partition(":")[0]
+        for each, mount in _list_folder_mounts(project)
+        if mount["source"] == name
+    }
+    owners = {str(path.stat().st_uid) for path in _list_mounted_paths(project.folders[name]) if path.is_dir()}
+    return bool(users & owners - {"0"})
+
+
+def _find_co_mounted_volume_node(project: Project, name: str, homes: Mapping[str, str | None]) -> str | None:
+    """Return the node of another volume that is mounted together with the volume `name`, or None.
+
+    All volumes of a container must be on the same node.
+    """
+    for service in project.document["services"].values():
+        mounted = [mount.get("source") for mount in service.get("volumes", ()) if mount["type"] == "volume"]
+        if name in mounted:
+            for other in mounted:
+                if homes.get(other) not in (None, ALL_NODES):
+                    return homes[other]
+    return None
+
+
+async def _copy_folder_to_empty_volume(
+    client: Client, name: str, folder: FolderBackedVolume, report: Report, *, node: str | None
+) -> str:
+    """Copy a folder to an empty volume, and return the volume's node."""
+    is_whole = "" in folder.parts
+
+    def pack(write: Write) -> None:
+        with tempfile.TemporaryDirectory() as empty:
+            if archive.write_archive(folder.path.resolve() if is_whole else Path(empty), write, "zstd"):
+                raise archive.ArchiveError("a file changed while it was read")
+
+    params = {} if node is None else {"node": node}
+    answer = await upload_packed_archive(client, f"/volumes/{path_part(name)}/restore", pack, **params)
+    try:
+        # After a full copy, this sync only records the baseline against which later deploys detect edits.
+        index = await trio.to_thread.run_sync(index_folder, folder)
+        await sync_files_to_volume(client, name, folder, index, () if is_whole else index.entries)
+    except (OSError, ApiError) as error:
+        if not is_whole:
+            raise
+        report(
+            DeployWarning(f"later edits of {_format_local_path_for_display(folder.path)} may need --overwrite: {error}")
+        )
+    return str(answer["node_id"])

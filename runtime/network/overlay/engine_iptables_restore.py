@@ -1,0 +1,120 @@
+"""Restore the container engine's iptables rules after another program has deleted all of them. Does no I/O.
+
+Many firewalls run `nft flush ruleset` when they reload, which deletes Docker's chains. Docker creates them only when it
+starts, and cannot publish ports or create networks without them. Docker's rules are: chains whose names begin with
+DOCKER; rules that jump to them; and rules for its bridges in the kernel's own chains. DOCKER-USER is restored too,
+because published ports must not reopen without the administrator's rules that restrict them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec import Struct
+
+from runtime.network.overlay.iptables_rules import is_overlay_rule, split_by_table
+
+GRACE_S = 2.0
+"""How long to wait before restoring the rules: Docker does it itself when firewalld announces a reload."""
+RULES_LOST_MESSAGE = (
+    "the engine's iptables rules (chains DOCKER…) were deleted; if this message persists, restart the engine"
+)
+
+_OWN = "DOCKER"
+_LINK = re.compile(r" -[io] (\S+)")
+_HAIRPIN = re.compile(r"-A POSTROUTING -s (\S+) -d \1 .*-j MASQUERADE")
+"""The rule for a container that reaches itself through a published port."""
+
+
+class EngineTableRules(Struct, frozen=True):
+    """The engine's rules in one table, as lines of iptables-save.
+
+    Attributes:
+        chains: the engine's chains, and FORWARD if its policy is DROP, which the engine sets.
+        own: the rules in the engine's chains.
+        entries: the engine's rules in the kernel's chains.
+    """
+
+    chains: tuple[str, ...]
+    own: tuple[str, ...]
+    entries: tuple[str, ...]
+
+
+def engine_rules(saved: str) -> dict[str, EngineTableRules]:
+    """Extract the engine's rules from the output of iptables-save, for each table that has chains of the engine."""
+    by_table = split_by_table(saved)
+    bridges = {
+        link
+        for lines in by_table.values()
+        for rule in _select_engine_chain_rules(lines)
+        for link in _LINK.findall(rule)
+    }
+    return {
+        name: _extract_table_rules(lines, bridges)
+        for name, lines in by_table.items()
+        if any(line.startswith(f":{_OWN}") for line in lines)
+    }
+
+
+class EngineRules:
+    """Tracks the engine's iptables rules for one IP version.
+
+    `known` holds the last known rules by table, from before any loss.
+    """
+
+    def __init__(self, known: Mapping[str, EngineTableRules] | None = None) -> None:
+        self.known = known or {}
+        self._lost_at_s: float | None = None
+
+    @property
+    def are_rules_missing(self) -> bool:
+        """Whether rules were missing at the last call of `render_restore_input`."""
+        return self._lost_at_s is not None
+
+    def render_restore_input(self, saved: str, now_s: float) -> str | None:
+        """Return the input for `iptables-restore --noflush` that restores lost rules.
+
+        Returns None if no rules are lost, or if the engine still has time to restore them itself. Call this with every
+        output of iptables-save, as `saved`.
+        """
+        present = engine_rules(saved)
+        lost = {name: rules for name, rules in self.known.items() if name not in present}
+        if not lost:
+            self.known, self._lost_at_s = present, None
+            return None
+        if self._lost_at_s is None:
+            self._lost_at_s = now_s
+        if now_s < self._lost_at_s + GRACE_S:
+            return None
+        by_table = split_by_table(saved)
+        lines = [
+            line for name, rules in lost.items() for line in _render_table_restore(name, rules, by_table.get(name, []))
+        ]
+        return "\n".join([*lines, ""])
+
+
+def _select_engine_chain_rules(lines: Sequence[str]) -> Iterator[str]:
+    """Yield the rules in the engine's chains, except the overlay's own rules."""
+    return (line for line in lines if line.startswith(f"-A {_OWN}") and not is_overlay_rule(line))
+
+
+def _extract_table_rules(lines: Sequence[str], bridges: set[str]) -> EngineTableRules:
+    chains = tuple(_zero_chain_counters(line) for line in lines if line.startswith((f":{_OWN}", ":FORWARD DROP ")))
+    in_other_chains = [line for line in lines if line.startswith("-A ") and not line.startswith(f"-A {_OWN}")]
+    entries = tuple(line for line in in_other_chains if not is_overlay_rule(line) and _is_engine_rule(line, bridges))
+    return EngineTableRules(chains, tuple(_select_engine_chain_rules(lines)), entries)
+
+
+def _is_engine_rule(rule: str, bridges: set[str]) -> bool:
+    return f" -j {_OWN}" in rule or _HAIRPIN.match(rule) is not None or not bridges.isdisjoint(_LINK.findall(rule))
+
+
+def _zero_chain_counters(chain: str) -> str:
+    return f"{chain.rpartition(' ')[0]} [0:0]"
+
+
+def _render_table_restore(table: str, rules: EngineTableRules, have: Sequence[str]) -> list[str]:
+    # As the engine does, insert at the top: the last rule first, so that they keep their order.
+    insertions = [entry.replace("-A", "-I", 1) for entry in reversed(rules.entries) if entry not in have]
+    return [f"*{table}", *rules.chains, *rules.own, *insertions, "COMMIT"]

@@ -1,0 +1,118 @@
+"""Detects databases and upload directories among the files in a container's writable layer. Does no I/O.
+
+Detection uses file names only. Caches, logs, temporary files and build output are not considered data.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from posixpath import basename, dirname
+
+from consensus.model.database_data_paths import is_within
+from runtime.container_access import LayerData
+from runtime.volumes.sync.database_detection import DatabaseFinder
+
+MAX_FINDINGS = 10
+_MAX_PATHS = 20_000
+_MAX_PATH_LENGTH = 300
+_SYSTEM = re.compile(
+    r"/(dev|etc|proc|run|sys|tmp|usr/(local/)?(lib|lib64|share/(?!nginx)\w+)|var/(lock|log|run|spool|tmp)"
+    r"|var/lib/(apk|apt|dpkg|nginx|php|rpm))(/|$)"
+)
+_DISPOSABLE_FOLDER = re.compile(
+    r"(.*[._-])?(caches?|logs?|te?mp)|__pycache__|node_modules|(site|dist)-packages|vendor|venv|framework|sessions"
+    r"|staticfiles|static_?root|(collected_?)static"
+    r"|\.(git|venv|npm|yarn|pnpm-store|bun|next|nuxt|output|svelte-kit|turbo|pki|mozilla|gunicorn)",
+    re.IGNORECASE,
+)
+_DISPOSABLE_FILE = re.compile(r"(.*[._-])?cache([._-].*)?|celerybeat.*|thumbs\.db|\.coverage.*|.*\.log", re.IGNORECASE)
+_STRAPI_DATABASE = "/.tmp/data.db"
+_JSON_DATABASE = re.compile(r"(db|database)\.json")
+_UPLOADS = re.compile(
+    r"(.*[._-])?(uploads?|uploaded|attachments)([._-]?files)?|user[_-]?(files|content)", re.IGNORECASE
+)
+_MAY_BE_UPLOADS = re.compile(r"media([_-]?(files|root))?|storage|files|avatars|photos|documents", re.IGNORECASE)
+"""Ambiguous directory names: build steps create such directories too."""
+_DOCUMENT = re.compile(r".+\.(jpe?g|png|gif|webp|heic|pdf|docx?|xlsx?|odt|mp[34]|mov|webm)", re.IGNORECASE)
+_BUILD_OUTPUT = frozenset({"static", "assets", "packs", "dist", "build", "out", "_site"})
+_ASSET = re.compile(r".+\.(css|m?js)")
+_DATA_FOLDER = re.compile(r"(.*[._-])?data|storage|instance|sqlite3?", re.IGNORECASE)
+"""Excludes `db`, `database` and `prisma`, where frameworks keep their migrations."""
+
+
+def find_layer_data(changes: Mapping[str, bool]) -> list[LayerData]:
+    """Return the databases, followed by the upload directories. `changes` comes from `Engine.list_changes`."""
+    shown = (path for path in changes if len(path) <= _MAX_PATH_LENGTH and path.isprintable())
+    paths = sorted((path for path in shown if not _is_disposable_file(path)), key=lambda path: (path.count("/"), path))
+    names: dict[str, set[str]] = {}
+    for path in paths[:_MAX_PATHS]:
+        names.setdefault(dirname(path), set()).add(basename(path))
+    parents = set(map(dirname, changes))
+    files = [path for path in paths[:_MAX_PATHS] if path not in parents]
+    databases = {each.path: each for each in _find_databases(files, names, changes)}
+    others = [path for path in files if changes[path] and not any(path.startswith(each) for each in databases)]
+    generated = {_find_outermost_added_directory(path, changes) for path in others if _ASSET.fullmatch(path)}
+    folders = sorted({_find_upload_folder(path, changes, generated) for path in others} - {""})
+    uploads: list[LayerData] = []
+    for folder in folders:
+        if len(uploads) < MAX_FINDINGS and not any(is_within(folder, each.path) for each in uploads):
+            uploads.append(LayerData(kind="uploads", path=folder, folder=folder))
+    return [*databases.values(), *uploads][:MAX_FINDINGS]
+
+
+def _is_disposable_file(path: str) -> bool:
+    if _SYSTEM.match(path) or _DISPOSABLE_FILE.fullmatch(basename(path)):
+        return True
+    # The last name may be that of an empty folder.
+    return any(map(_DISPOSABLE_FOLDER.fullmatch, path.split("/"))) and not path.endswith(_STRAPI_DATABASE)
+
+
+def _find_databases(
+    files: list[str], names: Mapping[str, set[str]], changes: Mapping[str, bool]
+) -> Iterator[LayerData]:
+    known, count = set(files), 0
+    finder = DatabaseFinder(
+        lambda folder: names.get(f"/{folder}", ()), lambda _: None, lambda path: f"/{path}" in known
+    )
+    last = ""
+    for path in files:
+        store = finder.find(path[1:])
+        if store is None and not _JSON_DATABASE.fullmatch(basename(path)):
+            continue
+        main, folder = (path, dirname(path)) if store is None else (f"/{store.path}", f"/{store.directory}")
+        is_own_folder = folder != "/" and bool(changes.get(folder) or _DATA_FOLDER.fullmatch(basename(folder)))
+        if main == folder and not is_own_folder and store is not None and not store.spans_whole_directory:
+            # The directory's other files belong to the image.
+            main = path
+        if main != last:
+            last, count = main, count + 1
+            yield LayerData(kind="database", path=main, folder=folder if is_own_folder or main == folder else "")
+        if count > 10 * MAX_FINDINGS:
+            return
+
+
+def _find_outermost_added_directory(path: str, changes: Mapping[str, bool]) -> str:
+    """Return the outermost parent directory of `path` that is not in the image, or else its direct parent."""
+    folder = dirname(path)
+    while changes.get(dirname(folder)) and folder != "/":
+        folder = dirname(folder)
+    return folder
+
+
+def _find_upload_folder(path: str, changes: Mapping[str, bool], generated: set[str]) -> str:
+    """Return the upload directory that contains the added file `path`, or "" if the file is not an upload.
+
+    `generated` holds the added directories that contain scripts or stylesheets. An upload directory inside one of them
+    is assumed to belong to a library.
+    """
+    parts, root = path.split("/")[:-1], _find_outermost_added_directory(path, changes)
+    if basename(path).startswith("."):
+        return ""
+    is_built = root in generated or not _BUILD_OUTPUT.isdisjoint(parts)
+    for count, name in enumerate(parts, 1):
+        folder = "/".join(parts[:count])
+        is_certain = _UPLOADS.fullmatch(name) and (root not in generated or is_within(root, folder))
+        if is_certain or (not is_built and _MAY_BE_UPLOADS.fullmatch(name)):
+            return folder
+    return root if not is_built and changes.get(root) and _DOCUMENT.fullmatch(path) else ""

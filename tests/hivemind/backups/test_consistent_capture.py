@@ -1,0 +1,78 @@
+"""The choice of a method, for every mix of volumes and every way in which a freeze can end."""
+
+from __future__ import annotations
+
+from itertools import product
+from types import SimpleNamespace
+
+import pytest
+
+from consensus.model.backup import Dump
+from consensus.model.recovery_point import VolumeEntry
+from hivemind.backups.consistent_capture import StackCapture
+from hivemind.backups.retention_safeguards import REPLACED_KEPT_S, list_last_points_per_data_lineage
+from runtime.backups.capture import rpcs
+from runtime.backups.capture.rpcs import VolumeFacts
+from runtime.volumes.results import DumpFailed
+
+KINDS = list(product(["files", "sqlite", "server", "broken server"], [False, True], ["n1", "n2"]))
+
+
+class Nodes:
+    """Records the last way in which each volume was read, in their order."""
+
+    def __init__(self, kinds, problems):
+        self.kinds, self.problems, self.reads, self.limits = kinds, problems, {}, {}
+
+    async def call(self, node, service, step):
+        assert {self.kinds[name][2] for name in step.volumes} == {node}
+        if service is rpcs.OPEN:
+            return {n: VolumeFacts(self.kinds[n][1], "" if self.kinds[n][0] == "files" else "db") for n in step.volumes}
+        if service is rpcs.FREEZE:
+            assert step.limit_s or all(self.kinds[name][1] for name in step.volumes)
+            self.limits[node] = step.limit_s
+        if service is rpcs.DUMP and self.kinds[step.volumes[0]][0] == "broken server":
+            raise DumpFailed("no login")
+        problem = self.problems.get(node, "") if service is rpcs.CAPTURE and self.limits.pop(node) else ""
+        for name in step.volumes:
+            self.reads.pop(name, None)
+            self.reads[name] = None if problem else service
+        return problem
+
+
+@pytest.mark.parametrize("problems", [{}, {"n1": "too slow"}, dict.fromkeys(["n1", "n2"], rpcs.NO_FREEZER)])
+async def test_databases_come_first_and_their_live_copy_is_never_good(problems, autojump_clock):
+    for pair in product(KINDS, repeat=2):
+        nodes = Nodes(kinds := dict(zip("ab", pair, strict=True)), problems)
+        dumps = {name: Dump(preset="mysql") for name, kind in kinds.items() if "server" in kind[0]}
+        capture = StackCapture(nodes, "shop", "1", {name: kind[2] for name, kind in kinds.items()}, dumps, 2.0)
+        await capture.open()
+        await capture.capture()
+
+        assert set(nodes.reads.values()) <= {rpcs.CAPTURE, rpcs.DUMP, rpcs.READ_LIVE}, pair
+        live = [name for name, way in nodes.reads.items() if way is rpcs.READ_LIVE]
+        assert len(capture.flaws) == sum(kinds[name][0] != "files" for name in live), pair
+        assert not any(kinds[name][1] or kinds[name][0] == "server" for name in live), pair
+        if capture.warning:
+            order = [kinds[name][0] == "files" for name in nodes.reads]
+            assert (bool(problems), order) == (True, sorted(order)), pair
+        else:
+            assert set(nodes.reads.values()) == {rpcs.CAPTURE}, pair
+
+
+def test_the_last_point_of_replaced_data_is_kept_for_a_while():
+    history = [(4, "empty", True), (3, "real", False), (2, "real", True), (1, "real", True)]
+    points = [
+        SimpleNamespace(id=at_s, at_s=at_s, complete=complete, volumes=[SimpleNamespace(name="data", line=line)])
+        for at_s, line, complete in history
+    ]
+    assert list(list_last_points_per_data_lineage(points, 4 + REPLACED_KEPT_S)) == [4, 2]
+    assert list(list_last_points_per_data_lineage(points, 5 + REPLACED_KEPT_S)) == [4]
+
+
+async def test_a_mysql_dump_says_that_it_lacks_accounts():
+    async def call(node, service, step):
+        return [VolumeEntry(name=name, consistency="dump", data=None, dump=name) for name in step.volumes]
+
+    capture = StackCapture(SimpleNamespace(call=call), "shop", "1", {"mysql": "n1", "postgres": "n1"}, {}, 2.0)
+    assert ["accounts" in each.warning for each in await capture.finish_and_list_entries()] == [True, False]

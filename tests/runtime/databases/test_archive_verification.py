@@ -1,0 +1,141 @@
+"""Whichever object of an archive is damaged or deleted, a verification leaves no time on offer that needs it."""
+
+import pytest
+
+from runtime.databases import wal_archive as archive_module
+from runtime.databases.archive_verification import verify_archive
+from runtime.volumes.backups.store import StoreError
+from runtime.volumes.results import ArchiveRefused
+from tests.runtime.databases.test_wal_archiver import LINE, SEGMENT, SYSTEM, Scene, open_archive
+
+pytestmark = pytest.mark.slow
+OBJECTS = 14
+
+
+@pytest.fixture
+def scene(tmp_path, monkeypatch):
+    monkeypatch.setattr(archive_module, "_SEGMENT_SIZES", [SEGMENT])
+    return Scene(tmp_path / "target")
+
+
+async def fill(scene):
+    """Make three base backups with WAL between them, and return all objects."""
+    for sizes in ((SEGMENT,), (SEGMENT,), (SEGMENT, 10)):
+        await scene.back_up()
+        for size in sizes:
+            await scene.send(size)
+    return sorted(path for path in scene.root.rglob("*") if path.is_file())
+
+
+async def verify(scene, archiver=None):
+    """Return the problem; "" if there is none. A whole backup is empty here."""
+
+    async def check_backup(name):
+        if (scene.root / "nightly" / name).read_bytes():
+            raise ArchiveRefused(f"{name} is damaged")
+
+    try:
+        await verify_archive(open_archive(scene.root), line=LINE, check_backup=check_backup, archiver=archiver)
+    except ArchiveRefused as error:
+        return str(error)
+    return ""
+
+
+async def list_offered(scene):
+    """Return the offered times, each of which must have a chain whose objects are all whole."""
+    archive, offered = open_archive(scene.root), set()
+    catalog, history = await archive.read_catalog(), await archive.name_history(LINE, SYSTEM)
+    whole = set()
+    for entry in catalog.list_entries(history):
+        try:
+            await archive.read(entry)
+        except StoreError:
+            continue
+        whole.add(entry)
+    for at_s in range(int(scene.server.now_s) + 1):
+        if chains := list(catalog.iterate_chains_to(history, at_s)):
+            usable = (each for each in chains if not (scene.root / "nightly" / each.backup).read_bytes())
+            assert any(whole.issuperset([each.base, *each.cut(at_s)]) for each in usable), at_s
+            offered.add(at_s)
+    return offered
+
+
+@pytest.mark.parametrize("number", range(OBJECTS))
+@pytest.mark.parametrize(
+    ("fault", "is_running"),
+    [("damaged", True), pytest.param("damaged", False, marks=pytest.mark.soak), ("deleted", True)],
+)
+async def test_each_offered_time_can_be_restored_afterwards(scene, number, fault, is_running):
+    async with scene.archiving() as archiver:
+        paths = await fill(scene)
+        assert len(paths) <= OBJECTS
+        before, path = await list_offered(scene), paths[number % len(paths)]
+        path.write_bytes(b"x" * 64) if fault == "damaged" else path.unlink()
+        scene.orders = 0
+        problem = await verify(scene, archiver if is_running else None)
+        lost = before - await list_offered(scene)
+        # A deleted backup looks like one that has expired.
+        assert problem or not lost or (fault, path.parent.name) == ("deleted", "nightly")
+        if problem and is_running:
+            await archiver.flush()
+            assert scene.gaps
+            assert scene.orders
+            await scene.back_up()
+            at_s = await scene.send(10)
+            assert await verify(scene, archiver) == ""
+            assert at_s in await list_offered(scene)
+
+
+async def test_a_whole_archive_passes(scene):
+    async with scene.archiving() as archiver:
+        paths = await fill(scene)
+        assert await verify(scene, archiver) == ""
+    assert all(path.exists() for path in paths)
+    assert (scene.gaps, list(scene.root.rglob("*.damaged"))) == ([], [])
+
+
+@pytest.mark.parametrize(("place", "fails_again"), [(2, False), (-2, True)])
+async def test_a_gap_is_found_without_an_archiver_and_counts_until_a_base_follows(scene, place, fails_again):
+    async with scene.archiving():
+        await fill(scene)
+    scene.list_chunks()[place].unlink()
+    assert "WAL is missing after" in await verify(scene)
+    assert bool(await verify(scene)) == fails_again
+
+
+async def test_a_repaired_object_counts_again(scene):
+    async with scene.archiving():
+        await fill(scene)
+    before, path = await list_offered(scene), scene.list_chunks()[2]
+    whole = path.read_bytes()
+    path.write_bytes(whole[:-9])
+    assert f"{path.name} is damaged" in await verify(scene)
+    assert await list_offered(scene) < before
+    path.write_bytes(whole)
+    assert await verify(scene) == ""
+    assert await list_offered(scene) == before
+
+
+async def test_wal_of_the_present_segment_is_sent_again(scene):
+    """A new base backup alone would not help: it needs its whole first segment."""
+    async with scene.archiving() as archiver:
+        await scene.back_up()
+        at_s, path = await scene.send(10), scene.list_chunks()[-1]
+        await scene.send(10)
+        path.write_bytes(b"")
+        assert await verify(scene, archiver)
+        await archiver.flush()
+        assert archiver.status.until_s
+    assert await scene.can_restore(at_s)
+
+
+async def test_marks_expire_with_their_objects(scene):
+    async with scene.archiving() as archiver:
+        await fill(scene)
+        path = scene.list_chunks()[0]
+        path.write_bytes(b"")
+        assert await verify(scene, archiver)
+        for backup in scene.backups:
+            backup.unlink()
+        await scene.back_up()
+    assert (path.exists(), list(scene.root.rglob("*.damaged"))) == (False, [])

@@ -1,0 +1,296 @@
+"""Which unused images go, in which order, and which stay."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.commands import BeginStackDeploy, CreateJob, DeployApp, PushImage, SetSetting
+from consensus.model.app_spec import AppSpec
+from consensus.model.cluster_image import ImageVersion
+from consensus.model.image import ImageFound
+from consensus.model.job import JobSpec
+from consensus.model.ownership import Person
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import DeployAuthor, StackDeploy
+from runtime.engine.base import ImageLayer, ImageRef, PullPolicy, StoredImage
+from runtime.engine.errors import ImageNotFound, ImagePullFailed
+from runtime.engine.registry_login import NoLogins, RegistryLogin
+from runtime.images.garbage_collector import MIN_AGE_S, RECHECK_S, ImageCleaner, compute_bytes_to_free
+from runtime.node.disks import DiskSpace
+from runtime.registry.repository_paths import to_engine_name
+from runtime.tasks.image_pulls import ImagePuller, ImageRequest
+from tests.runtime.fake_engine import FakeEngine
+from tests.runtime.local_cluster import NODE, LocalCluster
+
+WEEK_S = 7 * 86400.0
+BASE = ImageLayer("base", 1000)
+
+
+class Bench:
+    """A cleaner with a clock, whose engine has images of one own layer on a common one."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder = folder
+        self.now_s = 1e9
+        self.engine = FakeEngine()
+        self.cluster = LocalCluster()
+        self.cleaner = self.again()
+
+    def again(self) -> ImageCleaner:
+        return ImageCleaner(
+            self.engine,
+            NoLogins(),
+            self.cluster.fsm,
+            node_id=NODE,
+            folder=self.folder,
+            local=False,
+            now_s=lambda: self.now_s,
+            caught_up=self.cluster.caught_up,
+        )
+
+    async def add(self, name: str, *, pulled: bool = True, containers: int = 0) -> None:
+        """A new image, a second after the last one."""
+        self.now_s += 1
+        self.engine.images[name] = StoredImage(
+            image_id=name, names=(f"{name}:1",), digests=(), size_bytes=1010, created_at_s=0.0, containers=containers
+        )
+        self.engine.layers[name] = (BASE, ImageLayer(name, 10))
+        ref = ImageRef(image_id=name, digest=None, architecture="amd64", pulled=pulled)
+        await self.cleaner.record_pull(ref, "default", f"{name}:1", login=False)
+
+    @property
+    def left(self) -> list[str]:
+        return list(self.engine.images)
+
+
+@pytest.fixture
+def bench(tmp_path: Path) -> Bench:
+    return Bench(tmp_path)
+
+
+async def test_images_go_when_they_were_unused_for_long(bench: Bench) -> None:
+    await bench.add("used", containers=1)
+    await bench.add("built", pulled=False)
+    await bench.add("old")
+    bench.now_s += WEEK_S / 2
+    await bench.add("young")
+    await bench.cleaner.collect_garbage()
+    assert bench.left == ["used", "built", "old", "young"]
+    bench.now_s += WEEK_S / 2
+    bench.cleaner = bench.again()  # The records survive a restart.
+    await bench.cleaner.collect_garbage()
+    assert bench.left == ["used", "built", "young"]
+    assert (bench.cleaner.counts.removed, bench.cleaner.counts.freed_bytes) == (1, 10)
+    await bench.cluster.do(SetSetting("images.prune_foreign", True))
+    await bench.cluster.do(SetSetting("images.max_unused_s", 0))
+    await bench.cleaner.collect_garbage()
+    assert bench.left == ["used"]
+
+
+@pytest.mark.parametrize("own_name", ["db:before-upgrade", "my-db:1"])
+async def test_a_pulled_image_stays_while_it_has_a_name_of_the_user(bench: Bench, own_name: str) -> None:
+    """The user tagged it, or built it here before the same image came from a registry under another name."""
+    await bench.add("db")
+    pulled = bench.engine.images["db"]
+    bench.engine.images["db"] = replace(pulled, names=(*pulled.names, own_name))
+    bench.now_s += WEEK_S
+    await bench.cleaner.collect_garbage()
+    assert bench.left == ["db"]
+    bench.engine.images["db"] = pulled
+    await bench.cleaner.collect_garbage()
+    assert bench.left == []
+
+
+async def test_records_of_earlier_versions_tell_own_names_by_their_repositories(bench: Bench) -> None:
+    for name, names in (("plain", ("plain:1",)), ("tagged", ("tagged:1", "mine:1"))):
+        await bench.add(name)
+        digests = (f"{name}@sha256:{'a' * 64}",)
+        bench.engine.images[name] = replace(bench.engine.images[name], names=names, digests=digests)
+    record = {"used_at_s": 0.0, "pulled": True}
+    (bench.folder / "images.json").write_text(json.dumps({"plain": record, "tagged": record}))
+    await bench.again().collect_garbage()
+    assert bench.left == ["tagged"]
+
+
+async def test_a_full_disk_takes_the_longest_unused_first(bench: Bench) -> None:
+    for name in ("a", "b", "c", "d"):
+        await bench.add(name)
+    assert not await bench.cleaner.remove(unused_s=WEEK_S, want_bytes=15, foreign=False, reason="")
+    bench.now_s += MIN_AGE_S
+    removed = await bench.cleaner.remove(unused_s=WEEK_S, want_bytes=15, foreign=False, reason="", dry_run=True)
+    assert [image.id for image in removed] == ["a", "b"]
+    assert bench.left == ["a", "b", "c", "d"]
+    removed = await bench.cleaner.remove(unused_s=WEEK_S, want_bytes=1e9, foreign=False, reason="")
+    assert [image.freed_bytes for image in removed] == [10, 10, 10, 1010]
+
+
+async def test_the_cache_of_builds_goes_before_any_image(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    await bench.add("old")
+    bench.now_s += MIN_AGE_S
+    disk = DiskSpace(total=100, free=1)
+
+    async def free_cache(keep_bytes: int) -> None:
+        nonlocal disk
+        disk = DiskSpace(total=100, free=50)
+
+    monkeypatch.setattr("runtime.images.garbage_collector.measure_disk", lambda path: disk)
+    bench.cleaner = ImageCleaner(
+        bench.engine,
+        NoLogins(),
+        bench.cluster.fsm,
+        node_id=NODE,
+        folder=bench.folder,
+        local=True,
+        now_s=lambda: bench.now_s,
+        caught_up=bench.cluster.caught_up,
+        free_cache=free_cache,
+    )
+    bench.engine.data_root = str(bench.folder)
+    await bench.cleaner.collect_garbage()
+    assert (disk.free, bench.left) == (50, ["old"])
+    disk = DiskSpace(total=100, free=1)
+    monkeypatch.setattr(bench.cleaner, "_free_cache", None)
+    await bench.cleaner.collect_garbage()
+    assert bench.left == []
+
+
+async def test_the_cache_is_limited_once_after_a_build(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    limits = []
+
+    async def free_cache(keep_bytes: int) -> None:
+        limits.append(keep_bytes)
+
+    monkeypatch.setattr("runtime.images.garbage_collector.measure_disk", lambda path: DiskSpace(total=1000, free=900))
+    monkeypatch.setattr(bench.cleaner, "_free_cache", free_cache)
+    monkeypatch.setattr(bench.cleaner, "_local", True)
+    bench.engine.data_root = str(bench.folder)
+    await bench.cluster.do(SetSetting("images.max_build_cache", 0.25))
+    await bench.cleaner.collect_garbage()
+    bench.cleaner.on_build_finished()
+    for _ in range(2):
+        await bench.cleaner.collect_garbage()
+    assert limits == [250]
+
+
+async def test_needed_images_stay(bench: Bench) -> None:
+    """Those of tasks and jobs always, those of apps unless the registry has them."""
+    for name in ("task", "job", "gone", "there"):
+        await bench.add(name)
+    await bench.cluster.add_node()
+    await bench.cluster.deploy(AppSpec(name="a", image="task:1"))
+    await bench.cluster.do(CreateJob(JobSpec(name="b", image="docker.io/library/job:1", schedule="@daily")))
+    for name in ("gone", "there"):
+        await bench.cluster.do(DeployApp(AppSpec(name=name, image=f"{name}:1")))
+    bench.engine.registry["there:1"] = ImageFound("sha256:0", [])
+    await bench.cleaner.remove(unused_s=0, want_bytes=0, foreign=True, reason="")
+    assert bench.left == ["task", "job", "gone"]
+    await bench.cleaner.remove(unused_s=0, want_bytes=0, foreign=True, reason="")
+    assert bench.engine.count("in_registry") == 2, "the registry is asked again only after a while"
+    bench.engine.registry["gone:1"] = ImageFound("sha256:0", [])
+    bench.now_s += RECHECK_S - 1
+    await bench.cleaner.remove(unused_s=0, want_bytes=0, foreign=True, reason="")
+    assert bench.left == ["task", "job", "gone"]
+    await bench.cleaner.remove(unused_s=0, want_bytes=0, foreign=True, reason="", recheck=True, dry_run=True)
+    assert bench.engine.count("in_registry") == 3, "a user gets a new answer"
+    bench.now_s += 1
+    await bench.cleaner.remove(unused_s=0, want_bytes=0, foreign=True, reason="")
+    assert bench.left == ["task", "job"]
+
+
+async def test_the_images_of_retained_deploys_stay_until_the_disk_is_full(bench: Bench) -> None:
+    for name in ("there", "gone"):
+        await bench.add(name)
+    bench.engine.registry["there:1"] = ImageFound("sha256:0", [])
+    author = DeployAuthor(person=Person(user_id="ann"), username="ann", rights="nodes")
+    apps = {name: AppSpec(name=name, namespace="shop", image=f"{name}:1") for name in bench.left}
+    row = StackDeploy(stack="shop", number=1, author=author)
+    await bench.cluster.do(BeginStackDeploy(row=row, pending=ReplacedObjects(apps=apps)))
+    bench.now_s += WEEK_S
+    await bench.cleaner.remove(unused_s=0, want_bytes=0, foreign=True, reason="")
+    assert bench.left == ["there", "gone"]
+    await bench.cleaner.remove(unused_s=WEEK_S, want_bytes=1e9, foreign=True, reason="")
+    assert bench.left == ["gone"]
+
+
+async def test_images_that_the_cluster_holds_have_another_name_on_the_engine(bench: Bench) -> None:
+    """Those of jobs stay. Those of apps' revisions go, because the cluster gives them again."""
+    for number, name in enumerate(("pinned", "plain", "revision", "old")):
+        digest = f"sha256:{number:064}"
+        await bench.add(name)
+        stored = to_engine_name("127.0.0.1:4484", "default", f"{name}:1")
+        pulled = replace(bench.engine.images[name], names=(stored,), digests=(f"{stored.removesuffix(':1')}@{digest}",))
+        bench.engine.images[name] = pulled
+        built = ImageRef(image_id=name, digest=None, architecture="amd64", pulled=True)
+        await bench.cleaner.record_pull(built, "default", stored, login=False)
+        version = ImageVersion(digest=digest, size_bytes=1, blobs=[digest], holders=[])
+        await bench.cluster.do(PushImage(namespace="default", image=f"{name}:1", version=version))
+    pinned = JobSpec(name="a", image="pinned:1", image_digest=f"sha256:{0:064}", schedule="@daily")
+    await bench.cluster.do(CreateJob(pinned))
+    await bench.cluster.do(CreateJob(JobSpec(name="b", image="plain:1", schedule="@daily")))
+    await bench.cluster.do(DeployApp(AppSpec(name="c", image="revision:1", image_digest=f"sha256:{2:064}")))
+    await bench.cleaner.remove(unused_s=0, want_bytes=0, foreign=False, reason="")
+    assert bench.left == ["pinned", "plain"]
+
+
+async def test_a_pull_onto_a_full_disk_makes_room(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    await bench.add("old")
+    bench.now_s += MIN_AGE_S
+    bench.engine.pull_error = ImagePullFailed("cannot pull web:1: write /var/lib/x: no space left on device")
+    pulls = ImagePuller(bench.engine, None, bench.cleaner, parallel_pulls=1)
+    remove = bench.engine.remove_image
+
+    async def remove_and_mend(image: StoredImage) -> None:
+        await remove(image)
+        bench.engine.pull_error = None
+
+    monkeypatch.setattr(bench.engine, "remove_image", remove_and_mend)
+    assert (await pulls.ensure(ImageRequest("web:1", "default"), lambda _: None)).image_id == "sha256:web:1"
+    assert not bench.left
+    bench.engine.pull_error = ImagePullFailed("no space left on device")
+    with pytest.raises(ImagePullFailed):
+        await pulls.ensure(ImageRequest("web:2", "default"), lambda _: None)
+
+
+class Login:
+    """All namespaces have the same one."""
+
+    async def login_for(self, image: str, namespace: str) -> RegistryLogin | None:
+        return RegistryLogin(place="ghcr.io", username="ann", password="x", source=namespace)
+
+
+async def test_an_image_on_the_disk_is_no_permission(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Where one namespace pulled an image with its login, the registry is asked before another one uses it."""
+    asked: list[str] = []
+
+    async def ensure(image: str, *, policy: PullPolicy = "missing", **_: object) -> ImageRef:
+        asked.append(policy)
+        return ImageRef(image_id="web", digest=None, architecture="amd64", pulled=len(asked) == 1)
+
+    monkeypatch.setattr(bench.engine, "ensure_image", ensure)
+    pulls = ImagePuller(bench.engine, Login(), bench.cleaner, parallel_pulls=1)
+
+    async def use(namespace: str, policy: PullPolicy = "missing", name: str = "ghcr.io/web:1") -> list[str]:
+        asked[1:] = []
+        await pulls.ensure(ImageRequest(name, namespace, policy), lambda _: None)
+        return asked[1:]
+
+    assert await use("shop") == []
+    assert await use("shop") == ["missing"]
+    with pytest.raises(ImageNotFound, match="other namespaces pulled it with their credentials"):
+        await use("blog", "never")
+    for name in (f"sha256:{'a' * 64}", "a" * 12, f"web@sha256:{'a' * 64}", "ghcr.io/web:2"):
+        with pytest.raises(ImageNotFound, match="other namespaces pulled it with their credentials"):
+            await use("blog", "never", name)
+    assert await use("blog", "never", "web:local") == ["never"], "also loaded on the node, under its own name"
+    assert await use("blog") == ["missing", "always"]
+    assert await use("blog") == ["missing"]
+    assert await use("blog", "never") == ["never"]
+
+
+@pytest.mark.parametrize(("free", "missing"), [(100, 0), (15, 0), (14, 6), (0, 20)])
+def test_missing_space(free: int, missing: float) -> None:
+    assert compute_bytes_to_free(DiskSpace(100, free), 0.15) == pytest.approx(missing)

@@ -1,0 +1,120 @@
+"""Transfers in threads: connections that pause, errors, and cancellation."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Iterator
+
+import pytest
+import trio
+
+from runtime.network import bulk_transfer
+from runtime.network.bulk_transfer import SocketWait, Steps, run_transfer_in_threads, with_idle_timeout
+
+DATA = os.urandom(5_000_000)
+
+
+@pytest.fixture
+def ends() -> Iterator[tuple[trio.socket.SocketType, trio.socket.SocketType]]:
+    left, right = (trio.socket.from_stdlib_socket(end) for end in socket.socketpair())
+    with left, right:
+        yield left, right
+
+
+def _sending(connection: trio.socket.SocketType, data: bytes) -> Steps[None]:
+    rest = memoryview(data)
+    while rest:
+        yield SocketWait(connection, writable=True)
+        rest = rest[os.write(connection.fileno(), rest) :]
+
+
+def _receiving(connection: trio.socket.SocketType, count: int) -> Steps[bytes]:
+    received = b""
+    while len(received) < count:
+        yield SocketWait(connection, wanted_bytes=min(100_000, count - len(received)), gather_s=0.01)
+        received += os.read(connection.fileno(), 100_000)
+    return received
+
+
+async def test_data_arrives_whole_with_pauses(ends: tuple[trio.socket.SocketType, trio.socket.SocketType]) -> None:
+    left, right = ends
+    received = b""
+
+    async def receive() -> None:
+        nonlocal received
+        received = await run_transfer_in_threads(_receiving(right, len(DATA)))
+
+    with trio.fail_after(60):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(receive)
+            await run_transfer_in_threads(_sending(left, DATA[:1_000_000]))
+            await trio.sleep(2 * bulk_transfer._THREAD_WAIT_S)  # The event loop waits now.
+            await run_transfer_in_threads(_sending(left, DATA[1_000_000:]))
+    assert received == DATA
+
+
+async def test_idle_and_cancelled_transfers_end(ends: tuple[trio.socket.SocketType, trio.socket.SocketType]) -> None:
+    ended = []
+
+    def silent(idle_s: float) -> Steps[None]:
+        try:
+            yield SocketWait(ends[0], idle_s=idle_s)
+        finally:
+            ended.append(True)
+
+    with pytest.raises(trio.TooSlowError):
+        await run_transfer_in_threads(silent(0.01))
+    with trio.move_on_after(0.01) as scope:
+        await run_transfer_in_threads(silent(60.0))
+    assert scope.cancelled_caught
+    assert len(ended) == 2
+
+
+async def test_steps_continue_without_a_connection_that_is_too_slow(
+    ends: tuple[trio.socket.SocketType, trio.socket.SocketType],
+) -> None:
+    closed = []
+
+    def silent() -> Steps[None]:
+        try:
+            yield SocketWait(ends[0])
+        finally:
+            closed.append(True)
+
+    def steps() -> Steps[bytes]:
+        with pytest.raises(trio.TooSlowError):
+            yield from with_idle_timeout(silent(), 0.01)
+        yield from with_idle_timeout(_sending(ends[0], b"late"), 60.0)
+        return (yield from with_idle_timeout(_receiving(ends[1], 4), 60.0))
+
+    assert await run_transfer_in_threads(steps()) == b"late"
+    assert closed == [True]
+
+
+async def test_errors_are_raised_as_they_are() -> None:
+    def failing() -> Steps[None]:
+        yield from ()
+        raise OSError("the disk is full")
+
+    with pytest.raises(OSError, match="the disk is full"):
+        await run_transfer_in_threads(failing())
+
+
+async def test_long_transfers_let_others_begin(
+    ends: tuple[trio.socket.SocketType, trio.socket.SocketType], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Also those whose connections are always ready."""
+    monkeypatch.setattr(bulk_transfer, "_THREADS", trio.CapacityLimiter(1))
+    monkeypatch.setattr(bulk_transfer, "_BURST_S", 0.01)
+    is_over = False
+
+    def endless() -> Steps[None]:
+        while not is_over:
+            yield SocketWait(ends[0], writable=True)
+
+    with trio.fail_after(60):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(run_transfer_in_threads, endless())
+            await run_transfer_in_threads(_sending(ends[1], b"x"))
+            is_over = True

@@ -1,0 +1,50 @@
+"""Which nodes have a blob, while images are pushed and forgotten."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from consensus.model.cluster_image import ClusterImage, ImageVersion
+from consensus.store.persistent_map import Map
+from runtime.registry.blob_locations import BlobHolders
+
+
+class Counted(list[str]):
+    """Counts how often it is read as a whole."""
+
+    reads = 0
+
+    def __iter__(self) -> Iterator[str]:
+        Counted.reads += 1
+        return super().__iter__()
+
+
+def _row(name: str, *holders: str, namespace: str = "shop") -> ClusterImage:
+    version = ImageVersion(digest=name, size_bytes=1, blobs=Counted([name, "base"]), holders=list(holders))
+    return ClusterImage(id=f"{namespace}/{name}", namespace=namespace, name=name, versions=[version])
+
+
+def test_holders_follow_the_images() -> None:
+    images = {row.id: row for row in (_row("a", "n1"), _row("b", "n2"), _row("c", "n3", namespace="blog"))}
+    state = Map(images)
+    holders = BlobHolders(lambda: state)
+    assert holders.find_holders("base") == {"n1", "n2", "n3"}
+    assert holders.find_holders("base", "shop") == {"n1", "n2"}
+    assert holders.find_holders("a", "shop") == {"n1"}
+    assert holders.find_holders("a", "blog") is None
+    state = state.set("shop/a", _row("a", "n4"))
+    assert holders.find_holders("base", "shop") == {"n2", "n4"}
+    state = state.delete("shop/a")
+    assert holders.find_holders("a") is None
+
+
+def test_a_push_costs_only_a_look_at_its_own_image() -> None:
+    """The cluster may have thousands of images, and the event loop waits."""
+    state = Map({row.id: row for row in (_row(f"i{number}", "n1") for number in range(100))})
+    holders = BlobHolders(lambda: state)
+    holders.find_holders("i1", "shop")
+    Counted.reads = 0
+    state = state.set("shop/i1", _row("i1", "n2"))
+    assert holders.find_holders("i1", "shop") == {"n2"}
+    assert holders.find_holders("i2", "shop") == {"n1"}
+    assert Counted.reads <= 1

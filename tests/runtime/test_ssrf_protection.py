@@ -1,0 +1,79 @@
+"""URLs that users name do not lead to the node itself."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from ipaddress import ip_address, ip_network
+
+import httpx2
+import pytest
+
+from runtime.ssrf_protection import UserUrlGuard, is_allowed_address, own_addresses
+from tests.support.addresses import free_port
+
+
+@pytest.mark.parametrize(
+    ("address", "allowed", "expected"),
+    [
+        ("192.0.2.7", [], True),
+        ("10.0.0.6", [], True),
+        ("10.0.0.5", [], False),
+        ("10.0.0.5", ["10.0.0.0/24"], True),
+        ("::ffff:10.0.0.5", [], False),
+        ("127.0.0.1", [], False),
+        ("127.0.0.1", ["127.0.0.0/8"], True),
+        ("127.0.0.1", ["::1"], False),
+        ("::ffff:127.0.0.1", [], False),
+        ("169.254.169.254", [], False),
+        ("fe80::1", [], False),
+        ("0.0.0.0", [], False),
+        ("::", [], False),
+        ("2001:db8::1", [], True),
+    ],
+)
+def test_which_addresses_urls_may_lead_to(address: str, allowed: list[str], expected: bool) -> None:
+    own = {ip_address("10.0.0.5")}
+    assert is_allowed_address(ip_address(address), own, map(ip_network, allowed)) is expected
+
+
+def test_the_addresses_of_this_machine() -> None:
+    assert ip_address("127.0.0.1") in own_addresses()
+
+
+@pytest.fixture
+def port() -> Iterator[int]:
+    """A server at 127.0.0.1 and 127.0.0.2. It answers with the Host header, and redirects from /away to 127.0.0.2."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.send_response(302 if self.path == "/away" else 200)
+            self.send_header("Location", f"http://127.0.0.2:{self.server.server_port}/")
+            self.end_headers()
+            self.wfile.write(self.headers["Host"].encode())
+
+        def log_message(self, format: str, *args: object) -> None:
+            pass
+
+    with (
+        ThreadingHTTPServer(("127.0.0.1", free_port()), Handler) as one,
+        ThreadingHTTPServer(("127.0.0.2", one.server_port), Handler) as other,
+    ):
+        for server in (one, other):
+            threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield one.server_port
+        one.shutdown()
+        other.shutdown()
+
+
+@pytest.mark.slow
+async def test_redirects_are_checked_too(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("http_proxy", "all_proxy", "HTTP_PROXY", "ALL_PROXY"):
+        monkeypatch.delenv(name, raising=False)
+    async with UserUrlGuard([ip_network("127.0.0.1")]).client(timeout_s=5, follow_redirects=True) as client:
+        assert (await client.get(f"http://localhost:{port}/")).text == f"localhost:{port}"
+        with pytest.raises(httpx2.ConnectError, match=r"may not lead to the node itself or its link \(127\.0\.0\.2\)"):
+            await client.get(f"http://localhost:{port}/away")
+    async with UserUrlGuard([ip_network("127.0.0.0/8")]).client(timeout_s=5, follow_redirects=True) as client:
+        assert (await client.get(f"http://localhost:{port}/away")).text == f"127.0.0.2:{port}"

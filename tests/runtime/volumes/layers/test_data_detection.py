@@ -1,0 +1,86 @@
+"""Which of a container's own files are data."""
+
+from __future__ import annotations
+
+from posixpath import dirname
+
+import pytest
+
+from runtime.volumes.layers.data_detection import MAX_FINDINGS, find_layer_data
+
+IMAGE = {"/app", "/app/db", "/app/data", "/app/static", "/app/public", "/app/storage", "/home", "/home/app", "/var"}
+IMAGE |= {"/tmp", "/var/lib", "/srv", "/app/committed.sqlite3", "/app/public/logo.png"}
+
+
+def find(*files):
+    changes = {}
+    for path in files:
+        while path != "/":
+            changes[path], path = path not in IMAGE, dirname(path)
+    return [(each.kind, each.path, each.folder) for each in find_layer_data(changes)]
+
+
+@pytest.mark.parametrize(
+    ("files", "path", "folder"),
+    [
+        (["/app/db.sqlite3", "/app/db.sqlite3-wal", "/app/db.sqlite3-shm"], "/app/db.sqlite3", ""),
+        (["/app/committed.sqlite3"], "/app/committed.sqlite3", ""),
+        (["/app/db/production.sqlite3"], "/app/db/production.sqlite3", ""),
+        (["/app/notes", "/app/notes-wal"], "/app/notes", ""),
+        (["/app/db.json"], "/app/db.json", ""),
+        (["/app/dump.rdb"], "/app/dump.rdb", ""),
+        (["/notes.db"], "/notes.db", ""),
+        (["/app/data/app.db"], "/app/data/app.db", "/app/data"),
+        (["/app/instance/site.db"], "/app/instance/site.db", "/app/instance"),
+        (["/app/.tmp/data.db"], "/app/.tmp/data.db", "/app/.tmp"),
+        (["/app/storage/production.sqlite3"], "/app/storage/production.sqlite3", "/app/storage"),
+        (["/srv/pg/PG_VERSION", "/srv/pg/base/1/2"], "/srv/pg", "/srv/pg"),
+    ],
+)
+def test_a_database_gets_a_volume_only_on_a_folder_without_code(files, path, folder):
+    assert find(*files) == [("database", path, folder)]
+
+
+@pytest.mark.parametrize(
+    ("file", "folder"),
+    [
+        ("/app/uploads/5f3a", "/app/uploads"),
+        ("/app/static/uploads/2027/a.png", "/app/static/uploads"),
+        ("/app/public/user-uploads/a", "/app/public/user-uploads"),
+        ("/app/public/assets/uploads/a.png", "/app/public/assets/uploads"),
+        ("/app/media/avatars/a.png", "/app/media"),
+        ("/app/storage/app/public/a", "/app/storage"),
+        ("/app/receipts/2027/a.pdf", "/app/receipts"),
+    ],
+)
+def test_an_upload_folder_is_found(file, folder):
+    assert find(file) == [("uploads", folder, folder)]
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        ["/app/uploads"],
+        ["/app/uploads/.gitkeep", "/app/uploads/tmp", "/app/storage/logs"],
+        ["/app/public/assets/logo-5f3a.png", "/app/public/packs/media/a.png"],
+        ["/app/public/logo.png"],
+        ["/tmp/uploads/a", "/tmp/a.db", "/app/tmp/uploads/a", "/var/cache/man/index.db", "/var/lib/nginx/a.db"],
+        ["/app/cache.sqlite3", "/app/http_cache.sqlite", "/home/app/.cache/pip/a.db", "/app/.mypy_cache/3/a.db"],
+        ["/app/logs/a.db", "/app/uploads.log", "/app/storage/logs/laravel.log", "/app/storage/framework/views/a.php"],
+        ["/app/celerybeat-schedule.db", "/app/celerybeat-schedule", "/app/celerybeat-schedule-wal"],
+        ["/app/__pycache__/uploads.pyc", "/app/uploads/__pycache__/a.pyc", "/app/.next/cache/images/a.webp"],
+        ["/app/staticfiles/editor/upload/icon.png", "/app/staticfiles/media/a.png"],
+        ["/app/www/admin/css/base.css", "/app/www/admin/img/a.png", "/app/www/media/logo.png"],
+        ["/app/static/admin/css/base.css", "/app/static/media/logo.png", "/app/static/img/logo.png"],
+        ["/app/www/editor/upload/plugin.js", "/app/www/editor/upload/icon.png"],
+        ["/app/uploads/a\nb", "/app/\x1b.db"],
+    ],
+)
+def test_what_is_generated_or_temporary_is_no_data(files):
+    assert find(*files) == []
+
+
+def test_the_findings_are_limited():
+    assert (
+        len(find(*(f"/app/{n}.db" for n in range(300)), *(f"/app/{n}/uploads/a" for n in range(300)))) == MAX_FINDINGS
+    )
