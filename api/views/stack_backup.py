@@ -215,7 +215,7 @@ def make_stack_backup_item(state: State, stack: str, now_s: float) -> StackBacku
         consistency=None if good is None else _find_weakest_consistency(good.report.volumes.values()),
         next_backup_at=None if due_s == math.inf or row.running else format_utc(due_s),
         unprotected=[
-            UnprotectedData(name, reason, reason == stack_backups.PENDING)
+            UnprotectedData(name, reason, reason in (stack_backups.PENDING, stack_backups.LOST))
             for name, reason in sorted(stack_backups.map_data_without_good_backup(state, stack, now_s).items())
         ],
         uncovered=_list_unprotected_data({} if good is None else good.report.uncovered),

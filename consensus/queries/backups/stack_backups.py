@@ -36,7 +36,7 @@ REPLACE_REPOSITORY = (
     "create a new S3 key, run `hivemind backup init` with it, a new prefix or directory and a new passphrase, and"
     " revoke the old S3 key"
 )
-PENDING = "no backup has succeeded yet"
+PENDING, LOST = "no backup has succeeded yet", "the last backup cannot be restored"
 FIRST_DELAY_S = 300.0
 """The delay before the first backup of a new stack or volume, which gives applications time to initialize."""
 _RETRY_FIRST_S = 60.0
@@ -272,7 +272,8 @@ def list_data_not_backed_up(state: State, stack: str, *, read_only: bool = False
 
 def map_data_without_good_backup(state: State, stack: str, now_s: float) -> dict[str, str]:
     """Map each volume and host path without a good backup, from the policy or its own schedule, to the reason."""
-    reason = "backups are off" if get_schedule(state, stack) == OFF else PENDING
+    row = get_stack_backup_state(state, stack)
+    reason = "backups are off" if get_schedule(state, stack) == OFF else PENDING if row.lost is None else LOST
     missing = {
         strip_namespace(volume.name): PENDING
         if any(not each.spec.suspended for each in state.list_backup_schedules(volume.name))
@@ -280,7 +281,6 @@ def map_data_without_good_backup(state: State, stack: str, now_s: float) -> dict
         for volume in list_volumes_to_back_up(state, stack)
         if not has_backup(state, volume)
     }
-    row = get_stack_backup_state(state, stack)
     homes, problems = locate_included_host_paths(state, row, now_s)
     missing |= {path: reason for path in homes if row.last_good is None or path not in row.last_good.report.host_paths}
     return dict(list_data_not_backed_up(state, stack)) | missing | problems

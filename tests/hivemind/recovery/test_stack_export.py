@@ -243,6 +243,11 @@ def test_a_database_is_exported_with_its_wal(repository):
     export("shop", "--point", "wal", "--to", "out")
     assert Path("out/volume/day").read_text() == "1"
     assert Path("out/wal/000000010000000000000000").read_bytes().rstrip(b"\0") == b"commit"
+    for entry, data in objects.items():
+        other = msgspec.structs.replace(entry, history=msgspec.structs.replace(history, system="2"))
+        trio.run(folder.put, other.name, DumpPacker("zstd").pack(data, is_last=True))
+    ambiguous = export("shop", "--point", "wal", "--list", status=1).stderr
+    assert len(re.findall(r"\.zst \(1970\S+ .*?to 1970", ambiguous)) == 2
 
 
 def test_wal_that_is_missing_before_later_wal_is_reported(repository):

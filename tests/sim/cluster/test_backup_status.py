@@ -116,6 +116,12 @@ def test_the_status_shows_backups_that_have_left_the_repository(shop, monkeypatc
     shop.back_up("b")
     assert not shop.map_alerts()
 
+    with shop.hide(shop.target / "hivemind-repository.json"):
+        shop.run("backup", "set", "shop", "--schedule", "@daily")
+        (unprotected,) = shop.check()["unprotected"]
+        assert (unprotected["reason"], unprotected["pending"]) == ("the last backup cannot be restored", True)
+        assert "`hivemind backup passphrase`" in shop.run("status")
+
 
 def test_an_outdated_copy_and_snapshots_without_a_manifest(shop, tmp_path):
     old, _ = shop.back_up("a")
