@@ -106,8 +106,9 @@ class StateCatchUp:
         self._confirmed_at_s = trio.current_time()
 
     async def try_confirm_with_leader(self) -> bool:
-        """Try once to have a quorum confirm the leader and to apply the leader's commits. Return whether that
-        succeeded.
+        """Try once to have a quorum confirm the leader and to apply the leader's commits.
+
+        Return whether that succeeded.
         """
         return await self._catch_up_with_timeout(self._confirmed, TIMEOUT_S) is None
 

@@ -1,13 +1,13 @@
 """Hivemind's daemon, command line and Python client. docs/internals/architecture.md describes the design.
 
-__main__.py     the entry point of ``python -m hivemind`` and of the ``hivemind`` command
+__main__.py                 the entry point of ``python -m hivemind`` and of the ``hivemind`` command
 package_import_priority.py  makes this project's packages take precedence over others with the same names
-deferred_imports.py  speeds up startup by deferring library modules that this program does not need
-config.py       loads the daemon's settings from flags, environment and file; settings.py: their definitions
-secret_files.py  reads passwords, passphrases and keys from files
-advertise_address.py  detects this machine's advertised address, even during boot
-exception_groups.py  extracts the first error from an exception group
-interruptible.py  runs async code so that Ctrl-C cancels it
+deferred_imports.py         speeds up startup by deferring library modules that this program does not need
+config.py                   loads the daemon's settings from flags, environment and file; settings.py: their definitions
+secret_files.py             reads passwords, passphrases and keys from files
+advertise_address.py        detects this machine's advertised address, even during boot
+exception_groups.py         extracts the first error from an exception group
+interruptible.py            runs async code so that Ctrl-C cancels it
 
 node/           assembles and runs the components of a node
 machine/        the systemd unit, and the checks of `hivemind doctor`
@@ -27,9 +27,10 @@ cloud/          machines at cloud providers
 peer/           mutual TLS connections between nodes
 observability/  logging and metrics; exports/: export to other systems; alerting/: alert notifications
 
-cli/            the command line; client/: the Python client
+cli/                the command line; client/: the Python client
 git_deploy_worker/  the subprocess in which a node deploys a stack from git
-progress/       awaits deploys and prints their progress, for cli/ and git_deploy_worker/; terminal/: tables and bars
-deploying/      the library that prepares and submits deploys
-dashboard/      the web dashboard at ``/``; manual/: the manual at ``/docs``, built from the Markdown in docs/
+progress/           awaits deploys and prints their progress, for cli/ and git_deploy_worker/; terminal/: tables and
+                    bars
+deploying/          the library that prepares and submits deploys
+dashboard/          the web dashboard at ``/``; manual/: the manual at ``/docs``, built from the Markdown in docs/
 """

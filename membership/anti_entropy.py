@@ -200,9 +200,10 @@ class AntiEntropy:
         )
 
     def _make_sender_tombstones(self, body: PushPull) -> list[MemberRecord]:
-        """Return a dead record for the sender if this member has reaped it and the sender is reusing an old
-        incarnation. An incarnation is old if it is not above the last one seen before reaping. Such a sender has lost
-        its stored incarnation. Reporting it as dead makes it refute with an incarnation that is high enough.
+        """Return a dead record for the sender if this member has reaped it and it reuses an old incarnation.
+
+        An incarnation is old if it is not above the last one seen before reaping. Such a sender has lost its stored
+        incarnation. Reporting it as dead makes it refute with an incarnation that is high enough.
         """
         return [
             msgspec.structs.replace(record, incarnation=floor, state=MemberState.DEAD)

@@ -59,8 +59,9 @@ class PacketWriter:
         self._effects.append(Send(target, packet))
 
     def _accusation_against_recipient(self, name: str) -> Suspect | Dead | None:
-        """Return a `Suspect` or `Dead` claim about the packet's recipient, so that the recipient can refute it. None if
-        it is considered neither suspect nor dead.
+        """Return a `Suspect` or `Dead` claim about the packet's recipient, so that the recipient can refute it.
+
+        None if it is considered neither suspect nor dead.
         """
         member = self._table.get(name)
         if not self._config.buddy or member is None:

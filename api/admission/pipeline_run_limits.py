@@ -130,6 +130,7 @@ def authorise_stack_variables(state: State, author: RequestAuthor, command: comm
         return
     if owner_authorization.may_use_node_privileges(state, pipeline, now_s):
         raise PermissionDenied(
-            f"secret {strip_namespace(secret.name)!r} has variables of stack {pipeline.namespace!r}, which has node access,"
+            f"secret {strip_namespace(secret.name)!r} has variables of stack {pipeline.namespace!r},"
+            " which has node access,"
             f" so this needs permission {PERMISSION}"
         )

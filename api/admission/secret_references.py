@@ -55,8 +55,9 @@ def check_secret_references(
 def check_spec_references(
     state: State, spec: WorkloadSpec, before: WorkloadSpec | None, open_secret: OpenSecret
 ) -> list[str]:
-    """Check `spec` for unresolved secret references. References that the previous spec `before` already had cause only
-    a warning, which is returned.
+    """Check `spec` for unresolved secret references.
+
+    References that the previous spec `before` already had cause only a warning, which is returned.
 
     Raises:
         UnresolvedReference: the spec adds a new unresolved reference.
@@ -73,9 +74,13 @@ def check_spec_references(
             raise Unavailable(str(error)) from None
     if added:
         raise UnresolvedReference(
-            f"{references.describe_unresolved(added)}. {references.suggest_fix_for_standalone_spec(spec.namespace, added)}"
+            f"{references.describe_unresolved(added)}."
+            f" {references.suggest_fix_for_standalone_spec(spec.namespace, added)}"
         )
-    warning = f"{strip_namespace(spec.name)} keeps the {references.describe_unresolved(found)}; `hivemind alert ls` shows the fix"
+    warning = (
+        f"{strip_namespace(spec.name)} keeps the {references.describe_unresolved(found)}; `hivemind alert ls`"
+        " shows the fix"
+    )
     return [warning] if found else []
 
 

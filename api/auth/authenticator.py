@@ -80,8 +80,9 @@ class Authenticator:
         raise error
 
     async def identify_token_with_catch_up(self, token: str) -> Identity:
-        """Return the identity for a JWT or an API key. Before rejecting a token that this node does not know, catch up
-        with the leader.
+        """Return the identity for a JWT or an API key.
+
+        Before rejecting a token that this node does not know, catch up with the leader.
         """
         state = self._deps.replica.state
         try:

@@ -44,8 +44,9 @@ class PipelineRunScope(Struct, frozen=True, kw_only=True):
 
 
 class StoredInputRestriction(Struct, frozen=True):
-    """A restriction on a request that reuses input stored by a user without node access. The request then has no node
-    access either.
+    """A restriction on a request that reuses input stored by a user without node access.
+
+    The request then has no node access either.
 
     Attributes:
         reach: the namespaces in which the request keeps its permissions.
@@ -166,8 +167,9 @@ class Identity(Struct, frozen=True, kw_only=True):
         return reach
 
     def authorise(self, need: RequiredPermission) -> NamespaceScope:
-        """Return the namespaces in which the user has the permission `need`. If there are none, raise PermissionDenied,
-        naming the permission.
+        """Return the namespaces in which the user has the permission `need`.
+
+        If there are none, raise PermissionDenied, naming the permission.
         """
         reach = self.get_allowed_namespaces(need)
         if reach.nowhere:

@@ -80,8 +80,9 @@ def find_signing_key(token: str, keys: Sequence[bytes]) -> bytes:
 
 
 def verify(token: str, keys: Sequence[bytes]) -> TokenClaims:
-    """Verify the signature of `token`, and return its claims. Use `check_claims_valid` to test whether it is still
-    valid.
+    """Verify the signature of `token`, and return its claims.
+
+    Use `check_claims_valid` to test whether it is still valid.
 
     Raises:
         AuthenticationFailed: the token is malformed, or was not signed by any of `keys`.

@@ -19,9 +19,7 @@ PREFIX = "hmr_"
 
 
 class RunClaims(Struct, frozen=True):
-    """The claims of a run token: the run, its attempt, and the user who owns the pipeline spec that the run
-    executes.
-    """
+    """The claims of a run token: the run, its attempt, and the user who owns the run's pipeline spec."""
 
     run_id: str
     attempt: int

@@ -60,8 +60,9 @@ def _is_common(text: str) -> bool:
 
 
 def _is_repetitive(text: str) -> bool:
-    """Return whether `text` repeats a short or weak part, or consists of at most two sequences such as ``1234`` or
-    ``aaaa``.
+    """Return whether `text` repeats a short or weak part, or consists of at most two sequences.
+
+    Examples of sequences are ``1234`` and ``aaaa``.
     """
     part = text[: (text + text).index(text, 1)]
     if part != text and (len(part) < MIN_LENGTH or _is_common(part) or _is_repetitive(part)):

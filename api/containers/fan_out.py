@@ -28,8 +28,9 @@ class NodeProblem(Struct, frozen=True):
 async def call_service_on_nodes(
     state: State, nodes: NodeRpc, node_id: str | None, service: Service[Q, T], request: Q
 ) -> tuple[dict[str, T], list[NodeProblem]]:
-    """Call a peer service on `node_id`, or on all nodes if it is None. Return the responses by node, and the
-    failures.
+    """Call a peer service on `node_id`, or on all nodes if it is None.
+
+    Return the responses by node, and the failures.
     """
     return await query_nodes(state, node_id, lambda each: nodes.call(each, service, request))
 

@@ -82,8 +82,9 @@ def keep_pinned_versions(state: State, stack: str, wanted: DesiredObjects, held:
 def record_content_versions(
     state: State, stack: str, wanted: DesiredObjects, planned: Sequence[PlannedChange], held: Versions
 ) -> DesiredObjects:
-    """Return `wanted` with its `rendering` record extended by the version that each secret and config will have after
-    the deploy.
+    """Return `wanted` with the versions of its secrets and configs added to its `rendering` record.
+
+    These are the versions that they will have after the deploy.
 
     The stack's status uses these versions to detect when a user has added another version.
     """

@@ -140,8 +140,9 @@ async def commit_plan(
     dry_run: bool,
     follows_hooks: bool = False,
 ) -> DeployResult:
-    """Commit the deploy plan that `prepare_plan` built, or only validate it in a dry run. `deploy` documents the
-    arguments. Raises `ApiError`.
+    """Commit the deploy plan that `prepare_plan` built, or only validate it in a dry run.
+
+    `deploy` documents the arguments. Raises `ApiError`.
     """
     state, namespace, wanted, planned = whole.state, whole.stack, whole.wanted, whole.changes
     if dry_run:

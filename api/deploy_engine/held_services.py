@@ -1,5 +1,6 @@
-"""Records that a deploy skipped the update of a database app that is on hold. The cluster puts a database on hold to
-protect its data, and then does not replace its containers.
+"""Records that a deploy skipped the update of a database app that is on hold.
+
+The cluster puts a database on hold to protect its data, and then does not replace its containers.
 
 See `consensus.queries.volumes.data_holds`.
 """

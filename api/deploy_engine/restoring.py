@@ -144,8 +144,9 @@ def plan_rollback(
 
 
 def _mark_kept_spec_as_pending_undo(state: State, stack: str, target: ReplacedObjects, name: str) -> ReplacedObjects:
-    """Return the rollback target for the case that an app keeps its newer spec. The target records that update as not
-    yet undone, because the kept spec would otherwise look like a manual change.
+    """Return the rollback target for the case that an app keeps its newer spec.
+
+    The target records that update as not yet undone, because the kept spec would otherwise look like a manual change.
     """
     present, earlier = find_rendering(state, stack), target.rendering
     if present is None or earlier is None or name not in present.apps.keys() & earlier.apps.keys():

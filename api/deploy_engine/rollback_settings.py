@@ -66,8 +66,9 @@ def list_volume_mounts(settings: ServiceSettings) -> list[PatchEntry]:
 
 
 def _restore_redirects(earlier: StackSettings, today: StackSettings, source: StoredSource) -> StackSettings:
-    """Return the current settings, with each route's redirect restored to what it was in the `earlier` settings. Newer
-    routes stay unchanged.
+    """Return the current settings, with each route's redirect restored to what it was in the `earlier` settings.
+
+    Newer routes stay unchanged.
 
     A wrong redirect takes a site down, and undoing it removes no domain. A route with access guards is left unchanged.
     """

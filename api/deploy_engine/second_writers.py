@@ -1,5 +1,6 @@
-"""Rejects a plan in which two workloads would write to the same volume, unless they were declared together. Does no
-I/O.
+"""Rejects a plan in which two workloads would write to the same volume, unless they were declared together.
+
+Does no I/O.
 
 Deploys, rollbacks and restores of all formats use this check. It compares the planned apps and jobs with those that the
 plan leaves unchanged, for whatever reason. Apps and jobs that the plan deletes or updates are safe, because they stop
@@ -91,7 +92,8 @@ def warn_of_second_writer(state: State, spec: AppSpec) -> list[str]:
     name, namespace = strip_namespace(spec.name), spec.namespace
     present = map_writable_mounts(_find_existing_spec(state, namespace, name))
     return [
-        f"{strip_namespace(pair.staying.name)} also writes to {pair.subject}; if {name} replaces it, stop it now, because two"
+        f"{strip_namespace(pair.staying.name)} also writes to {pair.subject}; if {name} replaces it, stop"
+        " it now, because two"
         " instances of one program can corrupt their data"
         for pair in _list_writer_pairs(state, namespace, {name: spec}, {name})
         if pair.staying.namespace == namespace and pair.volume not in present
@@ -158,7 +160,10 @@ def _warn_of_mixed_projects(resulting: Mapping[str, WorkloadSpec]) -> Iterator[s
         for volume in map_writable_mounts(spec):
             other = first.setdefault(volume, spec)
             if other.labels.get(PROJECT_LABEL) != spec.labels.get(PROJECT_LABEL) and not volume.startswith("/"):
-                yield f"{strip_namespace(other.name)} and {name} both write to volume {volume}, but belong to different projects"
+                yield (
+                    f"{strip_namespace(other.name)} and {name} both write to volume {volume}, but belong to"
+                    " different projects"
+                )
 
 
 def _list_writer_pairs(

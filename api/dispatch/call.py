@@ -272,8 +272,9 @@ class Call:
         return body if self._identity is None else resolve_nodes_in_body(self.state, self._identity, body)
 
     async def raise_for_body_problems(self, problems: Iterator[tuple[str, str]]) -> None:
-        """Raise `InvalidRequest` if the lazy iterator `problems` yields any problem with the body. For a large body, it
-        runs in a thread.
+        """Raise `InvalidRequest` if the lazy iterator `problems` yields any problem with the body.
+
+        For a large body, it runs in a thread.
         """
         if self._has_large_body:
             await trio.to_thread.run_sync(raise_for_problems, problems)
@@ -407,8 +408,9 @@ class Call:
     async def propose_returning_refusal(
         self, command: AnyCommand, *, about: tuple[str, str] | None = None
     ) -> AnyOutcome:
-        """Propose `command`, and return its outcome once this node has applied it. A rejection is returned as a
-        `Refusal`, not raised.
+        """Propose `command`, and return its outcome once this node has applied it.
+
+        A rejection is returned as a `Refusal`, not raised.
         """
         self._run_admission_checks(command)
         return await self._propose_with_request_origin(
@@ -645,8 +647,9 @@ class Call:
     async def paginate_without_permission_check(
         self, sources: Sequence[S], show: Callable[[S], Struct], request: lists.ListRequest
     ) -> Response:
-        """Convert `sources` with `show`, and return the page that the list options in `request` select. Does not filter
-        by permission.
+        """Convert `sources` with `show`, and return the page that the list options in `request` select.
+
+        Does not filter by permission.
 
         The client must be allowed to see all `sources`.
         """

@@ -240,8 +240,9 @@ class Dispatcher(Struct, frozen=True):
         target: str,
         address: str,
     ) -> tuple[Mapping[str, str], NamespaceScope]:
-        """Resolve the path's names and check the client's permission. Before rejecting a read, catch up with the leader
-        and check again.
+        """Resolve the path's names and check the client's permission.
+
+        Before rejecting a read, catch up with the leader and check again.
 
         Raises `_AccessChanged` if the client's permissions are different after catching up.
         """
@@ -406,8 +407,9 @@ def authorise(
 
 
 def authorise_call(call: Call, names: NameResolver, path: Mapping[str, str]) -> None:
-    """Check the client's permission against `call.committed_state`, and set the call's resolved path and permitted
-    namespaces. A refusal is written to the audit log.
+    """Check the client's permission against `call.committed_state`.
+
+    Also set the call's resolved path and permitted namespaces. A refusal is written to the audit log.
     """
     with _audit_authorisation_failures(call.services, names, call.route, target=call.target, address=call.address):
         call.path, call.reach = _authorise_without_audit(call.committed_state, names, call.route, path)

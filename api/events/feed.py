@@ -163,8 +163,9 @@ class EventFeed:
         return [events] if isinstance(events, EventItem) else [self.to_event_item(event) for event in events]
 
     def take_raw_events(self) -> list[Event] | EventItem:
-        """Return the next available events in their internal form. A gap in the history is returned as a single
-        EventItem.
+        """Return the next available events in their internal form.
+
+        A gap in the history is returned as a single EventItem.
         """
         while True:
             news = self._fsm.events.read_after(self._position)

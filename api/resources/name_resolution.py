@@ -86,9 +86,7 @@ class NameResolver(Struct, frozen=True):
     after: State | None = None
 
     def get_visible_namespaces(self, table: str) -> NamespaceScope:
-        """Return the namespaces in which the client may either read the rows of `table` or perform the request's
-        operation.
-        """
+        """Return the namespaces in which the client may read the rows of `table` or perform the requested operation."""
         return self.identity.get_allowed_namespaces(self.need) | self.identity.get_allowed_namespaces(
             get_read_permission(table)
         )

@@ -23,8 +23,9 @@ def is_owned_by_same_tenant(state: State, point: RecoveryPoint) -> bool:
 def explain_unsafe_default_point(
     point: RecoveryPoint, contents: StackContents, newest_first: Sequence[RecoveryPoint]
 ) -> str:
-    """Explain why `point` is unsafe as the default, so that the user must choose between it and the stack's earlier
-    data. Return "" if it is safe.
+    """Explain why `point` is unsafe as the default, or return "" if it is safe.
+
+    If it is unsafe, the user must choose between it and the stack's earlier data.
     """
     volumes = [contents.volumes[each.name] for each in point.volumes if not each.host_path]
     began_s = min((each.created_at_s for each in volumes), default=point.at_s)

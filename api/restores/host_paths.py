@@ -64,8 +64,9 @@ def plan_host_path_restores(
 
 
 def keep_excluded(state: State, point: RecoveryPoint, volumes: Sequence[VolumeRestore]) -> tuple[VolumeRestore, ...]:
-    """Return `volumes`, configured to preserve live files that are excluded from backups, either by the recovery point
-    or by the current backup settings.
+    """Return `volumes`, configured to preserve live files that are excluded from backups.
+
+    Either the recovery point or the current backup settings may exclude them.
     """
     entries, planned = {each.name: each for each in point.volumes}, []
     for each in volumes:

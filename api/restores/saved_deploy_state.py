@@ -21,8 +21,9 @@ from consensus.store.state import State
 
 
 def find_stable_objects(state: State, stack: str) -> ReplacedObjects | None:
-    """Return the stack's last stable apps and jobs. They are saved instead of the live ones while a deploy is in
-    progress, or after it has failed.
+    """Return the stack's last stable apps and jobs.
+
+    They are saved instead of the live ones while a deploy is in progress, or after it has failed.
 
     Returns None if the live objects can be saved.
     """

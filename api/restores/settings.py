@@ -29,8 +29,9 @@ from consensus.store.state import State
 def add_legacy_git_variables(
     state: State, open_secret: OpenSecret, contents: StackContents, version: int | None
 ) -> StackContents:
-    """Add a git-deployed stack's variables to `contents` if version 0.7.0 stored them in the pipeline, which is not
-    backed up.
+    """Add a git-deployed stack's variables to `contents` if version 0.7.0 stored them in the pipeline.
+
+    The pipeline is not backed up.
 
     Version 0.7.0 did not keep these variables in the stack's settings. `version` is the version of the settings in
     `contents`, or None for the newest. Raises SecretUnavailable.

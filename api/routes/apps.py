@@ -210,9 +210,7 @@ async def start_app(call: Call) -> Response:
 
 
 async def _infer_replica_count_before_stop(call: Call, app: App) -> int:
-    """Work out the replica count that an app had before it was stopped, if an earlier Hivemind version did not record
-    that count.
-    """
+    """Work out an app's replica count from before it was stopped, if an earlier version did not record it."""
     wanted = EventFilter.from_query_parameters(
         call.state, call.reach, ["app_scaled"], [f"app/{app.spec.namespace}/{strip_namespace(app.name)}"]
     )

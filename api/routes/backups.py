@@ -93,8 +93,9 @@ def list_permitted_stacks(call: Call) -> list[str]:
 
 
 async def _fetch_backup_progress(call: Call, stacks: list[str]) -> dict[str, Progress | None]:
-    """Return the progress of each stack's running backup. It is None if one of the nodes that take part did not report
-    its progress.
+    """Return the progress of each stack's running backup.
+
+    It is None if one of the nodes that take part did not report its progress.
     """
     sums: dict[str, Progress | None] = {}
 

@@ -77,7 +77,8 @@ def _require_admin_for_api_domain(call: Call, key: str) -> None:
         and not call.identity.get_allowed_namespaces(_CHANGE_SETTINGS).everywhere
     ):
         raise PermissionDenied(
-            f"certificate {strip_namespace(key)!r} serves the dashboard and the API: only admins of the cluster may change it"
+            f"certificate {strip_namespace(key)!r} serves the dashboard and the API: only admins of the"
+            " cluster may change it"
         )
 
 

@@ -188,7 +188,8 @@ def _choose_archive_reader_node(call: Call, database: Database, data: DataFacts,
     """Choose the node that reads the WAL archives. Raises Conflict if the database has no archive."""
     if not list_readable_wal_archives(call.state, data):
         raise Conflict(
-            f"database {strip_namespace(database.app)!r} has no archive, because volume {strip_namespace(data.volume)!r} has no backup"
+            f"database {strip_namespace(database.app)!r} has no archive, because volume"
+            f" {strip_namespace(data.volume)!r} has no backup"
             " schedule of its files, and `hivemind backup init` has not run: see `hivemind help postgres-recovery`"
         )
     return choose_restore_node(call, call.state.volumes[data.volume], requested)
@@ -329,7 +330,8 @@ def _warn_about_later_backups(call: Call, data: DataFacts, restored: Restored) -
     base = parse_backup_name(restored.backup)
     line = None if base is None else base.line
     return [
-        f"the archive ends before the last backup of schedule {strip_namespace(each.name)}, of {format_utc(good.started_at_s)}"
+        f"the archive ends before the last backup of schedule {strip_namespace(each.name)}, of"
+        f" {format_utc(good.started_at_s)}"
         for each in call.state.list_backup_schedules(data.volume)
         if (good := each.last_good) is not None and good.started_at_s > restored.until_s + 2 * ARCHIVE_PERIOD_S
         # Otherwise the backup is of other data, such as that of a new, empty database.

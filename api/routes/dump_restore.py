@@ -78,7 +78,8 @@ def require_dump_loader_app(call: Call, spec: BackupSpec, volume: Volume, node_i
         archive = suggest_wal_archive(call.state, volume)
         raise Conflict(
             f"a dump is loaded by a running app: start {app!r} first. If the volume's data is lost, give it an empty"
-            f" one with `hivemind volume reset {strip_namespace(volume.name)} -n {volume.namespace}`{archive and f'. {archive}'}"
+            " one with"
+            f" `hivemind volume reset {strip_namespace(volume.name)} -n {volume.namespace}`{archive and f'. {archive}'}"
         )
     return app
 

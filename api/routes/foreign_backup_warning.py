@@ -62,8 +62,10 @@ async def warn_about_earlier_backups(
             f" `{format_wal_restore_command(database, volume.namespace)}` restores their WAL archive. Only without one,"
         )
     return (
-        f"the target has {'a backup' if len(others) == 1 else f'{len(others)} backups'} of volume {strip_namespace(volume.name)}"
+        f"the target has {'a backup' if len(others) == 1 else f'{len(others)} backups'} of volume"
+        f" {strip_namespace(volume.name)}"
         f" from another cluster or an earlier schedule;{archive}"
-        f" `hivemind volume backup-schedule restore {strip_namespace(spec.name)} {last.text} -n {volume.namespace}` restores the"
+        f" `hivemind volume backup-schedule restore {strip_namespace(spec.name)} {last.text} -n"
+        f" {volume.namespace}` restores the"
         f" one from {format_utc(last.began_s)[:16].replace('T', ' ')} UTC"
     )

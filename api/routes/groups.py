@@ -69,8 +69,9 @@ GROUP = ResourceType(
 
 
 async def _propose_group_change(call: Call, command: CreateGroup | UpdateGroup) -> None:
-    """Propose a group change, after checking that the client may grant its roles. If the cluster refuses, the error
-    starts with the name of the invalid field.
+    """Propose a group change, after checking that the client may grant its roles.
+
+    If the cluster refuses, the error starts with the name of the invalid field.
 
     The state machine cannot add the field, because its responses are stored and must be identical in all versions.
     """

@@ -178,8 +178,9 @@ def _count_alerts(state: State, reach: NamespaceScope, severity: Severity) -> in
 
 
 def _make_leaderless_health(known: Components, state: State, cluster: ClusterView) -> Components:
-    """Return the health of the nodes, containers and services, as far as a node without a leader can tell. Its state
-    may be stale.
+    """Return the health of the nodes, containers and services, as far as a node without a leader can tell.
+
+    Its state may be stale.
     """
     alive = {node_id for node_id, member in cluster.members().items() if member.state == "alive"} | {cluster.node_id}
     nodes = {cluster.node_id, *state.nodes}

@@ -134,8 +134,9 @@ async def _set_owner(call: Call, kind: DelegateKind, key: str) -> Response:
 
 
 def _find_owner_to_keep(call: Call, delegate: Delegate, known: Ownership | None, body: OwnerBody) -> Person | None:
-    """Return the automation's current owner if it is to be kept, because the request changes only node access and that
-    owner is still valid.
+    """Return the automation's current owner if it is to be kept.
+
+    It is kept if the request changes only node access and that owner is still valid.
     """
     if known is None or body.owner is not None or body.node_power is None:
         return None
@@ -183,7 +184,8 @@ def describe_user_deletion_effects(call: Call, user_id: str, heir: str = "") -> 
             raise Conflict(f"parameter 'hand_to': {delegate.display_name} could not act for {heir}, because {fault}")
         if fault:
             lines.append(
-                f"{delegate.display_name} has stopped; `{owner_authorization.format_owner_set_command(delegate, row)}` adopts it"
+                f"{delegate.display_name} has stopped;"
+                f" `{owner_authorization.format_owner_set_command(delegate, row)}` adopts it"
             )
         elif row.owner is not None:
             lines.append(f"{delegate.display_name} keeps running for {row.owner.user_id}")
@@ -234,7 +236,8 @@ def _list_node_access_warnings(state: State, delegate: Delegate) -> Iterator[str
         yield f"others may have stored the images that it can take from the cluster: {format_field_path_list(held)}"
     yield (
         f"whoever can push to the registries of its images, or write to the volumes of namespace {delegate.namespace},"
-        f" can influence {strip_namespace(delegate.key)}; its variables and the secrets and config files that it mounts need an"
+        f" can influence {strip_namespace(delegate.key)}; its variables and the secrets and config files"
+        " that it mounts need an"
         " admin"
     )
 

@@ -19,8 +19,9 @@ from consensus.encoding.timestamp import format_utc
 def find_excess_permission(
     needs: Iterable[RequiredPermission], identity: Identity, grant: Grant, *limits: Grant
 ) -> RequiredPermission | None:
-    """Return the first permission in `needs` that the client `identity` lacks but would grant to someone else. The
-    granted permissions are those of `grant`, capped by `limits`.
+    """Return the first permission in `needs` that the client `identity` lacks but would grant to someone else.
+
+    The granted permissions are those of `grant`, capped by `limits`.
     """
     for need in needs:
         reach = grant.find_allowed_namespaces(need)

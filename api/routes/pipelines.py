@@ -298,9 +298,7 @@ def _plan_displayed_variables_update(call: Call, known: Pipeline, body: Pipeline
 
 
 def _authorise_stack_pipeline_edit(call: Call, pipeline: Pipeline) -> None:
-    """Raise PermissionDenied if the caller lacks a permission that the stack's pipeline has in the stack's
-    namespace.
-    """
+    """Raise PermissionDenied if the caller lacks a permission of the stack's pipeline in the stack's namespace."""
     if pipeline.spec.stack_config is None or call.state.feature_level < OWNERS:
         return
     try:

@@ -188,7 +188,8 @@ def authorise_co_mounted_volumes(call: Call, volume: Volume) -> None:
     names = find_comounted_volumes(state, volume.name).union(() if group is None else group.keys)
     if not all(call.reach.holds(state.volumes[name].namespace) for name in names):
         raise PermissionDenied(
-            f"volume {strip_namespace(volume.name)!r} is mounted together with a volume of another namespace, so this needs"
+            f"volume {strip_namespace(volume.name)!r} is mounted together with a volume of another"
+            " namespace, so this needs"
             f" permission {call.route.permission} there, too"
         )
 

@@ -54,7 +54,7 @@ class UndoBody(Struct, frozen=True, forbid_unknown_fields=True):
     """The request to undo a replacement of a volume's data.
 
     Attributes:
-        kept_copy: the ID of the retained copy to go back to, as shown by a preview. Defaults to the data from before
+        kept_copy: the ID of the retained copy to roll back to, as shown by a preview. Defaults to the data from before
             the last replacement.
     """
 

@@ -46,4 +46,7 @@ async def describe_newer_wal_archive(call: Call, volume: Volume, spec: BackupSpe
     best = max(meant, key=lambda each: each.last_s)
     until = f"{format_utc(best.last_s)[:19]}Z"
     command = format_wal_restore_command(database.app, volume.namespace, to=until, history=best.history)
-    return f"The WAL archive of database {strip_namespace(database.app)} reaches further, to {until}: `{command}` restores that."
+    return (
+        f"The WAL archive of database {strip_namespace(database.app)} reaches further, to {until}:"
+        f" `{command}` restores that."
+    )

@@ -77,7 +77,8 @@ def warn_of_forced_rolling_update(state: State, requested: Strategy, deployment:
     ):
         return []
     return [
-        f"update_strategy.{requested.setting_that_overlaps_replicas} does not apply: the new replicas of {strip_namespace(deployment.app)} need"
+        f"update_strategy.{requested.setting_that_overlaps_replicas} does not apply: the new replicas of"
+        f" {strip_namespace(deployment.app)} need"
         " the anonymous volumes of the old ones, so each old replica stops before its replacement starts; with"
         " `image_volumes: discard`, new replicas start beside the old ones, without their data"
     ]

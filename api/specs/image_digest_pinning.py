@@ -64,8 +64,9 @@ def strip_image_digests(spec: W) -> W:
 
 
 def merge_in_spec_digests(pins: ResolvedDigests, spec: WorkloadSpec) -> ResolvedDigests:
-    """Return the resolved digests `pins` plus the digests of `spec`, so that the deploy's hooks use the same images as
-    `spec`.
+    """Return the resolved digests `pins` plus the digests of `spec`.
+
+    This makes the deploy's hooks use the same images as `spec`.
 
     A migration hook must run the same version as its app.
     """

@@ -109,7 +109,10 @@ def _warn_of_co_mounted_volumes(state: State, volume: Volume, companions: Collec
     own, others = find_replication_policy(state, volume.name), sorted(set(companions) - {volume.name})
     merged = merge_policies(state, companions)
     if merged.copies > own.copies:
-        yield f"copies: the volume has {merged.copies}, because it is mounted together with {strip_namespace(merged.volume)}"
+        yield (
+            f"copies: the volume has {merged.copies}, because it is mounted together with"
+            f" {strip_namespace(merged.volume)}"
+        )
     elif fewer := [
         strip_namespace(name) for name in others if find_replication_policy(state, name).copies < own.copies
     ]:

@@ -44,7 +44,8 @@ def limit_to_author_permissions(
 
 
 def find_author_permissions_to_record(call: Call) -> AuthorRights | None:
-    """Return the permission level to record as the author's (`author_rights`) on a secret or config file version that
-    this request writes.
+    """Return the author's permission level for a secret or config file version that this request writes.
+
+    It is recorded as `author_rights`.
     """
     return call.record_rights or call.author.permission_level if call.state.feature_level >= INPUT_AUTHORS else None

@@ -278,8 +278,9 @@ def mark_newer_objects_deleted(state: State, stack: str, recorded: ReplacedObjec
 
 
 def cap_permissions_at_data_authors(call: Call, stack: str, objects: ReplacedObjects) -> None:
-    """Limit the request's permissions to those of the users who wrote the secrets and config files that privileged
-    services mount.
+    """Limit the request's permissions to those of the authors of what privileged services mount.
+
+    These are the users who wrote the mounted secrets and config files.
 
     Once a privileged service is deleted, any member can overwrite the secrets and config files that it mounted.
     """

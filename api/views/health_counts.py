@@ -172,8 +172,9 @@ def _is_unhealthy(task: Task) -> bool:
 
 
 def _has_ended_badly(task: Task) -> bool:
-    """Return whether a container has terminated abnormally. Completing for good is normal, and so is a clean exit that
-    is followed by a restart.
+    """Return whether a container has terminated abnormally.
+
+    Completing for good is normal, and so is a clean exit that is followed by a restart.
     """
     state = task.status.state
     return state.terminal and not (

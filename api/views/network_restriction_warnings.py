@@ -23,10 +23,13 @@ def warn_of_unenforceable_restrictions(state: State, specs: Iterable[WorkloadSpe
         if not isinstance(spec, AppSpec) or not (guard := describe_isolation_rule(state, spec.name, spec)):
             continue
         if allowed := [node.id for node in bare if isolation_allows_node(state, spec.name, spec, node)]:
-            yield f"{strip_namespace(spec.name)} may run on {format_node_ids(allowed)}, where no overlay enforces {guard}"
+            yield (
+                f"{strip_namespace(spec.name)} may run on {format_node_ids(allowed)}, where no overlay enforces {guard}"
+            )
         elif len(bare) == len(nodes):
             yield (
-                f"{strip_namespace(spec.name)} will not start: {guard} needs the overlay, which no node has. To run it unguarded,"
+                f"{strip_namespace(spec.name)} will not start: {guard} needs the overlay, which no node"
+                " has. To run it unguarded,"
                 f" an admin adds {spec.namespace} to the label {UNGUARDED_LABEL} of"
                 f" {format_node_ids(n.id for n in bare)}"
             )

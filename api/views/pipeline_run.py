@@ -68,7 +68,10 @@ def explain_pipeline_run_status(state: State, run: PipelineRun) -> str:
         and not run.has_begun_deployment
         and (node is None or node.status is NodeStatus.LOST)
     ):
-        return f"node {run.node_id} is lost; {explain_run_blocker(state, run.namespace) or 'another node will restart the run'}"
+        return (
+            f"node {run.node_id} is lost;"
+            f" {explain_run_blocker(state, run.namespace) or 'another node will restart the run'}"
+        )
     if run.status is not PipelineRunStatus.PENDING:
         return run.message
     if any(each.number < run.number and not each.status.ended for each in runs_of(state, run.pipeline)):

@@ -241,7 +241,10 @@ def _format_entry_name(item: StackHistoryEntry) -> str:
 
 
 def _describe_failure(item: StackHistoryEntry) -> str:
-    return f"{_format_entry_name(item)} {'was rolled back' if item.status == 'rolled_back' else 'failed'}{_format_reason_suffix(item)}"
+    return (
+        f"{_format_entry_name(item)}"
+        f" {'was rolled back' if item.status == 'rolled_back' else 'failed'}{_format_reason_suffix(item)}"
+    )
 
 
 def _format_reason_suffix(item: StackHistoryEntry) -> str:

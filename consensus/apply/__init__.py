@@ -7,75 +7,77 @@ reworded.
 
 draft.py           the next State, under construction while one command is applied
 
-generic_rows.py    generic create, update and delete, for resource types without special rules
-access_control.py  roles, groups, and audit log notes
-floating_address.py  floating addresses
-alert.py           alerts; alert_receiver.py: their receivers
-app.py             apps: deploy, scale, restart, delete
-volume_backup.py   scheduled backups
-backup_policy.py   the backup policy, and the backups of stacks
-batch.py           atomic batches of commands
-catalog_source.py  sources of the template catalog
-certificate.py     TLS certificates
-clock_correction.py  corrects schedules and timestamps after a clock ran ahead
-stack_clone.py     isolated clones of stacks, and restore tests
-cloud.py           cloud providers, and the machines that the cluster creates there; node_pool.py: node pools
-cluster.py         cluster creation, and rotation of the cluster's own keys
-cluster_image.py   images stored in the cluster
-config_file.py     config files; secret.py: secrets; secret_config_versions.py: their versions
-secret_version_pins.py  pins the versions of secrets and configs that a revision uses
-deploy_recovery_point.py  snapshots of a whole stack before a deploy
-deployment.py      deployments; rollout.py: their effects on the app; deployment_hook.py: their hooks
-domain.py          health reports of routed domains, and their custom pages
-unserved_domains.py  the alert about a stack's saved domains that nothing serves
-overlay_encryption.py  encryption of the overlay network
-global_app.py      apps with a replica on each node
-http_route.py      domains and paths of apps
-image_scan.py      results of image scans; image_update.py: new images of apps
-rolled_back_images.py  the digests that an app was rolled back from
-job.py             jobs; job_run.py: their runs
-join_token.py      join tokens
-login_provider.py  OpenID Connect providers, and the groups and tenants of their users
-replica_move.py    moves of running replicas
-namespace_isolation.py  isolation between the objects of different namespaces
-name_resolution.py  resolves the names in a command to row keys
-network_policy.py  network policies
-node.py            nodes; subnets.py: their subnets in the overlay network
-operation_queue.py  registers long-running operations, and starts those that wait
-legacy_conflicts.py  the conflict checks of older feature levels, before the operation conflict table
-request_checks.py  checks a user command's preconditions and idempotency key, and audits it
-ownership.py       assigns owners to objects on creation and when a user leaves
-destination_authors.py  records who changed where an owned object sends data
-pipeline.py        pipelines; pipeline_run.py: their runs
-stack_restore.py   restores of stacks; restore_swap.py: the step that replaces their objects and data
-stack_checkpoint.py  checkpoints of stacks; stack_deploy.py: their deploys
-stack_state.py     a stack's current deploy; deployed_commit.py: the commit that it reports
-stack_objects.py   the objects that belong to a stack, and versioned copies of them
-stack_rendering.py  a stack's source, and the rendered spec of each service
-manual_changes.py  drift between running and rendered specs; content_drift.py: drift of secrets and config files
-stack_migrations.py  the migrations of a deploy, and their results
-superseded_migrations.py  cancels pending migrations that a newer deploy does not have
-stack_state_backfill.py  migrates stack rows from feature level 6
-compose_adoption.py  takeover of a running Compose project by a deploy; adopted_volumes.py: its volumes
-stack_change_blockers.py  the rollouts and migrations that a change of a stack must wait for
-preview.py         previews of pull requests
-priority_class.py  priority classes
-rolling_reboot.py  reboots of machines
-idempotent_response.py  the stored responses of requests with an Idempotency-Key
-security_policy.py  security policies, and the images that they reject
-service.py         services and their virtual addresses
-setting.py         cluster-wide settings
-task.py            tasks; replica_slots.py: their replica slots in an app
-tenant.py          tenants and their quotas
-pre_update_snapshot.py snapshots of volumes before updates
-second_factor.py   two-factor authentication
-user.py            users, API keys and revoked tokens
-volume.py          volumes; anonymous_volume.py: anonymous volumes
+generic_rows.py             generic create, update and delete, for resource types without special rules
+access_control.py           roles, groups, and audit log notes
+floating_address.py         floating addresses
+alert.py                    alerts; alert_receiver.py: their receivers
+app.py                      apps: deploy, scale, restart, delete
+volume_backup.py            scheduled backups
+backup_policy.py            the backup policy, and the backups of stacks
+batch.py                    atomic batches of commands
+catalog_source.py           sources of the template catalog
+certificate.py              TLS certificates
+clock_correction.py         corrects schedules and timestamps after a clock ran ahead
+stack_clone.py              isolated clones of stacks, and restore tests
+cloud.py                    cloud providers, and the machines that the cluster creates there; node_pool.py: node pools
+cluster.py                  cluster creation, and rotation of the cluster's own keys
+cluster_image.py            images stored in the cluster
+config_file.py              config files; secret.py: secrets; secret_config_versions.py: their versions
+secret_version_pins.py      pins the versions of secrets and configs that a revision uses
+deploy_recovery_point.py    snapshots of a whole stack before a deploy
+deployment.py               deployments; rollout.py: their effects on the app; deployment_hook.py: their hooks
+domain.py                   health reports of routed domains, and their custom pages
+unserved_domains.py         the alert about a stack's saved domains that nothing serves
+overlay_encryption.py       encryption of the overlay network
+global_app.py               apps with a replica on each node
+http_route.py               domains and paths of apps
+image_scan.py               results of image scans; image_update.py: new images of apps
+rolled_back_images.py       the digests that an app was rolled back from
+job.py                      jobs; job_run.py: their runs
+join_token.py               join tokens
+login_provider.py           OpenID Connect providers, and the groups and tenants of their users
+replica_move.py             moves of running replicas
+namespace_isolation.py      isolation between the objects of different namespaces
+name_resolution.py          resolves the names in a command to row keys
+network_policy.py           network policies
+node.py                     nodes; subnets.py: their subnets in the overlay network
+operation_queue.py          registers long-running operations, and starts those that wait
+legacy_conflicts.py         the conflict checks of older feature levels, before the operation conflict table
+request_checks.py           checks a user command's preconditions and idempotency key, and audits it
+ownership.py                assigns owners to objects on creation and when a user leaves
+destination_authors.py      records who changed where an owned object sends data
+pipeline.py                 pipelines; pipeline_run.py: their runs
+stack_restore.py            restores of stacks; restore_swap.py: the step that replaces their objects and data
+stack_checkpoint.py         checkpoints of stacks; stack_deploy.py: their deploys
+stack_state.py              a stack's current deploy; deployed_commit.py: the commit that it reports
+stack_objects.py            the objects that belong to a stack, and versioned copies of them
+stack_rendering.py          a stack's source, and the rendered spec of each service
+manual_changes.py           drift between running and rendered specs; content_drift.py: drift of secrets and config
+                            files
+stack_migrations.py         the migrations of a deploy, and their results
+superseded_migrations.py    cancels pending migrations that a newer deploy does not have
+stack_state_backfill.py     migrates stack rows from feature level 6
+compose_adoption.py         takeover of a running Compose project by a deploy; adopted_volumes.py: its volumes
+stack_change_blockers.py    the rollouts and migrations that a change of a stack must wait for
+preview.py                  previews of pull requests
+priority_class.py           priority classes
+rolling_reboot.py           reboots of machines
+idempotent_response.py      the stored responses of requests with an Idempotency-Key
+security_policy.py          security policies, and the images that they reject
+service.py                  services and their virtual addresses
+setting.py                  cluster-wide settings
+task.py                     tasks; replica_slots.py: their replica slots in an app
+tenant.py                   tenants and their quotas
+pre_update_snapshot.py      snapshots of volumes before updates
+second_factor.py            two-factor authentication
+user.py                     users, API keys and revoked tokens
+volume.py                   volumes; anonymous_volume.py: anonymous volumes
 container_file_transfer.py  copies files from a replica's container into new volumes
 volume_data_replacement.py  replaces a volume's data; volume_copy_tracking.py: tracks the copies of that data
-volume_group.py    replicated volumes; volume_writer_change.py: their handovers and failovers
-database_reports.py  databases and their WAL streams; database_restore_upgrade.py: their restores and major upgrades
-message_wording.py  the wording of refusals and stored alerts at each feature level
+volume_group.py             replicated volumes; volume_writer_change.py: their handovers and failovers
+database_reports.py         databases and their WAL streams; database_restore_upgrade.py: their restores and major
+                            upgrades
+message_wording.py          the wording of refusals and stored alerts at each feature level
 """
 
 from __future__ import annotations

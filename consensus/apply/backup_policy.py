@@ -91,8 +91,9 @@ def _reset_backup_results(draft: Draft) -> None:
 
 
 def forget_cluster(draft: Draft) -> None:
-    """After a cluster restore, drop the original cluster's running backups, backup requests and repository check
-    results.
+    """Drop the original cluster's backup activity after a cluster restore.
+
+    That is its running backups, backup requests and repository check results.
     """
     for _, row in sorted(draft.state.stack_backups.items()):
         draft.put(replace(row, running=None, is_requested=False, last_check=None))

@@ -29,7 +29,8 @@ def create(draft: Draft, command: CreateCertificate) -> AnyOutcome:
     row, known = command.row, draft.state.certificates.get(command.row.name)
     if known is not None and known.source == "uploaded":
         return conflict(
-            f"certificate {strip_namespace(row.name)!r} already exists; PUT /certificates/{format_for_url(row.name)} replaces it"
+            f"certificate {strip_namespace(row.name)!r} already exists; PUT"
+            f" /certificates/{format_for_url(row.name)} replaces it"
         )
     issued = row.issued
     assert issued is not None
@@ -82,7 +83,8 @@ def request_renewal(draft: Draft, command: RenewCertificate) -> AnyOutcome:
         return not_found("certificate", command.name)
     if row.source == "uploaded":
         return conflict(
-            f"certificate {strip_namespace(row.name)!r} was uploaded; PUT /certificates/{format_for_url(row.name)} replaces it"
+            f"certificate {strip_namespace(row.name)!r} was uploaded; PUT"
+            f" /certificates/{format_for_url(row.name)} replaces it"
         )
     draft.put(replace(row, renewal_asked=True, failure=None))
     return Done()

@@ -336,8 +336,9 @@ class Draft:
         return {"apps_by_domain": by_domain}
 
     def _index_completion_waits(self, key: tuple[str, int], before: AppSpec | None, after: AppSpec | None) -> None:
-        """Update the index from each app to the specs that wait for it to complete, after the spec at `key` has
-        changed.
+        """Update the index from each app to the specs that wait for it to complete.
+
+        Call this after the spec at `key` has changed.
         """
         old, new = list_apps_to_complete_first(before), list_apps_to_complete_first(after)
         if old == new:

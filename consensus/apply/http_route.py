@@ -94,6 +94,7 @@ def check_route_conflict(draft: Draft, spec: AppSpec) -> Refusal | None:
             )
         if route.basic_auth is not None and route.basic_auth not in state.secrets:
             return invalid(
-                f"{place}.basic_auth: secret {strip_namespace(route.basic_auth)!r} does not exist in namespace {spec.namespace!r}"
+                f"{place}.basic_auth: secret {strip_namespace(route.basic_auth)!r} does not exist in"
+                f" namespace {spec.namespace!r}"
             )
     return None

@@ -26,7 +26,10 @@ def explain_upgrade_conflict(state: State, app: str) -> str:
     if database is None or database.upgrade is None or not database.upgrade.is_active:
         return ""
     command = f"hivemind database upgrade {format_for_command(app, database.namespace)} --cancel"
-    return f"database {strip_namespace(app)} is being upgraded to {database.upgrade.to.image}: wait for that, or run `{command}`"
+    return (
+        f"database {strip_namespace(app)} is being upgraded to {database.upgrade.to.image}: wait for that, or"
+        f" run `{command}`"
+    )
 
 
 def explain_dump_load_conflict(state: State, volume: Volume) -> str:

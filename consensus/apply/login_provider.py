@@ -130,8 +130,9 @@ def _create_user(draft: Draft, provider: LoginProvider, command: RecordProviderL
 def _sync_memberships(
     draft: Draft, account: ProviderUser, matched: Sequence[GroupMapping], *, governed: Sequence[GroupMapping]
 ) -> None:
-    """Give the user the group and tenant memberships in `matched`, and revoke the others that the provider controls
-    (`governed`).
+    """Give the user the group and tenant memberships in `matched`, and revoke the others in `governed`.
+
+    `governed` holds the memberships that the provider controls.
 
     If nothing matched, the user is suspended. Losing any membership ends the user's sessions.
     """

@@ -1,5 +1,6 @@
-"""Applies commands that create and update network policies. Each node enforces them from its copy of the cluster
-state.
+"""Applies commands that create and update network policies.
+
+Each node enforces them from its copy of the cluster state.
 """
 
 from __future__ import annotations

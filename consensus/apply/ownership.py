@@ -92,8 +92,9 @@ def _record_requester_as_owner(draft: Draft, origin: Origin, delegate: Delegate)
 
 
 def _find_privilege_grantor(state: State, origin: Origin) -> Person:
-    """Return the user whose privileged access to nodes a request used. For a pipeline run, that is the user who granted
-    the pipeline this access.
+    """Return the user whose privileged access to nodes a request used.
+
+    For a pipeline run, that is the user who granted the pipeline this access.
     """
     run = state.pipeline_runs.get(origin.run_id)
     stack = None if run is None else find_delegate(state, "pipeline", run.pipeline)
@@ -103,8 +104,9 @@ def _find_privilege_grantor(state: State, origin: Origin) -> Person:
 
 
 def drop_unneeded_node_privileges(draft: Draft, pipeline: Pipeline) -> None:
-    """After a successful pipeline run, keep the pipeline's provisional privileged access to nodes only if the deployed
-    specs need it.
+    """Keep a pipeline's provisional privileged access to nodes only if the deployed specs need it.
+
+    This applies after a successful pipeline run.
     """
     row = draft.state.ownerships.get(make_ownership_id("pipeline", pipeline.name))
     if row is not None and row.node_power is not None and row.node_power.provisional:

@@ -210,8 +210,9 @@ def end_with_status(draft: Draft, run: PipelineRun, status: PipelineRunStatus, m
 
 
 def _needs_stack_history_entry(state: State, run: PipelineRun) -> bool:
-    """Return whether an ended run gets its own entry in a stack's history, which is so for a failed build without a
-    deploy.
+    """Return whether an ended run gets its own entry in a stack's history.
+
+    That is so for a failed build without a deploy.
     """
     if state.feature_level < STACK_STATES or state.pipelines[run.pipeline].spec.stack_config is None:
         return False
@@ -221,7 +222,7 @@ def _needs_stack_history_entry(state: State, run: PipelineRun) -> bool:
 def redeploy_after_recovery(draft: Draft, row: Restore) -> None:
     """After disaster recovery, redeploy the last deployed commit if the recovery point had an older one.
 
-    No user chose to go back to that older code. If the run cannot start, the stack's status explains how to redeploy.
+    No user chose to roll back to that older code. If the run cannot start, the stack's status explains how to redeploy.
     """
     pipeline = find_stack_pipeline(draft.state, row.stack)
     if (

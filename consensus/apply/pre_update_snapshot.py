@@ -32,8 +32,9 @@ _MAX_STEM_LENGTH = 45
 
 
 def list_volumes_to_snapshot(state: State, app: App, specs: Iterable[AppSpec]) -> list[Volume]:
-    """Return the volumes to snapshot when `app` is updated to `specs`: those that it writes to and that are in a
-    storage pool.
+    """Return the volumes to snapshot when `app` is updated to `specs`.
+
+    These are the volumes that it writes to and that are in a storage pool.
     """
     if not state.storage_pools or not get_snapshot_limit(state):
         return []

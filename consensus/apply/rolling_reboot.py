@@ -149,8 +149,9 @@ def _find_reboot_at_expected_step(draft: Draft, position: RebootPosition) -> Reb
 
 
 def _drain_node_for_reboot(draft: Draft, step: NodeRebootProgress) -> NodeRebootProgress:
-    """Drain the node that is about to reboot, and record the cluster-wide numbers of serving replicas of its apps and
-    of complete copies of its volumes.
+    """Drain the node that is about to reboot, and record the availability of its apps and volumes.
+
+    The record holds the cluster-wide numbers of serving replicas of its apps and of complete copies of its volumes.
 
     These numbers must be reached again after the reboot.
     """

@@ -235,8 +235,9 @@ def advance_deploy_step(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome
 
 
 def _rebase_onto_restore(draft: Draft, row: StackDeploy, changes: tuple[ObjectChange, ...]) -> StackDeploy:
-    """Return a queued deploy, adjusted to start from the restored stack instead of the stack as it was at
-    submission.
+    """Return a queued deploy, adjusted to start from the restored stack.
+
+    Otherwise it would start from the stack as it was at submission.
     """
     down = (
         strip_namespace(app.name)

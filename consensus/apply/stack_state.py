@@ -54,8 +54,9 @@ def update(draft: Draft, stack: str, **changes: Any) -> None:
 
 
 def record_pre_deploy_state(draft: Draft, stack: str) -> None:
-    """Save the stack's specs from before this log entry, which submits or starts a deploy, as the stack's
-    `baseline`.
+    """Save the stack's specs from before this log entry as the stack's `baseline`.
+
+    The entry is one that submits or starts a deploy.
     """
     if (before := draft.before).feature_level >= STACK_STATES:
         started, completed = map_running_revisions(before, stack), map_completed_one_shot_revisions(before, stack)

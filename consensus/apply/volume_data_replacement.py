@@ -199,7 +199,8 @@ def _switch_data_and_replace_replicas(
         ) - {volume.name}
         if others:
             return conflict(
-                f"the earlier data is on node {node_id}, and volume {strip_namespace(min(others))!r}, which is mounted with"
+                f"the earlier data is on node {node_id}, and volume {strip_namespace(min(others))!r},"
+                " which is mounted with"
                 f" {name!r}, is on node {volume.node_id}: move the volumes to node {node_id} first"
             )
     switch()

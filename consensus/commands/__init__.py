@@ -4,52 +4,52 @@ A command contains a decision, never the logic that made it. Applying a command 
 random numbers or network, so every node computes the same state from the same entries. Commands are encoded as msgpack
 maps with a type tag; new fields need a default.
 
-base.py            the base class of all commands, and the generic commands for simple resource types
-access.py          roles, groups, and audit log records
-address.py         floating addresses
-alert.py           alerts; alert_receiver.py: their receivers
-app.py             apps: deploying, scaling, stopping and deleting them
-backup.py          scheduled backups
-backup_policy.py   the backup policy, and the backups of stacks
-catalog_source.py  catalog sources
-certificate.py     certificates of domains
-clock.py           corrections of stored timestamps after a clock was wrong
-clone.py           clones of stacks, and restore tests
-cloud.py           cloud providers, and the machines that the cluster creates there; node_pool.py: node pools
-cluster.py         cluster creation, and the cluster's own secrets
-cluster_image.py   images stored in the cluster
-config_file.py     config files
-deployment.py      deployments
-image_scan.py      results of image scans; image_update.py: new images of apps
-job.py             jobs and their runs
-join_token.py      join tokens
-login_provider.py  OpenID Connect providers, and the logins of their users
-move.py            moves of running replicas
-network_policy.py  network policies
-node.py            nodes
-overlay.py         the overlay network
-ownership.py       the owners of objects
-pipeline.py        pipelines and their runs
-restore.py         the restores of stacks
-stack.py           the deploys of stacks, and their rollback targets
-adoption.py        the adoption of a compose project by a deploy
-preview.py         previews of pull requests
-priority.py        priority classes
-operation.py       the locks and queue entries of long-running operations
-reboot.py          reboots of machines
-response.py        the stored responses of requests with an Idempotency-Key
-secret.py          secrets
+base.py             the base class of all commands, and the generic commands for simple resource types
+access.py           roles, groups, and audit log records
+address.py          floating addresses
+alert.py            alerts; alert_receiver.py: their receivers
+app.py              apps: deploying, scaling, stopping and deleting them
+backup.py           scheduled backups
+backup_policy.py    the backup policy, and the backups of stacks
+catalog_source.py   catalog sources
+certificate.py      certificates of domains
+clock.py            corrections of stored timestamps after a clock was wrong
+clone.py            clones of stacks, and restore tests
+cloud.py            cloud providers, and the machines that the cluster creates there; node_pool.py: node pools
+cluster.py          cluster creation, and the cluster's own secrets
+cluster_image.py    images stored in the cluster
+config_file.py      config files
+deployment.py       deployments
+image_scan.py       results of image scans; image_update.py: new images of apps
+job.py              jobs and their runs
+join_token.py       join tokens
+login_provider.py   OpenID Connect providers, and the logins of their users
+move.py             moves of running replicas
+network_policy.py   network policies
+node.py             nodes
+overlay.py          the overlay network
+ownership.py        the owners of objects
+pipeline.py         pipelines and their runs
+restore.py          the restores of stacks
+stack.py            the deploys of stacks, and their rollback targets
+adoption.py         the adoption of a compose project by a deploy
+preview.py          previews of pull requests
+priority.py         priority classes
+operation.py        the locks and queue entries of long-running operations
+reboot.py           reboots of machines
+response.py         the stored responses of requests with an Idempotency-Key
+secret.py           secrets
 security_policy.py  security policies
-service.py         services
-setting.py         settings of the whole cluster
-task.py            tasks: the leader's decisions, and the reports of agents
-tenant.py          tenants
-second_factor.py   two-factor authentication
-user.py            users and their credentials
-volume.py          volumes; anonymous_volume.py: volumes that no spec names; volume_group.py: volume replication
-data_transfer.py   copying the files in a replica's container into new volumes
-domain.py          how domains respond to probes, and their custom and maintenance pages
-database.py        databases: the streams of their WAL, their restores and their major upgrades
+service.py          services
+setting.py          settings of the whole cluster
+task.py             tasks: the leader's decisions, and the reports of agents
+tenant.py           tenants
+second_factor.py    two-factor authentication
+user.py             users and their credentials
+volume.py           volumes; anonymous_volume.py: volumes that no spec names; volume_group.py: volume replication
+data_transfer.py    copying the files in a replica's container into new volumes
+domain.py           how domains respond to probes, and their custom and maintenance pages
+database.py         databases: the streams of their WAL, their restores and their major upgrades
 """
 
 # AnyCommand lists what this package exports, so there is no `__all__`.

@@ -27,8 +27,9 @@ class RaiseFeatureLevel(Command, frozen=True):
 
 
 class RotateMemberKey(Command, frozen=True):
-    """Re-encrypt the cluster's keys with a new member key: the encryption key that all cluster members share. All
-    members already have the new one.
+    """Re-encrypt the cluster's keys with a new member key: the encryption key that all cluster members share.
+
+    All members already have the new one.
 
     `successors` maps each value encrypted with the old key to the same value encrypted with the new one. `data_key`
     encrypts secret values from now on. Values that were encrypted in the meantime stay as they are, because members

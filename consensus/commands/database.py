@@ -9,8 +9,9 @@ from consensus.model.database import DataFacts, ServerImage
 
 
 class RestoreDatabase(Command, frozen=True, kw_only=True):
-    """Make the volume copy `engine_name` the database's live data, and restart the app. The current data is kept for
-    undo.
+    """Make the volume copy `engine_name` the database's live data, and restart the app.
+
+    The current data is kept for undo.
 
     Attributes:
         cause: the reason for the restore, which is stored with the old data (see `Undo`).
@@ -57,8 +58,9 @@ class ForgetDatabase(Command, frozen=True):
 
 
 class OpenWalStream(Command, frozen=True):
-    """Point the stream of the database's write-ahead log (WAL) at the mirror on `node_id`, replacing the previous
-    stream. An empty `node_id` stops streaming.
+    """Point the stream of the database's write-ahead log (WAL) at the mirror on `node_id`.
+
+    This replaces the previous stream. An empty `node_id` stops streaming.
 
     Only after this command may the database server commit without waiting for the previous mirror. The command is
     therefore rejected once `writer`, the server's node, counts as lost.
@@ -101,8 +103,9 @@ class PassUpgradeCheck(Command, frozen=True):
 
 
 class FinishMajorUpgrade(Command, frozen=True, kw_only=True):
-    """Record that the volume copy `engine_name` holds the data of the live copy `source`, converted to the new major
-    version.
+    """Record that the volume copy `engine_name` holds the data converted to the new major version.
+
+    The data comes from the live copy `source`.
 
     `mount_path` is where the volume is mounted. If `control_digest` is set (see `PostUpgradeStartInfo`) and the app is
     running, the upgrade stays in the state `starting` until `CompleteMajorUpgrade`.

@@ -66,8 +66,9 @@ class ReleaseRestore(Command, frozen=True):
 
 
 class BeginFetch(Command, frozen=True):
-    """Record that a node is about to download restored data into the volume copy `engine_name`. This replaces an
-    earlier attempt's unfinished copy.
+    """Record that a node is about to download restored data into the volume copy `engine_name`.
+
+    This replaces an earlier attempt's unfinished copy.
     """
 
     id: str

@@ -129,8 +129,9 @@ class ClaimCopy(Command, frozen=True):
 
 
 class RenewCopy(Command, frozen=True):
-    """Record that a node is about to overwrite a live copy's contents. The new data then counts as unrelated to the old
-    data.
+    """Record that a node is about to overwrite a live copy's contents.
+
+    The new data then counts as unrelated to the old data.
 
     Rejected if the copy is not live. With `load`, an app replaces the contents by loading a dump, and the volume does
     not move until `EndDumpLoad`.

@@ -56,8 +56,10 @@ class PromoteCopy(Command, frozen=True):
 
 
 class GroupPlan(Struct, frozen=True, omit_defaults=True):
-    """The desired configuration of a volume group. `unfenced` says why the group needs no fence (the mechanism that
-    stops a disconnected writer node from writing), or is "" if it needs one.
+    """The desired configuration of a volume group.
+
+    `unfenced` says why the group needs no fence (the mechanism that stops a disconnected writer node from writing), or
+    is "" if it needs one.
     """
 
     volumes: tuple[str, ...]
@@ -66,8 +68,9 @@ class GroupPlan(Struct, frozen=True, omit_defaults=True):
 
 
 class ArrangeGroups(Command, frozen=True):
-    """Replace the groups of one writer node, given with their epochs, with the groups in `plans`. Mirrors that `plans`
-    omits are discarded.
+    """Replace the groups of one writer node, given with their epochs, with the groups in `plans`.
+
+    Mirrors that `plans` omits are discarded.
     """
 
     writer: str
@@ -181,8 +184,9 @@ class ForgetMirrors(Command, frozen=True):
 
 
 class ReportFence(Command, frozen=True):
-    """Record that the writer node's kernel enforces the write lease at its normal length, or cannot because of
-    `problem`. The lease is the time for which the node may keep writing without renewal.
+    """Record whether the writer node's kernel enforces the write lease at its normal length.
+
+    If it cannot, `problem` says why. The lease is the time for which the node may keep writing without renewal.
 
     This ends an extended lease if `extended_at` matches the group's.
     """

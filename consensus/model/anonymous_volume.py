@@ -123,8 +123,9 @@ def list_anonymous_paths(spec: AppSpec, name: str, image_paths: Iterable[str] = 
 def list_container_anonymous_paths(
     spec: AppSpec, container: AppSpec | SideContainer, image_paths: Iterable[str] = ()
 ) -> list[str]:
-    """Return the paths at which `container` gets anonymous volumes. The container must come from a spec that
-    `upgrade_legacy_volumes` has already converted.
+    """Return the paths at which `container` gets anonymous volumes.
+
+    The container must come from a spec that `upgrade_legacy_volumes` has already converted.
 
     Use this when looping over all containers.
     """

@@ -128,8 +128,9 @@ class Dump(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
 
 
 class DumpApproval(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a dump's shell commands may access. This is recorded from the permissions of the user who wrote the
-    commands.
+    """What a dump's shell commands may access.
+
+    This is recorded from the permissions of the user who wrote the commands.
 
     Attributes:
         powers: the host access (`list_node_privileges`) that the app had when the commands were written. Set only if

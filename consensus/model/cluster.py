@@ -11,8 +11,9 @@ REHEARSAL = "this cluster is a restore rehearsal"
 
 
 class CaLink(Struct, frozen=True, kw_only=True):
-    """A previous CA, with the cross-certificate that it signed for the next CA. Clients that trust the previous CA
-    therefore also trust the next one.
+    """A previous CA, with the cross-certificate that it signed for the next CA.
+
+    Clients that trust the previous CA therefore also trust the next one.
     """
 
     earlier_pem: bytes

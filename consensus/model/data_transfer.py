@@ -31,7 +31,7 @@ class DataTransfer(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         skipped: the paths of other mounts, whose files are not the container's own.
         status: `pending` until the files are in the volumes; a pending row is kept even if the task's node is lost.
-            `copied` while the stopped container is kept for a rollback. `reverted` after the replica has gone back to
+            `copied` while the stopped container is kept for a rollback. `reverted` after the replica has returned to
             its own files, so that the volumes hold at most an outdated copy.
     """
 

@@ -1,8 +1,9 @@
 """Parses the status messages of older versions, which stored some state only as human-readable text.
 
-No other code parses messages. Nodes of different versions must apply a log entry identically, so these functions
-reproduce the results of the released versions, including their flaws: for example, a message lists only the first eight
-closed ports. The strings in this module must never change.
+Other code does not parse messages, apart from the `EXCEPTIONS` in tests/tidy/test_messages.py. Nodes of different
+versions must apply a log entry identically, so these functions reproduce the results of the released versions,
+including their flaws: for example, a message lists only the first eight closed ports. The strings in this module must
+never change.
 """
 
 from __future__ import annotations

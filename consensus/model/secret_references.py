@@ -28,8 +28,9 @@ EXPANDED_FIELDS = frozenset({
 
 
 def assign_reference_names(variables: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str, str]]:
-    """Assign a reference name to each secret variable, and yield (reference name, variable name, value). Variables with
-    very short values are skipped, because such a value could occur in other text by chance.
+    """Assign a reference name to each secret variable, and yield (reference name, variable name, value).
+
+    Variables with very short values are skipped, because such a value could occur in other text by chance.
 
     If several variables map to the same reference name, the first gets it and later ones get a numeric suffix.
     """
@@ -60,8 +61,9 @@ def list_variables(text: str) -> list[str]:
 
 
 def fill_in_secret_values(text: str, values: Mapping[str, str]) -> str:
-    """Replace the secret references in `text` with their values. `values` is keyed by variable name, without the
-    reference prefix. Raises TooLarge.
+    """Replace the secret references in `text` with their values.
+
+    `values` is keyed by variable name, without the reference prefix. Raises TooLarge.
     """
     return expand_references(text, {PREFIX + name: values[name] for name in list_variables(text) if name in values})
 

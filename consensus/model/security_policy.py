@@ -82,7 +82,8 @@ class SecurityPolicy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         if blocked is not None and blocked <= self.max_allowed_severity:
             yield (
                 "block_on_severity",
-                f"expected none or a severity above max_severity ({self.max_allowed_severity.display_name}), got {blocked.display_name}",
+                "expected none or a severity above max_severity"
+                f" ({self.max_allowed_severity.display_name}), got {blocked.display_name}",
             )
         for i, host in enumerate(self.allowed_registries):
             if not _HOST.fullmatch(host):

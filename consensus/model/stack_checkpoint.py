@@ -38,8 +38,9 @@ class ReplacedObjects(Struct, frozen=True, kw_only=True, omit_defaults=True):
     rendering: Rendering | None = None
 
     def caused_any_failure(self, failed: Iterable[str]) -> bool:
-        """Return whether the deploy is to blame for a failure: whether it changed one of the `failed` apps or jobs that
-        was working before.
+        """Return whether the deploy is to blame for a failure.
+
+        It is if it changed one of the `failed` apps or jobs that was working before.
         """
         return any((name in self.apps or name in self.jobs) and name not in self.down for name in failed)
 

@@ -250,8 +250,10 @@ class WorkloadSpec(
 
     @property
     def sharing_by_writable_volume(self) -> dict[str, bool | None]:
-        """Maps each writable volume and host path to its `shared` setting, which says whether several containers may
-        write to it at once. If its mounts disagree, the most restrictive setting applies.
+        """Maps each writable volume and host path to its `shared` setting.
+
+        The setting says whether several containers may write to it at once. If its mounts disagree, the most
+        restrictive setting applies.
         """
         volumes: dict[str, bool | None] = {}
         for name, mount in self._list_writable_mounts():

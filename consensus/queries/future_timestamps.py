@@ -34,8 +34,9 @@ def find_future_timestamps(state: State, now_s: float) -> list[float]:
 
 
 def reset_future_waits(row: Struct, command: RewindWaits) -> Any:
-    """Return the row with the future-dated start times of its timeouts and backoffs reset by `command`. Return the same
-    object if nothing changes.
+    """Return the row with the future-dated start times of its timeouts and backoffs reset by `command`.
+
+    Return the same object if nothing changes.
     """
 
     def correct(owner: Struct, use: TimestampPurpose, at_s: float) -> float:

@@ -25,8 +25,9 @@ WORKLOADS = ("apps", "jobs")
 
 
 def make_namespace_lookup(state: State, *tables: str) -> NamespaceOfKey:
-    """Return a function that maps a row key in `tables` to its namespace, for use with
-    `consensus.store.name_resolution`.
+    """Return a function that maps a row key in `tables` to its namespace.
+
+    It is for use with `consensus.store.name_resolution`.
     """
 
     def home(key: str) -> str | None:

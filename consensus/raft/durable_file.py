@@ -48,8 +48,9 @@ def write_checksummed(path: Path, magic: bytes, parts: Sequence[bytes]) -> None:
 
 
 def write_checksummed_chunks(path: Path, magic: bytes, pieces: Iterable[bytes]) -> int:
-    """Atomically replace `path` with a checksummed file, streaming a payload that is too large for memory. Return the
-    payload's length.
+    """Atomically replace `path` with a checksummed file, streaming a payload that is too large for memory.
+
+    Return the payload's length.
 
     Sleeps after each chunk for twice the time it took to produce, up to 10 ms. Producing chunks in a worker thread
     holds the GIL, and would otherwise slow the event loop down.

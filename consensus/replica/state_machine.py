@@ -324,9 +324,7 @@ class StateMachine:
         return lambda: self._install_snapshot(image, events, sessions)
 
     def freeze(self) -> Callable[[], bytes]:
-        """Capture the state for a snapshot, and return a function that encodes the whole snapshot as one bytes
-        object.
-        """
+        """Capture the state for a snapshot, and return a function that encodes it all as one bytes object."""
         pieces = self.image()
         return lambda: b"".join(pieces())
 

@@ -156,7 +156,8 @@ def describe_unmounted_data_risk(
         return ""
     volume, path = strip_namespace(left[0].volume), left[0].path
     return (
-        f"{strip_namespace(spec.name)} starts without its data at {path}, since the new image declares no VOLUME there. The"
+        f"{strip_namespace(spec.name)} starts without its data at {path}, since the new image declares no"
+        " VOLUME there. The"
         f" data stays in volume {volume}: to go on with it, mount {volume}:{path}"
     )
 
@@ -197,7 +198,8 @@ def describe_node_loss_data_risk(
         path, wrong_path, source = misplaced
         source = source if source.startswith("/") else strip_namespace(source)
         return (
-            f"{strip_namespace(spec.name)} mounts {source} at the wrong path, {wrong_path}, where it gets no data: the image"
+            f"{strip_namespace(spec.name)} mounts {source} at the wrong path, {wrong_path}, where it gets"
+            " no data: the image"
             f" writes to {path}, which is an anonymous volume. Mount {source}:{path} instead. If the service has run"
             " already, copy its data there first (see `hivemind help volumes`)"
         )

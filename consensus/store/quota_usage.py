@@ -105,8 +105,9 @@ def compute_volume_usage(volume: Volume) -> Use:
 
 
 def _compute_app_usage(state: State, app: App) -> Use:
-    """Return an app's quota usage. A blue-green deployment counts both sets of replicas; a rolling update's extra
-    replicas do not count.
+    """Return an app's quota usage.
+
+    A blue-green deployment counts both sets of replicas; a rolling update's extra replicas do not count.
 
     A deployment counts in full from its start, so that none of its steps can exceed a quota.
     """

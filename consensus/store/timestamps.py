@@ -20,8 +20,9 @@ from consensus.store.tables import TABLES
 
 
 class TimestampPurpose(enum.Enum):
-    """The purpose of a timestamp field. `consensus.apply.clock_correction` explains how the first five are
-    corrected.
+    """The purpose of a timestamp field.
+
+    `consensus.apply.clock_correction` explains how the first five are corrected.
     """
 
     EVENT = enum.auto()

@@ -147,7 +147,9 @@ class BackupChecker:
             }
             report = summarize_check(replace(findings, orphans=orphans))
             if good is not None and good.point not in report.points:
-                report = await add_last_good_point_to_report(repository, stack, report, good.point, listed.get(good.point))
+                report = await add_last_good_point_to_report(
+                    repository, stack, report, good.point, listed.get(good.point)
+                )
             # A restore cannot mark damage in the read-only folder of an earlier cluster, so it must be found again.
             for point in sorted(failed.keys() - own - report.damaged.keys()):
                 damage = row.check.report.damaged.get(point, "")

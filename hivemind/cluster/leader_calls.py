@@ -40,8 +40,9 @@ class LeaderCalls:
         self._called: dict[trio.CancelScope, str] = {}
 
     async def call(self, node_id: str, service: str, body: Any, *, timeout_s: float) -> Any:
-        """Make an RPC to the current leader over the peer channel. Raises `PeerError`, including `LeaderReplaced` if
-        the leader changes.
+        """Make an RPC to the current leader over the peer channel.
+
+        Raises `PeerError`, including `LeaderReplaced` if the leader changes.
         """
         with trio.CancelScope() as scope:
             self._called[scope] = node_id

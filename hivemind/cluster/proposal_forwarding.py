@@ -200,8 +200,9 @@ class ProposalForwarder:
         return False
 
     async def submit_without_forwarding(self, pieces: list[bytes], timeout_s: float) -> None:
-        """Propose an entry's chunks to this node's own Raft log, and wait until they are committed. Fail if this node
-        is not the leader.
+        """Propose an entry's chunks to this node's own Raft log, and wait until they are committed.
+
+        Fail if this node is not the leader.
 
         The orchestrator uses this, because its plans are valid only while this node leads.
         """

@@ -123,7 +123,8 @@ async def compare_folders_with_volumes(
         if is_global and not folder.on_all_nodes and _has_files(folder):
             report(
                 DeployWarning(
-                    f"services.{name}: {_format_local_path_for_display(folder.path)} is a volume, whose files only one of the nodes gets"
+                    f"services.{name}: {_format_local_path_for_display(folder.path)} is a volume, whose"
+                    " files only one of the nodes gets"
                 )
             )
     return found
@@ -133,10 +134,12 @@ def _describe_skipped_edits(name: str, edits: FolderEdits) -> Iterator[str]:
     top, sync = edits.folder.path, edits.report
     if sync.conflicts:
         yield (
-            f"no edits of {_format_local_path_for_display(top)} are copied to volume {name}, because these files differ,"
+            f"no edits of {_format_local_path_for_display(top)} are copied to volume {name}, because"
+            " these files differ,"
             " and containers may"
             f" have changed them: {_format_file_list(top, sync.conflicts)}. To replace them with yours, run"
-            f" `{_make_suggested_command(edits.choices, '--overwrite', top, sync.conflicts)}`; to copy only your other edits,"
+            f" `{_make_suggested_command(edits.choices, '--overwrite', top, sync.conflicts)}`; to copy"
+            " only your other edits,"
             f" run `{_make_suggested_command(edits.choices, '--keep', top, sync.conflicts)}`"
         )
     for database in sync.skipped_databases:
@@ -145,13 +148,15 @@ def _describe_skipped_edits(name: str, edits: FolderEdits) -> Iterator[str]:
             f"skipping {_format_file_list(top, database.files)}: containers use the database"
             f" {_format_local_path_for_display(top / database.path)}"
             f" ({database.kind}) in volume {name}. To stop them and replace its data with yours, run"
-            f" `{_make_suggested_command(edits.choices, '--overwrite', top, paths)}`; --keep instead silences this warning"
+            f" `{_make_suggested_command(edits.choices, '--overwrite', top, paths)}`; --keep instead"
+            " silences this warning"
         )
     if sync.left:
         yield (
             f"volume {name} still has files that are gone here: {_format_file_list(top, sync.left)}. To"
             " delete them, run"
-            f" `{_make_suggested_command(edits.choices, '--overwrite', top, sync.left)}`; --keep instead silences this warning"
+            f" `{_make_suggested_command(edits.choices, '--overwrite', top, sync.left)}`; --keep instead"
+            " silences this warning"
         )
 
 
@@ -294,7 +299,10 @@ async def _create_folder_volume(client: Client, project: Project, name: str, fol
 
 
 def _describe_folder_copy(project: Project, name: str, *, on_all_nodes: bool) -> str:
-    copying = f"copying {', '.join(map(_format_local_path_for_display, _list_mounted_paths(project.folders[name])))} to volume {name}"
+    copying = (
+        f"copying {', '.join(map(_format_local_path_for_display, _list_mounted_paths(project.folders[name])))}"
+        f" to volume {name}"
+    )
     if on_all_nodes:
         return f"{copying}, which every node can mount"
     services = ", ".join(dict.fromkeys(each for each, mount in _list_folder_mounts(project) if mount["source"] == name))

@@ -1,8 +1,8 @@
 """Export each node's metrics, traces and logs to external observability systems.
 
-gateway.py         queries and tests the exports of all nodes
+gateway.py          queries and tests the exports of all nodes
 reconfiguration.py  runs an export, and restarts it when the cluster's settings change
-metrics_port.py    serves Prometheus metrics on a separate port
+metrics_port.py     serves Prometheus metrics on a separate port
 
 log_export.py      exports the logs of this node's containers and daemon
 audit_export.py    exports the audit log, from the leader only

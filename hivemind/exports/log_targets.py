@@ -29,8 +29,9 @@ class LogTarget(Protocol):
 
 @asynccontextmanager
 async def open_log_target(settings: LoggingSettings, login: Callable[[], bytes | None]) -> AsyncIterator[LogTarget]:
-    """Open the log target that matches the configured endpoint. `login` returns the content of the credentials secret,
-    or None.
+    """Open the log target that matches the configured endpoint.
+
+    `login` returns the content of the credentials secret, or None.
     """
     endpoint, index = settings.endpoint, settings.index
     try:

@@ -240,8 +240,9 @@ class LeaveHandler:
 
 
 def _has_node_for_new_mirror(state: State, volume: str) -> bool:
-    """Return whether some node could take an additional mirror of the volume, even if the leader has not chosen a node
-    yet.
+    """Return whether some node could take an additional mirror of the volume.
+
+    The leader need not have chosen a node yet.
     """
     group = state.volume_groups[state.group_by_volume[volume]]
     return any(

@@ -60,8 +60,9 @@ HAND_OVER_TIMEOUT_S = 2.0
 
 
 class _HealthyNodesCache(Struct, frozen=True):
-    """Caches the result that the nodes need no attention: all are ready, unsuspected and without conditions, and no
-    voter must change.
+    """Caches the result that the nodes need no attention.
+
+    That means that all are ready, unsuspected and without conditions, and that no voter must change.
 
     The finding is valid until `nodes` or `cluster` changes, until an event other than a log entry wakes the leader, or
     until `until_s` (event loop time). `deadline_s` is when the nodes must be checked again even if nothing happens.

@@ -20,8 +20,9 @@ class RaftView(Protocol):
         ...
 
     async def read_barrier(self, *, timeout_s: float) -> int:
-        """Wait until an entry of this node's term is committed. Return a log index that comes after all entries of
-        earlier terms.
+        """Wait until an entry of this node's term is committed.
+
+        Return a log index that comes after all entries of earlier terms.
         """
         ...
 

@@ -100,8 +100,9 @@ class ClusterCA:
 
     @classmethod
     def load_with_encrypted_key(cls, certificate_pem: str, sealed_key: bytes, *member_keys: bytes) -> ClusterCA:
-        """Load a CA whose key was encrypted by :meth:`encrypt_private_key`. Raises `CertificateInvalid` if none of the
-        cluster's shared keys decrypts it.
+        """Load a CA whose key was encrypted by :meth:`encrypt_private_key`.
+
+        Raises `CertificateInvalid` if none of the cluster's shared keys decrypts it.
         """
         for member_key in member_keys:
             try:
@@ -128,8 +129,9 @@ class ClusterCA:
         return str(self._certificate.subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)[0].value)
 
     def encrypt_private_key(self, member_key: bytes) -> bytes:
-        """Encrypt the CA key with the 32-byte key that all members share (NaCl SecretBox), for storage in the
-        replicated state.
+        """Encrypt the CA key for storage in the replicated state.
+
+        This uses NaCl SecretBox with the 32-byte key that all members share.
         """
         return bytes(SecretBox(member_key).encrypt(self.key_pem.encode()))
 

@@ -197,8 +197,9 @@ class PeerChannel:
         raise PeerTimeout(node_id, service, timeout_s, ambiguous=call.sent)
 
     async def call_at_address(self, address: tuple[str, int], node_id: str, service: str, *, timeout_s: float) -> Any:
-        """Call a service at an explicit address, over a dedicated connection, without a request body, and without
-        identifying this run of the daemon.
+        """Call a service at an explicit address, over a dedicated connection.
+
+        The call has no request body, and does not identify this run of the daemon.
         """
         return await call_at_address(self._trust, node_id, address, service, None, timeout_s=timeout_s)
 

@@ -101,8 +101,9 @@ class Connection:
         return self._decode(self._received.popleft())
 
     def receiving(self) -> Steps[Message | None]:
-        """Return a generator of I/O steps that receives a message in a worker thread. The result is None at the end of
-        the stream.
+        """Return a generator of I/O steps that receives a message in a worker thread.
+
+        The result is None at the end of the stream.
 
         No other task may use this connection in the meantime.
         """

@@ -97,8 +97,9 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
 
     @classmethod
     def load_from_data_dir_or_copy(cls, folder: Path) -> Identity:
-        """Read and check the identity in `folder`, which is a data directory or a copy of its `identity` folder under
-        any name.
+        """Read and check the identity in `folder`.
+
+        `folder` is a data directory, or a copy of its `identity` folder under any name.
         """
         copy = folder / FILE
         return cls._read(copy) if copy.exists() and not (folder / FOLDER).exists() else cls.load(folder)
@@ -156,8 +157,9 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         return context
 
     def client_context(self) -> ssl.SSLContext:
-        """Return the client's TLS context. :mod:`hivemind.peer.hello_handshake` checks the names after the TLS
-        handshake.
+        """Return the client's TLS context.
+
+        :mod:`hivemind.peer.hello_handshake` checks the names after the TLS handshake.
         """
         context = self._make_tls_context(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False

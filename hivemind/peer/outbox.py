@@ -8,8 +8,9 @@ import trio
 
 
 class Outbox:
-    """A bounded queue of encoded frames. `try_put` never blocks, `put` waits for space, and `take_batch` returns a
-    batch.
+    """A bounded queue of encoded frames.
+
+    `try_put` never blocks, `put` waits for space, and `take_batch` returns a batch.
     """
 
     def __init__(self, *, max_frames: int, max_bytes: int, batch_bytes: int) -> None:

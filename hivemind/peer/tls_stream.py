@@ -141,8 +141,9 @@ class TlsStream(trio.abc.AsyncResource):
             self._feed_tls_layer(await self._read(expected_bytes - _RECORD_BYTES))
 
     def receiving(self, expected_bytes: int = 1) -> Steps[bytes]:
-        """Return a generator of I/O steps that receives the next decrypted data in a worker thread, or b"" at the end
-        of the stream.
+        """Return a generator of I/O steps that receives the next decrypted data in a worker thread.
+
+        The result is b"" at the end of the stream.
 
         No other task may use this connection meanwhile.
         """

@@ -1,6 +1,6 @@
 """Coordinate a stack deploy from the client, for clusters below feature level 6.
 
-Such a cluster cannot finish or roll back a deploy by itself.
+Such a cluster cannot finish or roll back a deploy automatically.
 """
 
 from __future__ import annotations

@@ -43,8 +43,9 @@ class ClusterRestoreProgress(Struct, frozen=True):
 
 
 async def fetch_progress(data_dir: Path) -> ClusterRestoreProgress:
-    """Fetch the restore progress from the daemon of `data_dir`. Raises the errors of `call_own_daemon`, such as
-    PeerUnreachable if the daemon does not respond.
+    """Fetch the restore progress from the daemon of `data_dir`.
+
+    Raises the errors of `call_own_daemon`, such as PeerUnreachable if the daemon does not respond.
     """
     return msgspec.convert(await call_own_daemon(data_dir, SERVICE, {}), ClusterRestoreProgress)
 
@@ -64,7 +65,9 @@ def _measure_stack_progress(state: State, name: str, apps: list[App], is_loading
     if row is not None and not row.status.is_final:
         return StackRestoreProgress(name, ": ".join(filter(None, (row.status, row.message))), is_busy=True)
     if row is not None and row.lacks_data:
-        return StackRestoreProgress(name, f"not restored: {row.message}; {explain_stop_by_restore(state, name)}", has_failed=True)
+        return StackRestoreProgress(
+            name, f"not restored: {row.message}; {explain_stop_by_restore(state, name)}", has_failed=True
+        )
     if problems := [
         f"{strip_namespace(app.name)}: {problem}" for app in apps if (problem := _explain_app_not_running(state, app))
     ]:

@@ -70,7 +70,10 @@ def list_unrestored_resources(
                 volume.type == "local"
                 and find_best_recovery_option(state, volume, without_node=True, is_outdated=True) is None
             ):
-                what = f"the data of volume {strip_namespace(name)} in namespace {volume.namespace}, which has no complete backup"
+                what = (
+                    f"the data of volume {strip_namespace(name)} in namespace {volume.namespace}, which has"
+                    " no complete backup"
+                )
                 reset = _format_hivemind_command("volume reset", strip_namespace(name), namespace=volume.namespace)
                 yield MissingResource(
                     what, f"{_format_hivemind_command('backup ls', volume.namespace)}    # or, to start empty: {reset}"

@@ -233,8 +233,9 @@ class RestoreDriver:
                 nursery.start_soon(pull, node_id)
 
     async def _load_image_by_digest(self, row: Restore, name: str, version: ImageVersion) -> None:
-        """Load an image and store it by digest only. Its tag is updated later, when the restored version replaces the
-        stack.
+        """Load an image and store it by digest only.
+
+        Its tag is updated later, when the restored version replaces the stack.
         """
         held = self._fsm.state.find_registry_image(name, row.source.stack)
         if held is None or not held.holders:

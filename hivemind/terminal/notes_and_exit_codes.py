@@ -54,8 +54,9 @@ def exit_with_note_on_ctrl_c(text: str) -> Iterator[None]:
 
 
 def warn(text: str) -> None:
-    """Print a warning on standard error. Inside `suppress_repeated_warnings`, skip warnings that were already
-    printed.
+    """Print a warning on standard error.
+
+    Inside `suppress_repeated_warnings`, skip warnings that were already printed.
     """
     warned = _warned.get()
     if warned is None or text not in warned:

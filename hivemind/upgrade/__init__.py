@@ -4,10 +4,10 @@ The source, not the leader, drives the upgrade, because it is the only node that
 upgrade's record on its own disk, because older nodes may not support that record in the replicated state.
 `hivemind/installation` upgrades each individual machine.
 
-inventory.py  queries all nodes for their installed version
-plan.py      decides which version is newest, what blocks an upgrade, and which node is next; no I/O
+inventory.py                queries all nodes for their installed version
+plan.py                     decides which version is newest, what blocks an upgrade, and which node is next; no I/O
 manual_upgrade_commands.py  builds the shell commands for nodes that must be upgraded manually; no I/O
-rollout.py   upgrades the nodes one at a time
-upgrade_store.py  the files on the source: the record of its last upgrade, and backups of the state
-upgrader.py  starts, reports and cancels upgrades
+rollout.py                  upgrades the nodes one at a time
+upgrade_store.py            the files on the source: the record of its last upgrade, and backups of the state
+upgrader.py                 starts, reports and cancels upgrades
 """

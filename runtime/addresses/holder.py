@@ -344,8 +344,9 @@ class AddressHolder:
         return {address: self._instances[address] for address in moving if address in self._instances} | instances
 
     def _find_unmanaged_address(self, address: str, own: Sequence[InterfaceAddress]) -> InterfaceAddress | None:
-        """Return this machine's interface entry for the floating address if something other than this node's keepalived
-        added it, or else None.
+        """Return this machine's interface entry for the floating address, if the entry is foreign, or else None.
+
+        It is foreign if something other than this node's keepalived added it.
         """
         holding = find_held_address(address, own)
         # Until the previous daemon's saved state is loaded, any address without a subnet may be keepalived's.
@@ -472,8 +473,9 @@ class AddressHolder:
         return report
 
     def _list_reasons_not_to_hold(self, address: str, own: Sequence[InterfaceAddress]) -> Iterator[str]:
-        """Yield the reasons why this node cannot hold the address, or should hold it only as a last resort. The worst
-        reason comes first.
+        """Yield the reasons why this node cannot hold the address, or should hold it only as a last resort.
+
+        The worst reason comes first.
         """
         row = next((row for row in self._list_eligible_addresses() if row.address == address), None)
         if row is None:

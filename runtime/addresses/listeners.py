@@ -61,8 +61,9 @@ class FloatingAddressWatcher:
     async def serve_floating_addresses(
         self, listening: Collection[str], serve: Callable[[str], Awaitable[None]]
     ) -> None:
-        """Keep `serve(address)` running for each floating address that the sockets in `listening` do not cover, until
-        cancelled.
+        """Keep `serve(address)` running for each floating address that the sockets in `listening` do not cover.
+
+        Runs until cancelled.
 
         If `serve` raises OSError, for example because another program has the port, the error is logged and the call is
         retried.

@@ -77,6 +77,7 @@ def list_vrrp_peer_addresses(
 
 def add_former_peers(peers: tuple[str, ...], site: VrrpSource, before: VrrpInstance | None) -> tuple[str, ...]:
     """Return the VRRP `peers`, extended by the most recent former peers from the previous VRRP instance, `before`.
+
     Former peers are added only if that instance was on the same interface.
 
     A node that stops being a candidate while its daemon is down still runs keepalived, which would claim the address as

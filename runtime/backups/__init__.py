@@ -1,13 +1,13 @@
 """Backups of whole stacks, called recovery points.
 
-registry_images.py  copies the cluster's own images to and from a backup repository, and prunes all images there
-engine_images.py  backs up images from this node's container engine, and loads them back
-image_archives.py  converts between an engine's image archives and a repository's blobs
-repository/  the encrypted repository of recovery points
-clusters/    the clusters that have written to a repository, and their saved states
+registry_images.py    copies the cluster's own images to and from a backup repository, and prunes all images there
+engine_images.py      backs up images from this node's container engine, and loads them back
+image_archives.py     converts between an engine's image archives and a repository's blobs
+repository/           the encrypted repository of recovery points
+clusters/             the clusters that have written to a repository, and their saved states
 repository_opener.py  opens repositories with the cluster's keys
-integrity_checks.py  checks the integrity of a stack's recovery points, and summarizes the result
-capture/     captures this node's volumes for a recovery point
-host_paths/  opens and restores the host paths that stacks include in their backups
-restore/     restores volumes to this node
+integrity_checks.py   checks the integrity of a stack's recovery points, and summarizes the result
+capture/              captures this node's volumes for a recovery point
+host_paths/           opens and restores the host paths that stacks include in their backups
+restore/              restores volumes to this node
 """

@@ -153,8 +153,9 @@ class ImageSaver:
     async def _copy_from_registry(
         self, folder: BlobFolder, request: ImageRequest, found: ImageRef
     ) -> list[tuple[str, int]]:
-        """Copy an image from its registry to the repository. Return the (digest, size) of its configuration and of each
-        layer.
+        """Copy an image from its registry to the repository.
+
+        Return the (digest, size) of its configuration and of each layer.
 
         Raises ArchiveError, StoreError and RegistryError.
         """

@@ -48,8 +48,9 @@ Emit = Callable[[BuildEvent], Awaitable[None]]
 
 
 class NodeBuilder:
-    """Runs the image builds on this node. They run one at a time, because the engine applies one shared set of resource
-    limits to all concurrent build steps.
+    """Runs the image builds on this node.
+
+    They run one at a time, because the engine applies one shared set of resource limits to all concurrent build steps.
 
     `engine` is None if this node's engine cannot build images. `limits` returns a build's resource limits for a
     namespace. `most_s` is the time limit for a build. `on_built` is called after each build, even a failed one.

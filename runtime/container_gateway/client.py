@@ -50,8 +50,9 @@ class ContainerGateway:
         return await self._nodes.call(_require_node_id(task), HEALTH, _get_container_id(task, container))
 
     async def find_layer_data(self, task: Task, *, wait_s: float, is_fresh: bool) -> list[LayerData]:
-        """Find databases and upload folders stored in the main container's writable layer. See
-        `WritableLayerScanRequest`.
+        """Find databases and upload folders stored in the main container's writable layer.
+
+        See `WritableLayerScanRequest`.
         """
         request = WritableLayerScanRequest(task_id=task.id, wait_s=wait_s, is_fresh=is_fresh)
         return await self._nodes.call(_require_node_id(task), LAYER_DATA, request)

@@ -3,35 +3,39 @@
 `consensus.model.database` defines the terms. A writer is the node that runs the server, and a mirror is a node that
 keeps a replica of its volume. "Pure" modules do no I/O.
 
-peer_calls    handles the requests from the API and from a writer
-node_component  wires up the modules below, and reacts to changes of the cluster state
+peer_calls           handles the requests from the API and from a writer
+node_component       wires up the modules below, and reacts to changes of the cluster state
 major_version_check  prevents an image from starting on the data of another major version
-helper_containers  runs helper containers from the database's image, next to its replica
+helper_containers    runs helper containers from the database's image, next to its replica
 
 On the server's node:
 
-supervisor    supervises one running server
-psql_session  a `psql` session in the server's container
-server        queries and configures the server; `config_files` (pure) renders its configuration files
-preconditions pure: the settings that replication and archiving require; `data_directory_check` checks the data
-directory
-postmaster    inspects the server's processes and files without logging in
-wal_positions  pure: WAL positions and WAL file names
-sync_replication  keeps a mirror as the synchronous standby, and records the standby in the cluster state
+supervisor                 supervises one running server
+psql_session               a `psql` session in the server's container
+server                     queries and configures the server; `config_files` (pure) renders its configuration files
+required_settings          pure: the settings that replication and archiving require; `data_directory_check` checks the
+                           data directory
+postmaster                 inspects the server's processes and files without logging in
+wal_positions              pure: WAL positions and WAL file names
+sync_replication           keeps a mirror as the synchronous standby, and records the standby in the cluster state
 sync_replication_fallback  clears the recorded standby and unblocks commits while `sync_replication` cannot run
-commit_alerts alerts on blocked or unreplicated commits; `waiting_commits` measures how long commits are blocked
-archiving     runs an archiver for each backup schedule, and raises the archive alerts
-wal_archiver  uploads the WAL to the target of one backup schedule
-repository_archive.py  the WAL archive in the backup repository
-wal_archive   reads and writes the WAL archive in a target; `wal_catalog` (pure) computes the restorable times
-archive_verification  reads an archive back, and marks the damaged objects
-archive_inventory  lists all archives of a database; `history_selection` (pure) chooses the WAL history to restore from
-restore       point-in-time recovery into a new volume; `restore_losses` reports what a restore discards
-recovery_point_replay  replays the archived WAL on top of a recovery point, when a stack is restored
-major_upgrade  runs the stages of a major upgrade; `upgrade_first_start` decides whether to roll the upgrade back
-major_version_conversion  builds a volume for another major version; upgrade_losses.sql finds what is not carried over
-startup_dry_run  test-starts the service's own container on a copy of its data
-workbench     runs the steps of restores and conversions, which workbench.sh implements
+commit_alerts              alerts on blocked or unreplicated commits; `waiting_commits` measures how long commits are
+                           blocked
+archiving                  runs an archiver for each backup schedule, and raises the archive alerts
+wal_archiver               uploads the WAL to the target of one backup schedule
+repository_archive         the WAL archive in the backup repository
+wal_archive                reads and writes the WAL archive in a target; `wal_catalog` (pure) computes the restorable
+                           times
+archive_verification       reads an archive back, and marks the damaged objects
+archive_inventory          lists all archives of a database; `history_selection` (pure) chooses the WAL history to
+                           restore from
+restore                    point-in-time recovery into a new volume; `restore_losses` reports what a restore discards
+recovery_point_replay      replays the archived WAL on top of a recovery point, when a stack is restored
+major_upgrade              runs the stages of a major upgrade; `upgrade_first_start` decides whether to roll the upgrade
+                           back
+major_version_conversion   builds a volume for another major version; upgrade_losses.sql finds what is not carried over
+startup_dry_run            test-starts the service's own container on a copy of its data
+workbench                  runs the steps of restores and conversions, which workbench.sh implements
 
 On a mirror:
 

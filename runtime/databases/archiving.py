@@ -239,7 +239,8 @@ class ArchiverManager:
     async def _raise_archive_gap_alert(self, schedule: str, gap: str) -> None:
         self._ordered_s.pop(schedule, None)
         message = (
-            f"the WAL archive of database {strip_namespace(self._app)} by schedule {strip_namespace(schedule)} has a gap: {gap}. `hivemind"
+            f"the WAL archive of database {strip_namespace(self._app)} by schedule"
+            f" {strip_namespace(schedule)} has a gap: {gap}. `hivemind"
             " database info"
             f" {format_for_command(self._app, self._spec.namespace)}` shows what can be restored, and `hivemind"
             f" alert ack {AlertKind.ARCHIVE_GAP.get_lifecycle_id(self._app)}` resolves this alert"
@@ -265,7 +266,8 @@ class ArchiverManager:
             name, until_s = late[0], self._progress[late[0]].until_s
             commits = "the newer commits" if until_s is None else f"the commits since {format_utc(until_s)}"
             message = (
-                f"the target of schedule {strip_namespace(name)} lacks {commits} of database {strip_namespace(self._app)}:"
+                f"the target of schedule {strip_namespace(name)} lacks {commits} of database"
+                f" {strip_namespace(self._app)}:"
                 f" {self._explain_lateness(name, status[name])} (`hivemind help postgres-recovery`)"
             )
             await self._reconcile_alert(AlertKind.ARCHIVE_LATE, Severity.WARNING, message)

@@ -144,8 +144,9 @@ def _choose_among_summaries(
 
 
 def _find_rolled_back_history(top: _HistorySummary, related: Sequence[_HistorySummary]) -> _HistorySummary | None:
-    """Return the earlier history that `top` was rolled back from, or None. A rollback starts from a backup or snapshot
-    without replaying WAL.
+    """Return the earlier history that `top` was rolled back from, or None.
+
+    A rollback starts from a backup or snapshot without replaying WAL.
 
     A restore from the archive starts a new timeline, and undoing a restore returns to the timeline of an earlier
     history. Neither counts as a rollback.

@@ -109,8 +109,9 @@ class Session:
 
 @asynccontextmanager
 async def open_session(engine: Engine, engine_id: str, data_directory: str = "") -> AsyncIterator[Session]:
-    """Open a `psql` session as the image's superuser, once the server is ready. Raises SessionLost, in an exception
-    group.
+    """Open a `psql` session as the image's superuser, once the server is ready.
+
+    Raises SessionLost, in an exception group.
 
     The lock file in `data_directory`, by default PGDATA, names the server's socket.
     """

@@ -107,8 +107,9 @@ class RepositoryArchive(WalArchive):
 def open_archive(
     backups: VolumeBackups, repositories: RepositoryOpener, state: State, volume: str, name: str
 ) -> WalArchive:
-    """Open a volume's WAL archive by `name`, one of the names from `list_wal_archive_destinations`. Raises
-    StoreError.
+    """Open a volume's WAL archive by `name`, one of the names from `list_wal_archive_destinations`.
+
+    Raises StoreError.
     """
     if name in state.backup_schedules:
         return WalArchive(backups, state.backup_schedules[name])

@@ -66,7 +66,8 @@ _OBSERVATION = f"""
     ARRAY(SELECT {_WAITER} FROM {_WAITERS}) AS waiters,
     {_FLUSHED} AS position,
     current_setting('synchronous_standby_names') AS standby,
-    position('{config_files.MARKER_DIRECTORY}'::bytea IN pg_read_binary_file('{config_files.AUTO_CONF}')) > 0 AS is_included,
+    position('{config_files.MARKER_DIRECTORY}'::bytea IN \
+pg_read_binary_file('{config_files.AUTO_CONF}')) > 0 AS is_included,
     {_CONFIGURATION} AS configuration"""
 
 

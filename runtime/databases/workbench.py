@@ -145,8 +145,9 @@ class Workbench:
         variables: Mapping[str, str],
         like: ContainerSpec | None = None,
     ) -> AbstractAsyncContextManager[WorkContainer]:
-        """Yield a helper container with the image and limits of `app` and the given `mounts`. It also gets the mounts
-        and environment of the container spec `like`.
+        """Yield a helper container with the image and limits of `app` and the given `mounts`.
+
+        It also gets the mounts and environment of the container spec `like`.
         """
         container = ContainerSpec(
             name="",

@@ -29,8 +29,9 @@ async def probe_ports_until_open(
     age_s: float,
     changed: Callable[[HealthVerdict], None],
 ) -> None:
-    """Probe the ports until all accept connections, and call `changed` with each new health status. The last one is
-    `PORTS_OPEN_VERDICT`.
+    """Probe the ports until all accept connections, and call `changed` with each new health status.
+
+    The last one is `PORTS_OPEN_VERDICT`.
 
     `serves` says whether the container already receives requests, and `age_s` is how long it has been running.
     """

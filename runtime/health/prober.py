@@ -108,8 +108,9 @@ class Prober:
         serves: bool,
         changed: VerdictCallback,
     ) -> None:
-        """Probe a container's routed or published ports in `nursery`, until they are open or `stop_checks` is
-        called.
+        """Probe a container's routed or published ports in `nursery`.
+
+        Probing ends when they are open or `stop_checks` is called.
         """
         self.stop_port_check(task_id)
         scope = self._port_scopes[task_id] = trio.CancelScope()

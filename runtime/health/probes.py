@@ -70,8 +70,9 @@ class ProbeRunner:
                 return ProbeResult(f"no response within {timeout_s:g} s")
 
     async def run(self, action: ResolvedLifecycleAction, *, awaits_server: bool = False) -> ProbeResult | None:
-        """Run a lifecycle action once and return its result, or None if the container is not running or the engine does
-        not respond.
+        """Run a lifecycle action once and return its result.
+
+        Return None if the container is not running or the engine does not respond.
 
         If a command fails, the message has only its last output line.
 
@@ -117,7 +118,10 @@ class ProbeRunner:
             return secrets
         try:
             with limit_document_expansion(EXPANSION_LIMIT_NAME):
-                url = f"{target.scheme}://{_format_url_host(target.address)}:{target.port}{expand_references(target.path, secrets)}"
+                url = (
+                    f"{target.scheme}://{_format_url_host(target.address)}:{target.port}"
+                    f"{expand_references(target.path, secrets)}"
+                )
                 headers = {name: expand_references(value, secrets) for name, value in target.headers.items()}
         except TooLarge as error:
             return ProbeResult(f"the check has {error}")

@@ -143,8 +143,9 @@ class RetainedLogs:
     def lines(
         self, container_id: str, *, tail: int | None, since_s: float | None, until_s: float | None
     ) -> AsyncIterator[LogLines]:
-        """Iterate over the last `tail` lines (None for all) of a retained log between `since_s` and `until_s`. The log
-        must exist.
+        """Iterate over the last `tail` lines (None for all) of a retained log between `since_s` and `until_s`.
+
+        The log must exist.
         """
         folder = self._folder / container_id
         found = LogIterator(folder, lambda: False, tail=tail, since_s=since_s, until_s=until_s, follow=False)

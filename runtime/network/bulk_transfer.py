@@ -94,8 +94,9 @@ def with_idle_timeout(steps: Steps[T], idle_s: float) -> Steps[T]:
 
 
 async def run_transfer_in_event_loop(steps: Steps[T]) -> T:
-    """Run `steps` on the event loop and return its result. This is for small amounts of data, and for unauthenticated
-    clients.
+    """Run `steps` on the event loop and return its result.
+
+    This is for small amounts of data, and for unauthenticated clients.
 
     A TooSlowError ends the transfer.
     """

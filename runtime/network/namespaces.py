@@ -42,8 +42,9 @@ def run_in_netns_of(pid: int, work: Callable[[], T]) -> T:
 
 
 def run_in_new_netns(work: Callable[[], T]) -> T:
-    """Call `work` in a new network namespace, and return its result. The namespace lasts as long as the sockets that
-    `work` opens.
+    """Call `work` in a new network namespace, and return its result.
+
+    The namespace lasts as long as the sockets that `work` opens.
     """
 
     def enter() -> T:

@@ -91,8 +91,9 @@ class ErrorCodeMapping(Struct, frozen=True):
         return response
 
     async def require_response(self, frames: FrameReader, node_id: str) -> Response:
-        """Read the next `Response` from a stream, and raise its error if it has one. Raises `unreachable` at the end of
-        the stream.
+        """Read the next `Response` from a stream, and raise its error if it has one.
+
+        Raises `unreachable` at the end of the stream.
         """
         if (response := await self.read(frames, node_id)) is None:
             raise self.unreachable(f"node {node_id} closed the connection without a response")

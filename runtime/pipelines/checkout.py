@@ -90,8 +90,9 @@ _ALL = CheckoutOptions()
 
 
 class ExtraFailed(CheckoutFailed):
-    """A submodule or a Git LFS file could not be fetched. `extra` names the field of `CheckoutOptions` that turns that
-    feature off.
+    """A submodule or a Git LFS file could not be fetched.
+
+    `extra` names the field of `CheckoutOptions` that turns that feature off.
     """
 
     def __init__(self, extra: str, message: str) -> None:
@@ -134,8 +135,9 @@ class Repository:
     async def check_out(
         self, branch: str, known: Commit | None, folder: Path, show: Show, extras: CheckoutOptions = _ALL
     ) -> Commit:
-        """Check out a commit into the empty `folder`. `known` is the commit or tag to use; without it, the branch's
-        newest commit is used.
+        """Check out a commit into the empty `folder`.
+
+        `known` is the commit or tag to use; without it, the branch's newest commit is used.
         """
         tag = "" if known is None else known.tag
         named = f"refs/tags/{tag}" if tag else f"refs/heads/{branch}"

@@ -40,8 +40,9 @@ class LiveServers:
         self.handed_over: set[str] = set()
 
     def needs_reload(self, wanted: Servers) -> bool:
-        """Return whether any server needs a change that no runtime command supports. Call before
-        `make_sync_commands`.
+        """Return whether any server needs a change that no runtime command supports.
+
+        Call before `make_sync_commands`.
         """
         return any(
             (now := known.get(replica)) is not None and not _can_change_without_reload(now, server)

@@ -54,8 +54,9 @@ class OldWorkers:
         """When each (worker, target) pair was first found to be outdated."""
 
     def record_access_rules(self, guards: Set[str]) -> None:
-        """Record the routes and access rules (`Config.guards`) of the most recently loaded configuration. `guards` is
-        empty if HAProxy was told to stop.
+        """Record the routes and access rules (`Config.guards`) of the most recently loaded configuration.
+
+        `guards` is empty if HAProxy was told to stop.
         """
         self._guards = guards
 

@@ -27,7 +27,10 @@ def make_stick_table_name(target: RouteTarget) -> str:
 
 
 def render_stick_table(limit: RateLimit) -> str:
-    return f"stick-table type ipv6 size 100k expire {math.ceil((limit.bucket_capacity + 1) * limit.token_refill_interval_s)}s store gpt0"
+    return (
+        "stick-table type ipv6 size 100k expire"
+        f" {math.ceil((limit.bucket_capacity + 1) * limit.token_refill_interval_s)}s store gpt0"
+    )
 
 
 def render_rate_limit_rules(target: RouteTarget, limit: RateLimit) -> Iterator[str]:
@@ -45,6 +48,9 @@ def render_rate_limit_rules(target: RouteTarget, limit: RateLimit) -> Iterator[s
     yield f"http-request set-var(txn.debt) sc_get_gpt0({counter}),sub(txn.tick),and({_MASK})"
     is_full = f"{{ sc_get_gpt0({counter}) eq 0 }} || {{ var(txn.debt) -m int gt {horizon} }}"
     yield f"http-request set-var(txn.debt) int(0) if {is_full}"
-    refusal = f'content-type text/plain string "Too many requests.\\n" hdr Retry-After {math.ceil(limit.token_refill_interval_s)}'
+    refusal = (
+        'content-type text/plain string "Too many requests.\\n"'
+        f" hdr Retry-After {math.ceil(limit.token_refill_interval_s)}"
+    )
     yield f"http-request return status 429 {refusal} if {{ var(txn.debt) -m int gt {most_debt} }}"
     yield f"http-request sc-set-gpt0({counter}) var(txn.debt),add(txn.tick),add({cost}),and({_MASK})"

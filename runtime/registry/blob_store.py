@@ -61,8 +61,9 @@ class BlobStore:
             return None
 
     def keep(self, digest: str) -> int | None:
-        """Return the blob's size in bytes, or None if it is missing. Also restart its deletion grace period, because an
-        incoming image needs it.
+        """Return the blob's size in bytes, or None if it is missing.
+
+        Also restart its deletion grace period, because an incoming image needs it.
         """
         try:
             clock.touch(self.path(digest))

@@ -36,8 +36,9 @@ class ChunkedBuffer:
 
     @property
     def free_space(self) -> memoryview:
-        """The free space to receive data into. Accessing it invalidates the block that `take_decoded_block` last
-        returned.
+        """The free space to receive data into.
+
+        Accessing it invalidates the block that `take_decoded_block` last returned.
         """
         if self._taken:
             rest = self._end - self._taken

@@ -74,8 +74,9 @@ def strip_tag_from_image_key(key: str) -> str:
 
 
 def plan_image_replication(state: State, node_id: str, now_s: float) -> Iterator[UnderReplicatedImage]:
-    """Yield the under-replicated images that `node_id` must copy to other nodes. Of the ready nodes that store an
-    image, the first is responsible.
+    """Yield the under-replicated images that `node_id` must copy to other nodes.
+
+    Of the ready nodes that store an image, the first is responsible.
 
     Copies on restarting nodes still count. Copies on removed nodes are replaced immediately.
     """

@@ -55,8 +55,9 @@ Members = Mapping[str, ContainerLifecycle]
 
 
 class NetworkNamespace(Struct, frozen=True):
-    """The network namespace of one run of the holder, the pause container whose network the replica's containers
-    share.
+    """The network namespace of one run of the holder.
+
+    The holder is the pause container whose network the replica's containers share.
     """
 
     engine_id: str

@@ -71,8 +71,9 @@ class FileTransferChanged(Struct, frozen=True):
 
 
 class FenceStateChanged(Struct, frozen=True):
-    """The replica's fence has opened or closed. A closed fence drops the replica's packets while the lease on one of
-    its volumes is expired.
+    """The replica's fence has opened or closed.
+
+    A closed fence drops the replica's packets while the lease on one of its volumes is expired.
     """
 
     is_closed: bool

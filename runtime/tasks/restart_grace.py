@@ -69,9 +69,7 @@ class RestartGrace:
     def append_grace_explanation(
         self, verdict: HealthVerdict, spec: AppSpec, container: ContainerState
     ) -> HealthVerdict:
-        """Return the health check result `verdict`, with an explanation of the grace period added to its message if one
-        applies.
-        """
+        """Return the health check result `verdict`, explaining the grace period in its message if one applies."""
         if not self._grace_applies(verdict, spec, container):
             return verdict
         return replace(verdict, message=f"{verdict.message}{_NOTE}{'' if self._has_passed else _SLOW_START}")

@@ -53,8 +53,9 @@ def needs_pause_container(spec: AppSpec) -> bool:
 
 
 def make_side_container_specs(spec: AppSpec, run: str) -> Mapping[str, AppSpec]:
-    """Return the auxiliary containers' specs by name, in start order. `run` is the id of the replica's job run, or ""
-    for an app.
+    """Return the auxiliary containers' specs by name, in start order.
+
+    `run` is the id of the replica's job run, or "" for an app.
 
     Init containers are restarted only after a failure. Those of a job are never restarted, because the job run makes a
     new attempt instead. A job's sidecars are restarted for as long as the attempt runs.

@@ -15,7 +15,7 @@ _SAME_START_S = 0.001
 
 
 def enter_state(status: TaskStatus, state: TaskState) -> TaskStatus:
-    """Return the status after entering `state`. Going back to an earlier state starts the next run."""
+    """Return the status after entering `state`. Returning to an earlier state starts the next run."""
     if state < status.state:
         count = status.restart_count + 1
         status = replace(status, restart_count=count, exit_code=None, finished_at_s=None, final=False)

@@ -243,8 +243,9 @@ class VolumeData:
     async def open_staging_copy(
         self, name: str, engine_name: str, origin: str, is_resumable: Callable[[Path], bool] | None = None
     ) -> AsyncIterator[tuple[VolumeState, bool]]:
-        """Yield the staging copy `engine_name`, which a restore fills, together with a flag. The flag is true if the
-        copy started as a snapshot of the volume `origin`.
+        """Yield the staging copy `engine_name`, which a restore fills, together with a flag.
+
+        The flag is true if the copy started as a snapshot of the volume `origin`.
 
         A copy that is not a snapshot is empty, or contains the data from an earlier attempt. The copy is synced to disk
         after the block. If the block fails, the copy is removed, unless `is_resumable` returns true for its directory.
@@ -420,8 +421,9 @@ class VolumeData:
     async def _make_undo_copy(
         self, name: str, cause: str, *, is_sync: bool, fill: Callable[[Path], None] | None = None
     ) -> VolumeState:
-        """Create and record an undo copy, which keeps all or some of the volume's files so that an operation can be
-        reverted.
+        """Create and record an undo copy.
+
+        It keeps all or some of the volume's files, so that an operation can be reverted.
         """
         found = await self._require_copy(name)
         new = self._provider.new_name(name, pooled=is_pooled(found.name) and fill is None)

@@ -62,7 +62,7 @@ class Contender(Protocol):
         """Wait until the database would fail over, and return the host of its writer."""
 
     def rejoin(self, number: int) -> None:
-        """Start what a host that has been powered on does not start by itself."""
+        """Start what a host that has been powered on does not start automatically."""
 
 
 class OnCopies:

@@ -96,7 +96,8 @@ def problems(current: list[Field], known: dict[str, Listed]) -> Iterator[str]:
         elif entry.level != level_of(field) and not entry.kept and field.kind not in new_structs:
             yield (
                 f"{name} came with level {entry.level} by the list, with {level_of(field)} by "
-                "consensus/log/feature_levels.py; if nothing that is applied depends on it, write `kept` after it in the list"
+                "consensus/log/feature_levels.py; if nothing that is applied depends on it,"
+                " write `kept` after it in the list"
             )
         elif (
             entry.level > max(1, feature_levels.get_introducing_level(field.kind))

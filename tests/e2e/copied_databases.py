@@ -173,7 +173,7 @@ class Site:
         return f"{database.namespace}, with the containers {states} and the copies {database.read_replication()}"
 
     def wait_protected(self, database: Database, writer: int | None = None) -> dict[str, Any]:
-        """Wait until the volume has all copies and would fail over by itself, and return their state."""
+        """Wait until the volume has all copies and would fail over automatically, and return their state."""
 
         def read() -> dict[str, Any]:
             found = database.read_replication()

@@ -1,4 +1,4 @@
-"""A database loses no commit with its machine, goes back to any second, and gets another major version.
+"""A database loses no commit with its machine, rolls back to any second, and gets another major version.
 
 The soaks in test_postgres_faults.py have the other faults, versions and sizes.
 """

@@ -185,7 +185,7 @@ def test_a_pruned_volume_is_not_created_again_and_its_backup_stays(shop: Shop, t
     shop.cli("start", "db")
     assert shop.rows() == 968
 
-    # The container exists, and would be started again on a volume that Docker creates by itself.
+    # The container exists, and would be started again on a volume that Docker creates automatically.
     host.stop_engine()
     host.exec("sh", "-c", f"rm -r {DOCKER}/volumes/hivemind-*")
     host.start_engine()

@@ -1,4 +1,4 @@
-"""A private image on a cluster: the task says what is missing, and starts by itself after `registry login`."""
+"""A private image on a cluster: the task says what is missing, and starts automatically after `registry login`."""
 
 from __future__ import annotations
 

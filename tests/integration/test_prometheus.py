@@ -42,7 +42,7 @@ def _config(cluster: Cluster, folder: Path) -> dict[str, Any]:
     key.write_text(json.loads(done.stdout)["key"])
     with cluster.client(3) as client:
         rules.write_text(client.get("/docs/prometheus-rules.yaml").text)
-    # Prometheus 2.42 sends no type by itself to `http_sd_configs`.
+    # Prometheus 2.42 sends no type automatically to `http_sd_configs`.
     login = {"authorization": {"type": "Bearer", "credentials_file": str(key)}}
     urls = [f"{node.url}/api/metrics/targets" for node in cluster.nodes]
     discovery = [{"url": url, "refresh_interval": "1s", **login} for url in urls]

@@ -16,7 +16,9 @@ MATCHING = frozenset({"match", "fullmatch", "search", "findall", "finditer"})
 _CHOOSES_ADVICE = "chooses a hint for people by the words of engines and programs; nothing else depends on it"
 EXCEPTIONS = {
     "consensus/model/legacy_messages.py": "the sentences of older nodes",
-    "consensus/queries/alert_reconciliation.py": "compares an alert with the text that it would have now, whatever the wording",
+    "consensus/queries/alert_reconciliation.py": (
+        "compares an alert with the text that it would have now, whatever the wording"
+    ),
     "consensus/queries/root_causes.py": "words a report for people from deploys, which store only sentences",
     "hivemind/progress/diagnosis.py": _CHOOSES_ADVICE,
     "hivemind/dashboard/static/pages/app/next-step.js": _CHOOSES_ADVICE,

@@ -45,7 +45,9 @@ MECHANISMS = {
             "hivemind/lifecycle/join_handler.py": "a newcomer waits for the answer",
             "hivemind/lifecycle/node_announcer.py": "a daemon that stops has little time",
             "hivemind/lifecycle/shutdown_handover.py": "a daemon that stops has little time",
-            "hivemind/orchestrator/leader_term_loop.py": "a round ends at the first missing answer, with a timeout of its own",
+            "hivemind/orchestrator/leader_term_loop.py": (
+                "a round ends at the first missing answer, with a timeout of its own"
+            ),
         },
     ),
     "alerts are made equal to problems by the functions of consensus/queries/alert_reconciliation.py": (

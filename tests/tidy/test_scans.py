@@ -27,7 +27,9 @@ ABOUT_ALL = {
     "consensus/apply/cluster.py:step_ca_rotation": "has all certificates of the earlier CA renewed",
     "consensus/apply/cluster.py:rotate_member_key": "forgets the data keys that no secret uses",
     "consensus/apply/cluster.py:_record_hostnames": "runs once, in an upgrade",
-    "consensus/apply/overlay_encryption.py:_explain_required": "any network policy may require the overlay's encryption",
+    "consensus/apply/overlay_encryption.py:_explain_required": (
+        "any network policy may require the overlay's encryption"
+    ),
     "consensus/apply/volume_copy_tracking.py:forget_cluster": "runs once, when a backup is restored",
     "consensus/queries/network/certificates.py:list_used_keys": "for the leader's plans, which decide when to ask",
     "consensus/queries/network/certificates.py:map_desired_domains": "likewise",

@@ -29,7 +29,9 @@ EXCEPTIONS = {
     "api/formats/detection/compose_generation.py:list_project_folders": "it looks only at names",
     "api/formats/detection/nodejs_install.py:read_members": "`Folder` reads a missing file as an empty one",
     "api/formats/detection/dockerfile.py:_warn_about_entrypoint": "`Folder` reads a missing file as an empty one",
-    "api/formats/detection/nodejs_recipe.py:_warn_about_unstarted_server": "`Folder` reads a missing file as an empty one",
+    "api/formats/detection/nodejs_recipe.py:_warn_about_unstarted_server": (
+        "`Folder` reads a missing file as an empty one"
+    ),
     "api/formats/detection/python_recipe.py:_find_streamlit": "`Folder` reads a missing file as an empty one",
     "api/formats/detection/compose_generation.py:_warn_about_other_projects": "it looks only at names",
     "api/formats/detection/server_code.py:list_site_files": "`os.access` is false for a path that is gone",
@@ -49,7 +51,9 @@ EXCEPTIONS = {
     "hivemind/dashboard/__init__.py:_read": "files of the program",
     "hivemind/installation/program.py:_package_files": "files of the program",
     "hivemind/manual/site.py:site": "files of the program",
-    "hivemind/advertise_address.py:_is_physical_interface": "it hands links to itself, and only asks whether they exist",
+    "hivemind/advertise_address.py:_is_physical_interface": (
+        "it hands links to itself, and only asks whether they exist"
+    ),
     "runtime/addresses/connection_forwarding.py:_has_socket": "the kernel's tables stay",
     "runtime/databases/workbench.py:clear": "`remove_tree` accepts a path that is gone",
     "runtime/engine/docker/json_file_logs.py:json_files": "it sorts by names, and readers expect rotation",

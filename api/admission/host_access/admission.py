@@ -239,7 +239,8 @@ def _reject_if_node_access_gained(state: State, deployment: Deployment) -> None:
     then = state.specs.get((app.name, max(earlier, default=0)))
     if then is None or not has_node_privileges(state, then):
         raise Conflict(
-            f"{strip_namespace(app.name)!r} may have had no access to its node when this deployment was created, so other users"
+            f"{strip_namespace(app.name)!r} may have had no access to its node when this deployment was"
+            " created, so other users"
             " may have written it: create it again if you trust it"
         )
 

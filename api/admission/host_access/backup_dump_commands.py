@@ -39,8 +39,9 @@ def authorise_backup_schedule_dump(state: State, identity: Identity, spec: Backu
 def compute_dump_approval(
     state: State, author: RequestAuthor, spec: BackupSpec, before: BackupSpec | None
 ) -> DumpApproval | None:
-    """Return the node access that the dump commands of backup schedule `spec` may have. `author` is saving `spec` in
-    place of `before`.
+    """Return the node access that the dump commands of backup schedule `spec` may have.
+
+    `author` is saving `spec` in place of `before`.
 
     Unchanged commands never gain more access than they had. For example, an admin who suspends a tenant member's
     schedule does not thereby approve its commands.

@@ -22,12 +22,14 @@ from consensus.store.state import State
 
 
 def authorise_indirect_change(state: State, author: RequestAuthor, spec: WorkloadSpec, what: str) -> None:
-    """Raise PermissionDenied if a namespace-limited user changes an input of a `spec` that may run on the process
-    engine. `what` names the input.
+    """Raise PermissionDenied if a namespace-limited user changes an input of `spec`.
+
+    This applies only if `spec` may run on the process engine. `what` names the input.
     """
     if not author.reach.everywhere and (node := _find_untrusting_process_node(state, spec)) is not None:
         raise PermissionDenied(
-            f"{what}: {strip_namespace(spec.name)!r} may be placed on node {node.id}, which has the process engine. Update"
+            f"{what}: {strip_namespace(spec.name)!r} may be placed on node {node.id}, which has the"
+            " process engine. Update"
             f" {strip_namespace(spec.name)!r} yourself first, which keeps it off that node, or ask an admin for"
             f" `hivemind node label {node.id} {TRUST_LABEL}={spec.namespace}`"
         )
@@ -56,7 +58,8 @@ def reject_privileged_service_checks(
         return
     if added:
         raise Conflict(
-            f"service {strip_namespace(min(added))!r} has a health check with a command, which other users may have written and"
+            f"service {strip_namespace(min(added))!r} has a health check with a command, which other"
+            " users may have written and"
             f" which would run {where}: delete the service or give it a check without a command, and set the command"
             " again afterwards if you trust it"
         )

@@ -76,7 +76,8 @@ class RequestAuthor(Struct, frozen=True):
         if limits := self.identity.input_limits:
             return (
                 f"{CHANGE_NODES.permission}, but the request reuses stored input that was written without it"
-                f" (last by {format_field_path_list(each.author for each in limits)}); an admin can review that, and approve it"
+                f" (last by {format_field_path_list(each.author for each in limits)}); an admin can"
+                " review that, and approve it"
                 f" with `{' && '.join(each.approval for each in limits)}`"
             )
         if run is None or not run.may_be_granted:
@@ -178,7 +179,8 @@ def authorise_node_access(state: State, author: RequestAuthor, spec: WorkloadSpe
 
 def _node_access_error(author: RequestAuthor, what: str, spec: WorkloadSpec, powers: Iterable[str]) -> PermissionDenied:
     return PermissionDenied(
-        f"{what}: {strip_namespace(spec.name)!r} has access to its node ({format_field_path_list(powers)}), so this needs permission"
+        f"{what}: {strip_namespace(spec.name)!r} has access to its node"
+        f" ({format_field_path_list(powers)}), so this needs permission"
         f" {author.missing_permission_text}; an admin can allow it to others with its label {DELEGATED_LABEL}=true"
     )
 

@@ -143,7 +143,8 @@ def _authorise_referring_settings(state: State, author: RequestAuthor, row: Secr
         need = RequiredPermission(Access.ADMIN, f"{resource}:update")
         if author.identity.get_allowed_namespaces(need).nowhere:
             raise PermissionDenied(
-                f"{field}: {reader} uses {'secret' if isinstance(row, Secret) else 'config file'} {strip_namespace(row.name)!r},"
+                f"{field}: {reader} uses {'secret' if isinstance(row, Secret) else 'config file'}"
+                f" {strip_namespace(row.name)!r},"
                 f" so this needs permission {need.permission}, which role admin has"
             )
 

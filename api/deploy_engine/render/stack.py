@@ -30,8 +30,9 @@ NO_FILES = "the cluster cannot read the stack's files again; --service sets a va
 
 
 class Source(Struct, frozen=True, kw_only=True):
-    """A stack's objects as its files describe them. Secret variables appear as references, whose secrets are not
-    mounted yet.
+    """A stack's objects as its files describe them.
+
+    Secret variables appear as references, whose secrets are not mounted yet.
 
     Attributes:
         variables: the stack variables with which the files were interpolated.
@@ -144,8 +145,10 @@ def render(
 def _apply_stack_variables(
     source: Source, settings: StackSettings, readings: ParsedStackFiles | None
 ) -> tuple[DesiredObjects, set[str], dict[str, str]]:
-    """Apply the current stack variables to the source. Return the resulting objects, the secrets and config files that
-    depend on a variable, and the variables that take full effect only with the next deploy.
+    """Apply the current stack variables to the source.
+
+    Return the resulting objects, the secrets and config files that depend on a variable, and the variables that take
+    full effect only with the next deploy.
     """
     old, new = source.variables, settings.interpolation_variables
     changed = sorted(name for name in {*old, *new} if old.get(name) != new.get(name))

@@ -1,25 +1,27 @@
 """Detects how to deploy a folder, and generates the files that it lacks. Git and folder deploys share this code.
 
-formats.py        detects whether a folder is a compose project, a chart, manifests, or an application to build
-method_choice.py  the build method of a git deploy; deploy_method_history.py: the method of its stack's last deploy
+formats.py                     detects whether a folder is a compose project, a chart, manifests, or an application to
+                               build
+method_choice.py               the build method of a git deploy; deploy_method_history.py: the method of its stack's
+                               last deploy
 development_setup_warnings.py  detects an application that the chosen format leaves out, or runs in development mode
-compose_generation.py  generates the compose file of an application
-inspection.py     what a deploy of a checkout would do, for the web UI's New stack page
-inspection_types.py  the input and result types of that inspection
-project_folder.py  reads the application's files
-recipe.py         the result of a detector, and the parts that all Dockerfiles share
-dockerfile_instructions.py  the instructions for commands, build secrets and system packages
-database_url_variables.py  the database URLs that the source code reads
-procfile.py       the processes in a Procfile
-dockerfile.py     the port and the arguments of an existing Dockerfile
-static_site.py    static sites
-server_code.py    the server-side files that a static site must not publish
-nodejs_recipe.py  how a Node project is built and started
-nodejs_install.py  a Node project's runtime version, package manager and dependency layer
-nodejs_port.py    the hard-coded port in a Node project's code
-base_path.py      handles a static site that is configured for a base path other than /
-sveltekit.py      the adapter that makes a SvelteKit project a Node server
-workspaces.py     the packages of a Node workspace
-python_recipe.py  how a Python project is started
-python_install.py a Python project's runtime version, package manager and dependency layer
+compose_generation.py          generates the compose file of an application
+inspection.py                  what a deploy of a checkout would do, for the web UI's New stack page
+inspection_types.py            the input and result types of that inspection
+project_folder.py              reads the application's files
+recipe.py                      the result of a detector, and the parts that all Dockerfiles share
+dockerfile_instructions.py     the instructions for commands, build secrets and system packages
+database_url_variables.py      the database URLs that the source code reads
+procfile.py                    the processes in a Procfile
+dockerfile.py                  the port and the arguments of an existing Dockerfile
+static_site.py                 static sites
+server_code.py                 the server-side files that a static site must not publish
+nodejs_recipe.py               how a Node project is built and started
+nodejs_install.py              a Node project's runtime version, package manager and dependency layer
+nodejs_port.py                 the hard-coded port in a Node project's code
+base_path.py                   handles a static site that is configured for a base path other than /
+sveltekit.py                   the adapter that makes a SvelteKit project a Node server
+workspaces.py                  the packages of a Node workspace
+python_recipe.py               how a Python project is started
+python_install.py              a Python project's runtime version, package manager and dependency layer
 """

@@ -143,7 +143,8 @@ def generate_project(
     of_file = {name for name, text in other_variables.items() if not REFERENCE.search(text)}
     if recipe.build_command and (lacking := sorted(of_file - {*stack_variables, *public, *secrets, *NOT_FOR_BUILDS})):
         warnings.append(
-            f"the build does not get {join_names_truncated(lacking)} from .env, which may hold secrets; if it needs one, save"
+            f"the build does not get {join_names_truncated(lacking)} from .env, which may hold secrets;"
+            " if it needs one, save"
             " that with `hivemind env set`"
         )
 
@@ -213,7 +214,10 @@ def _warn_about_unused_settings(
     if unused := [name for name in build.list_differing_fields(StackBuild()) if not is_used.get(name, True)]:
         reason = "a site without a build command has no such steps"
         if recipe.method == "dockerfile":
-            reason = f"{recipe.summary} is built as written; {inputs.format_suggested_command('--build-method METHOD')} replaces it"
+            reason = (
+                f"{recipe.summary} is built as written;"
+                f" {inputs.format_suggested_command('--build-method METHOD')} replaces it"
+            )
         warnings.append(f"the build ignores the settings {', '.join(unused)}: {reason}")
     if recipe.method == "dockerfile":
         warnings += [
@@ -236,7 +240,8 @@ def _choose_recipe_from_settings(folder: BoundedProjectFolder, inputs: Detection
     build = inputs.build
     if build.build_method == "dockerfile":
         raise DetectionError(
-            f"build_method: the project has no Dockerfile; add one, or run {inputs.format_suggested_command('--build-method METHOD')}"
+            "build_method: the project has no Dockerfile; add one, or run"
+            f" {inputs.format_suggested_command('--build-method METHOD')}"
             " with node, python or static"
         )
     has_package = folder.has("package.json")
@@ -311,7 +316,8 @@ def _warn_about_other_projects(folder: BoundedProjectFolder, root: str) -> list[
     found = (name.partition("/") for name in folder.walk(2) if name.endswith(manifests))
     others = list(dict.fromkeys(top for top, below, _ in found if below and top != root))
     warning = (
-        f"only the static site in {root}/ is deployed, and not the projects in {join_names_truncated(others)}; to deploy one,"
+        f"only the static site in {root}/ is deployed, and not the projects in"
+        f" {join_names_truncated(others)}; to deploy one,"
         " run the command in its folder, or give --path for a repository"
     )
     return [warning] if others and root != "." else []

@@ -78,8 +78,9 @@ def summarize_application(folder: BoundedProjectFolder) -> str:
 
 
 def warn_of_undeployed_application(application: str, chosen: str, remedy: str) -> list[str]:
-    """Return a warning that deploying `chosen` omits `application`, with `remedy` as a suggestion. Return [] if
-    `application` is "".
+    """Return a warning that deploying `chosen` omits `application`, with `remedy` as a suggestion.
+
+    Return [] if `application` is "".
     """
     problem = f"this deploys {chosen}, and nothing builds the application in the same folder ({application})"
     return [f"{problem}; {remedy} deploys it instead"] if application else []

@@ -83,7 +83,8 @@ def _warn_about_entrypoint(
         if not programs or any(_PASSES_ARGUMENTS.search(folder.read_for_search(name)) for name in islice(scripts, 10)):
             return []
     warning = (
-        f"the Procfile's commands for {join_names_truncated(names)} are only arguments of ENTRYPOINT {entrypoint[:100]}, which"
+        f"the Procfile's commands for {join_names_truncated(names)} are only arguments of ENTRYPOINT"
+        f" {entrypoint[:100]}, which"
         ' may ignore them: use CMD instead, or an entrypoint script that ends with `exec "$@"`'
     )
     return [warning] if names else []

@@ -39,8 +39,9 @@ def detect_format(folder: BoundedProjectFolder, files: Sequence[Path] = ()) -> F
 
 
 def is_deployable_as(folder: BoundedProjectFolder, kind: Format, files: Sequence[Path] = ()) -> bool:
-    """Return whether `files` (or the folder, if none are given) can be deployed as `kind`. Raises DetectionError and
-    OSError.
+    """Return whether `files` (or the folder, if none are given) can be deployed as `kind`.
+
+    Raises DetectionError and OSError.
     """
     if kind == "dockerfile":
         return not files and is_buildable_application(folder)

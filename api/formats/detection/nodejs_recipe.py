@@ -109,7 +109,8 @@ def make_node_recipe(folder: BoundedProjectFolder, inputs: DetectionInputs) -> B
         found = "found package.json, but" if folder.has("package.json") else "the build method is node, but found"
         raise DetectionError(
             f"{found} nothing to start{' or build' * may_be_static}: for a server, add a `start` script, or run"
-            f" {inputs.format_suggested_command('--start-command COMMAND')}; for a static site, give --build-command and --output-folder"
+            f" {inputs.format_suggested_command('--start-command COMMAND')}; for a static site, give"
+            " --build-command and --output-folder"
         )
     warnings = [] if build.is_static_site else _warn_about_unstarted_server(folder, package, inputs)
     return replace(recipe, warnings=(*warnings, *recipe.warnings))
@@ -233,7 +234,8 @@ def _make_server_recipe(
     )
     is_watcher = inputs.build.start_command is None and bool(_WATCHER.search(script))
     replaced = (
-        f"{join_names_truncated(adapters)} builds no server, so the build uses @sveltejs/adapter-node instead; to choose its"
+        f"{join_names_truncated(adapters)} builds no server, so the build uses @sveltejs/adapter-node"
+        " instead; to choose its"
         " version and options, add it to the project"
     )
     return replace(
@@ -310,8 +312,10 @@ def _check_workspace_site_output(
     members = _read_workspace_packages(folder, package)
     servers = [place for place, each in members.items() if each.get_script("start")]
     problem = (
-        f"found a workspace ({join_names_truncated(servers or members)}), but its root has no `start` script: start a package"
-        f" with {inputs.format_suggested_command('--start-command COMMAND')}, or serve its output with --output-folder DIR"
+        f"found a workspace ({join_names_truncated(servers or members)}), but its root has no `start`"
+        " script: start a package"
+        f" with {inputs.format_suggested_command('--start-command COMMAND')}, or serve its output with"
+        " --output-folder DIR"
     )
     if _builds_only_subpackages(folder, package, members):
         raise DetectionError(problem)

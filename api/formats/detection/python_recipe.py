@@ -86,7 +86,8 @@ def make_python_recipe(folder: BoundedProjectFolder, inputs: DetectionInputs) ->
     if not (start or has_only_workers(inputs.processes)):
         raise DetectionError(
             "found a Python project, but no Django, FastAPI, Flask or Streamlit application, and no main.py: run"
-            f" {inputs.format_suggested_command('--start-command COMMAND')} with a server that listens on $PORT; for a static site, give"
+            f" {inputs.format_suggested_command('--start-command COMMAND')} with a server that listens on"
+            " $PORT; for a static site, give"
             " --build-command and --output-folder"
         )
     warnings = [*builder.warnings, *server.warnings]

@@ -95,7 +95,8 @@ def choose_configured_site_root(folder: BoundedProjectFolder, inputs: DetectionI
     if not root:
         raise DetectionError(
             f"output_folder: found no index.html in {place}; name the site's folder with"
-            f" {inputs.format_suggested_command('--output-folder DIR')}, or the command that makes it with --build-command, or add one"
+            f" {inputs.format_suggested_command('--output-folder DIR')}, or the command that makes it"
+            " with --build-command, or add one"
         )
     return root
 
@@ -183,7 +184,8 @@ def _make_path_removal_step(code: ServerSideFiles, site: str, inputs: DetectionI
     if len(command) > _MAX_REMOVED_CHARS:
         raise DetectionError(
             f"found a page, but also servers in {join_names_truncated(code.paths)}: name the site's own folder with"
-            f" {inputs.format_suggested_command('--output-folder DIR')}, or publish everything with --publish-server-code"
+            f" {inputs.format_suggested_command('--output-folder DIR')}, or publish everything with"
+            " --publish-server-code"
         )
     return [f"RUN {command}"] if code.paths else []
 

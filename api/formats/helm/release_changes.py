@@ -411,8 +411,9 @@ class ReleaseChange:
         return self._event == "delete" if secret is None else read_release_progress(secret) == progress
 
     def _make_conflict_checked_call(self) -> Call:
-        """Return the request context for the next step. Its commands fail if another change to the release came
-        first.
+        """Return the request context for the next step.
+
+        Its commands fail if another change to the release came first.
         """
         secret = self._find_release_secret(self._call.state) if self.begun.is_set() else self._before
         if secret is None:

@@ -62,5 +62,6 @@ def load_repository(call: Call, name: str) -> ChartRepository:
         return replace(msgspec.json.decode(value, type=ChartRepository), name=name)
     except msgspec.DecodeError:
         raise InvalidRequest(
-            f"chart: secret {strip_namespace(secret.name)!r} is not a repository's: delete it, and add the repository again"
+            f"chart: secret {strip_namespace(secret.name)!r} is not a repository's: delete it, and add"
+            " the repository again"
         ) from None

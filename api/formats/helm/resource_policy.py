@@ -112,8 +112,9 @@ def plan_kept_secret_labels(
 
 
 def find_leftover_secrets(call: Call, namespace: str, release: str) -> list[dict[str, Any]]:
-    """Return the Secrets that an earlier release of this name left behind, including their values. Only Secrets that
-    the user may read are returned.
+    """Return the Secrets that an earlier release of this name left behind, including their values.
+
+    Only Secrets that the user may read are returned.
     """
     if not call.identity.get_allowed_namespaces(VIEW_VALUES_PERMISSION).holds(namespace):
         return []

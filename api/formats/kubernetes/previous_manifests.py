@@ -95,8 +95,9 @@ def convert_app_to_fields(app: AppSpec) -> Fields:
 
 
 def keep_earlier_service_ports(fields: Fields, earlier: AppSpec, services: Collection[str]) -> None:
-    """Copy into `fields` the ports that Services added to the `earlier` version of the app. Ports of `services`, which
-    are being applied again, are left out.
+    """Copy into `fields` the ports that Services added to the `earlier` version of the app.
+
+    Ports of `services`, which are being applied again, are left out.
     """
     ports: list[Fields] = fields["ports"]
     kept = [msgspec.to_builtins(each) for each in earlier.virtual_services if each.name not in services]

@@ -59,8 +59,9 @@ def substitute_and_translate(
 
 
 def _can_keep_secret_reference(kind: object, path: FieldPath) -> bool:
-    """Return whether a field may keep a secret reference. That is so if nodes expand references in it, if it is a
-    selector, or if it is ignored.
+    """Return whether a field may keep a secret reference.
+
+    That is so if nodes expand references in it, if it is a selector, or if it is ignored.
     """
     match path:
         case ("data" | "stringData", _):

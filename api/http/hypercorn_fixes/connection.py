@@ -229,8 +229,9 @@ class Connection:
             await self._protocol.handle(Closed())
 
     async def _close_sending_side(self) -> None:
-        """Close the sending side. `_read_until_closed` continues until the client closes its side, for at most
-        `LINGER_S`.
+        """Close the sending side.
+
+        `_read_until_closed` continues until the client closes its side, for at most `LINGER_S`.
         """
         if self._closing:
             return

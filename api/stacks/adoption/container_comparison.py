@@ -46,8 +46,9 @@ class ContainerAndReplacement(Struct, frozen=True):
 
 
 class PreservedField(Struct, frozen=True):
-    """A container field that adoption must preserve; otherwise the adoption is refused. `how` says what preserves the
-    field.
+    """A container field that adoption must preserve; otherwise the adoption is refused.
+
+    `how` says what preserves the field.
     """
 
     how: str

@@ -70,8 +70,9 @@ async def find_and_inspect_project(
 
 
 def exclude_same_name_projects(survey: ProjectSurvey, directory: str, services: Collection[str]) -> ProjectSurvey:
-    """Return the project's inspection result `survey`, with containers of unrelated projects that have the same name
-    reclassified as `neighbours`.
+    """Return the project's inspection result `survey`, with unrelated containers reclassified as `neighbours`.
+
+    These are the containers of unrelated projects that have the same name.
 
     Compose names a project after its folder, so two projects can share a name. The folder may also have moved since
     some containers were created, so the file's services are compared as well as the directory. Raises Conflict if no
@@ -108,7 +109,8 @@ def _refuse_second_adoption(
         ]:
             if shared := list_data_shared_with_stack(state, stack, running):
                 raise Conflict(
-                    f"adopt: the project runs beside stack {stack!r}. {advise_removing_project_containers(stack, running, shared)}"
+                    f"adopt: the project runs beside stack {stack!r}."
+                    f" {advise_removing_project_containers(stack, running, shared)}"
                 )
             raise Conflict(
                 f"adopt: stack {stack!r} already has services. To replace its data with that of the compose project on"
@@ -197,7 +199,10 @@ def _describe_competing_project(
         )
     if not running:
         return f"{start}. Remove it with `docker rm {shlex.join(each.name for each in named)}`, which keeps its data"
-    return f"{start}. {advise_removing_project_containers(stack, running, list_data_shared_with_stack(state, stack, running))}"
+    return (
+        f"{start}."
+        f" {advise_removing_project_containers(stack, running, list_data_shared_with_stack(state, stack, running))}"
+    )
 
 
 def _format_name_list(names: Sequence[str]) -> str:

@@ -35,8 +35,9 @@ def adapt_template_project(
     record: InstallRecord,
     is_new: bool,
 ) -> InstallRecord:
-    """Adapt the template's compose project `layout` in place. Return the stack's install `record`, updated with the
-    choices that later updates must repeat.
+    """Adapt the template's compose project `layout` in place.
+
+    Return the stack's install `record`, updated with the choices that later updates must repeat.
 
     `wanted` holds the objects that `layout` describes. Data placement is decided only if the stack `is_new`, with no
     apps and no volumes. Raises ApiError or BrokenTemplate.

@@ -339,8 +339,9 @@ def _make_default_stack_name(template: Template) -> str:
 
 
 def _find_stack_domain(state: State, stack: str, record: InstallRecord) -> str:
-    """Return the domain in the stack's install record. A cloned stack has a copy of its original's record, so return ""
-    if it does not serve that domain.
+    """Return the domain in the stack's install record.
+
+    A cloned stack has a copy of its original's record, so return "" if it does not serve that domain.
     """
     served = (domain for key in list_keys(state, "apps", stack) for domain in state.apps[key].spec.domains)
     return (

@@ -56,8 +56,9 @@ def merge_files(base: ComposeFiles, own: ComposeFiles, new: ComposeFiles) -> tup
 
 
 def merge_texts(base: str, own: str, new: str, *, is_yaml: bool = False) -> tuple[str, list[str]]:
-    """Apply the changes between the texts `base` and `new` to the user's text `own`. Return the result and descriptions
-    of skipped changes.
+    """Apply the changes between the texts `base` and `new` to the user's text `own`.
+
+    Return the result and descriptions of skipped changes.
     """
     lines = _split_lines(base)
     ours, theirs = (list(_diff_lines(lines, _split_lines(text))) for text in (own, new))

@@ -1,16 +1,19 @@
 """Queries about backups, restores, clones and undo copies.
 
-backup_checks.py      summarizes the stored results of backup integrity checks, for both the API and alerts
-backup_images.py      the container images that a stack backup needs or lacks, with advice for missing ones
-clones.py             queries about stack clones and restore tests, which restore a backup into a separate namespace
+backup_checks.py           summarizes the stored results of backup integrity checks, for both the API and alerts
+backup_images.py           the container images that a stack backup needs or lacks, with advice for missing ones
+clones.py                  queries about stack clones and restore tests, which restore a backup into a separate
+                           namespace
 deploy_recovery_points.py  deploy recovery points: the local volume snapshots taken before a deploy starts new code
-database_dumps.py     database dumps: which container runs a backup schedule's commands, and whether it is allowed
-host_path_backups.py  finds the node that holds each host path of a stack, and whether backups may read that path
-data_protection.py    determines whether apps' node-local data is protected by replication, backups, both or neither
-recovery_options.py   chooses the best way to recover a volume's data from its backups, and describes what would be lost
-restore_progress.py   computes the progress of a restored stack's services, using the same rules as for a deploy
-restores.py           stack restores: which containers they keep stopped, what they replace, and how to undo them
-stack_backups.py      the cluster's backup policy: what it covers, when each stack is due, and what has no backup
-undo_copies.py        retention of the volume copies that are kept so that a user can undo a restore or a deploy
-restore_test_budget.py  divides the monthly download budget for scheduled restore tests among the stacks
+database_dumps.py          database dumps: which container runs a backup schedule's commands, and whether it is allowed
+host_path_backups.py       finds the node that holds each host path of a stack, and whether backups may read that path
+data_protection.py         determines whether apps' node-local data is protected by replication, backups, both or
+                           neither
+recovery_options.py        chooses the best way to recover a volume's data from its backups, and describes what would be
+                           lost
+restore_progress.py        computes the progress of a restored stack's services, using the same rules as for a deploy
+restores.py                stack restores: which containers they keep stopped, what they replace, and how to undo them
+stack_backups.py           the cluster's backup policy: what it covers, when each stack is due, and what has no backup
+undo_copies.py             retention of the volume copies that are kept so that a user can undo a restore or a deploy
+restore_test_budget.py     divides the monthly download budget for scheduled restore tests among the stacks
 """

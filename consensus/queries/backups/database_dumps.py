@@ -36,8 +36,9 @@ def map_apps_mounting_volume(state: State, volume: str) -> dict[str, App]:
 
 
 def add_dump_loader(state: State, spec: BackupSpec, kind: str) -> BackupSpec:
-    """Return the backup schedule's spec with the command settings for loading a dump added, if the volume belongs to a
-    managed database of `kind`.
+    """Return the backup schedule's spec with the command settings for loading a dump added.
+
+    They are added only if the volume belongs to a managed database of `kind`.
 
     This lets the schedule restore dumps that were made before the database became managed.
     """

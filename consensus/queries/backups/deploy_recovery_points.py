@@ -112,8 +112,9 @@ def _only_reconfigures(row: StackDeploy) -> bool:
 
 
 def continues_failed_deploy(state: State, earlier: StackDeploy, later: StackDeploy) -> bool:
-    """Return whether the deploy `later` continues a series of failed attempts: the stack has had no working version
-    since `earlier`, its newest deploy so far.
+    """Return whether the deploy `later` continues a series of failed attempts.
+
+    It does if the stack has had no working version since `earlier`, its newest deploy so far.
     """
     if not earlier.status.is_final:
         # A queued deploy waits for the earlier one's migration, or aborts its rollouts.

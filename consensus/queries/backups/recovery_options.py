@@ -181,7 +181,8 @@ def suggest_wal_archive(state: State, volume: Volume) -> str:
     if recovery is None or recovery.kind != "archive":
         return ""
     return (
-        f"Database {strip_namespace(recovery.database)} has a WAL archive, which lacks only {recovery.data_loss_description}:"
+        f"Database {strip_namespace(recovery.database)} has a WAL archive, which lacks only"
+        f" {recovery.data_loss_description}:"
         f" {suggest_restore_commands(volume, recovery)} restores it."
     )
 

@@ -47,8 +47,9 @@ def describe_isolation_rule(state: State, owner: str, spec: AppSpec) -> str:
 
 
 def describe_required_isolation(state: State, owner: str, spec: AppSpec) -> str:
-    """Describe one isolation requirement that restricts the placement of the tasks of `owner`. Return "" if there is
-    none, or if the tasks are exempt.
+    """Describe one isolation requirement that restricts the placement of the tasks of `owner`.
+
+    Return "" if there is none, or if the tasks are exempt.
 
     Tasks are exempt if an older version ran them without isolation.
     """
@@ -83,6 +84,7 @@ def isolation_allows_node(state: State, owner: str, spec: AppSpec, node: Node) -
 
 def find_unguarded(state: State) -> dict[str, float]:
     """Return the workloads that are exempt from their isolation requirements, for a state written by an older version.
+
     The result is stored in `Cluster.unguarded`.
 
     These are the apps and jobs that require isolation, but may depend on a node without the overlay network. That is

@@ -105,8 +105,9 @@ def omit_waiting_successors(state: State, tasks: Collection[Task]) -> list[Task]
 
 
 def map_unmovable_replicas(state: State, app: App, tasks: Collection[Task]) -> dict[str, str]:
-    """Find the up-to-date replicas that a drain cannot move because no node accepts their successor. Return a map from
-    each such replica's task id to its successor's.
+    """Find the up-to-date replicas that a drain cannot move because no node accepts their successor.
+
+    Return a map from each such replica's task id to its successor's.
     """
     current = [task for task in tasks if (task.revision, task.generation) == (app.revision, app.generation)]
     waiting = {task.slot: task.id for task in current if task.wanted and task.is_unschedulable}
@@ -134,8 +135,9 @@ def is_held(state: State, app: App, task: Task, available: int) -> bool:
 
 
 def waits_for_volume_handover(state: State, app: App, task: Task) -> bool:
-    """Return whether a drain must delay the task's successor until the task's volumes are moved to another node. That
-    move stops the task.
+    """Return whether a drain must delay the task's successor until the task's volumes are moved to another node.
+
+    That move stops the task.
 
     A restart or rollout of the app still replaces such a task.
     """

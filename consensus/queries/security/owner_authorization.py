@@ -122,8 +122,10 @@ def may_use_node_privileges(state: State, pipeline: Pipeline, now_s: float) -> b
 
 
 def find_owner_fault(state: State, delegate: Delegate, ownership: Ownership, now_s: float) -> str:
-    """Return why the object is not authorized to act, or "" if it is. This checks the permissions of its owner, and of
-    each user who set one of its destinations (such as a backup target).
+    """Return why the object is not authorized to act, or "" if it is.
+
+    This checks the permissions of its owner, and of each user who set one of its destinations (such as a backup
+    target).
     """
     owner, needs_power = ownership.owner, relies_on_node_privileges(delegate, ownership)
     if owner is None:
@@ -186,7 +188,10 @@ def explain_stopped_delegate(state: State, kind: DelegateKind, key: str, now_s: 
 
 def format_owner_set_command(delegate: Delegate, ownership: Ownership) -> str:
     name = delegate.key if delegate.namespace is None else format_for_command(delegate.key, delegate.namespace)
-    return f"hivemind owner set {delegate.kind} {name}{' --node-power' if relies_on_node_privileges(delegate, ownership) else ''}"
+    return (
+        f"hivemind owner set {delegate.kind}"
+        f" {name}{' --node-power' if relies_on_node_privileges(delegate, ownership) else ''}"
+    )
 
 
 def make_alert_subject(kind: DelegateKind, key: str) -> str:
@@ -200,7 +205,10 @@ def explain_privileged_image_name(state: State, namespace: str, image: str) -> s
         # The next commit of a stack may name any image.
         is_taken = pipeline.spec.stack_config is not None or tagged(image) in map(tagged, pipeline.spec.images)
         if is_taken and is_privileged_pipeline(state, pipeline):
-            return f"pipeline {strip_namespace(pipeline.name)!r} has power over nodes, and may run the image {tagged(image)}"
+            return (
+                f"pipeline {strip_namespace(pipeline.name)!r} has power over nodes, and may run the image"
+                f" {tagged(image)}"
+            )
     for table, lookup in secondary_indexes.BY_IMAGE.items():
         for key in state.find(lookup, (namespace, tagged(image))):
             if has_node_privileges(state, getattr(state, table)[key].spec):

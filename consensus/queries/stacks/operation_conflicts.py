@@ -204,8 +204,9 @@ def find_move_conflict(state: State, group: VolumeGroup) -> OperationClaim | Non
 
 
 def _is_move_urgent(state: State, group: VolumeGroup) -> bool:
-    """Return whether a volume group's move is urgent, because its apps cannot run on the current writer node, or that
-    node is about to go away.
+    """Return whether a volume group's move is urgent.
+
+    It is if its apps cannot run on the current writer node, or if that node is about to go away.
     """
     writer = state.nodes.get(group.writer)
     if writer is None or writer.evacuated or (group.handover is not None and group.handover.reason == "shutdown"):

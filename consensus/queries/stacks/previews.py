@@ -171,8 +171,9 @@ def _has_containers_on_ready_nodes(state: State, namespace: str) -> bool:
 
 
 def derive_preview_pipeline(state: State, parent: Pipeline, preview: Preview, known: Pipeline) -> Pipeline:
-    """Return the pipeline of a preview, with its settings and owner derived from `parent`, the original stack's
-    pipeline. `known` is the preview's existing pipeline.
+    """Return the pipeline of a preview, with its settings and owner derived from `parent`.
+
+    `parent` is the original stack's pipeline. `known` is the preview's existing pipeline.
 
     The preview's pipeline keeps the credentials for the git server, which only nodes read, and gets no other secret or
     variable from `parent`.

@@ -58,8 +58,9 @@ def list_waiting_volume_backups(state: State, key: str, now_s: float) -> list[Wa
 
 
 def list_waiting_except_volume_backups(state: State, stack: str, now_s: float) -> list[WaitingOperation]:
-    """Return the operations in a namespace that are waiting for another operation, except the backups that volume
-    backup schedules make.
+    """Return the operations in a namespace that are waiting for another operation.
+
+    The backups that volume backup schedules make are left out.
     """
     waiters = [
         WaitingOperation(title, claim.describe())

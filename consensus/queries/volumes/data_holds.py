@@ -58,7 +58,8 @@ def list_apps_under_data_hold(state: State) -> list[str]:
 def explain_data_hold(key: str) -> str:
     """Return the message that explains why an operation skips the held app or is refused."""
     return (
-        f"{strip_namespace(key)} is held as it is, because it writes outside its volume and a new container would lose that data;"
+        f"{strip_namespace(key)} is held as it is, because it writes outside its volume and a new"
+        " container would lose that data;"
         f" `hivemind alert info {KIND.get_lifecycle_id(key)}` shows how to save it"
     )
 

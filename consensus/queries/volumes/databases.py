@@ -113,8 +113,9 @@ def list_volume_databases(state: State, volume: str) -> list[Database]:
 
 
 def map_synchronous_standby_nodes(state: State, group: VolumeGroup) -> dict[str, str]:
-    """Map each database app that uses the group's volumes to the mirror node that has all of its acknowledged commits,
-    or to "" if no such node is known.
+    """Map each database app that uses the group's volumes to the mirror node with all its acknowledged commits.
+
+    An app maps to "" if no such node is known.
     """
     tasks = (task for task in list_group_tasks(state, group) if not task.run and task.app in state.apps)
     names = {task.app for task in tasks if state.specs[task.app, task.revision].database}
@@ -157,8 +158,10 @@ def list_wal_archive_destinations(state: State, data: DataFacts) -> list[str]:
 
 
 def list_readable_wal_archives(state: State, data: DataFacts) -> list[str]:
-    """Return the WAL archives that a restore can read: the keys of backup schedules, and POLICY_ARCHIVE for the backup
-    repository. The repository is included even while no WAL is being sent to it.
+    """Return the WAL archives that a restore can read.
+
+    These are the keys of backup schedules, and POLICY_ARCHIVE for the backup repository. The repository is included
+    even while no WAL is being sent to it.
     """
     names = [each.name for each in list_base_backup_schedules(state, data)]
     return names if state.backup_policy is None else [*names, POLICY_ARCHIVE]
@@ -216,7 +219,8 @@ def explain_replication_slot_conflict(state: State, spec: AppSpec) -> str:
     if _find_option_forbidding_slots(state.apps[spec.name].spec) or not (option := _find_option_forbidding_slots(spec)):
         return ""
     return (
-        f"with {option}, PostgreSQL does not start while it has the replication slots of database {strip_namespace(spec.name)}:"
+        f"with {option}, PostgreSQL does not start while it has the replication slots of database"
+        f" {strip_namespace(spec.name)}:"
         f" leave the option out, or first run `hivemind app update {format_for_command(spec.name, spec.namespace)}"
         " --database off`"
     )

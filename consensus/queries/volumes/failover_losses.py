@@ -44,7 +44,8 @@ def describe_losses(copies: Sequence[KeptCopy]) -> str:
     """Return the alert message for the copies from `list_copies_with_unreplicated_writes`."""
     namespace = copies[0].namespace
     named = [
-        f"copy {copy.id} of volume {strip_namespace(copy.volume)} on node {copy.node_id} ({describe_kept_copy_differences(copy)})"
+        f"copy {copy.id} of volume {strip_namespace(copy.volume)} on node {copy.node_id}"
+        f" ({describe_kept_copy_differences(copy)})"
         for copy in copies[:_MAX_NAMED]
     ]
     named += [f"and {len(copies) - _MAX_NAMED} more"] if copies[_MAX_NAMED:] else []

@@ -101,7 +101,10 @@ def describe_move_off_draining_node(state: State, group: VolumeGroup) -> DrainBl
     name, handover, setback = merge_policies(state, group.volumes).volume, group.handover, group.setback
     volume = f"volume {strip_namespace(name)}"
     if has_lost_writer(state, group):
-        message = f"the data of {volume} is out of reach, and no copy has taken over: see {_format_volume_info_command(name, group)}"
+        message = (
+            f"the data of {volume} is out of reach, and no copy has taken over: see"
+            f" {_format_volume_info_command(name, group)}"
+        )
         return DrainBlocker(name, message, blocked=True)
     if handover is not None and (task := find_initializing_replica(state, group)) is not None:
         return DrainBlocker(
@@ -148,7 +151,8 @@ def list_last_copy_blockers(state: State, node_id: str) -> Iterator[DrainBlocker
         if node_id in group.mirror_ids and has_lost_writer(state, group):
             name = merge_policies(state, group.volumes).volume
             message = (
-                f"the copy here may be the newest data of volume {strip_namespace(name)}, which node {group.writer} cannot serve:"
+                f"the copy here may be the newest data of volume {strip_namespace(name)}, which node"
+                f" {group.writer} cannot serve:"
                 f" see {_format_volume_info_command(name, group)}"
             )
             yield DrainBlocker(name, message, blocked=True)

@@ -198,8 +198,9 @@ def count_pool_capable_nodes(state: State, namespace: str) -> int:
 
 
 def make_database_policy(state: State, volume: str, hosts: int) -> VolumePolicy:
-    """Return the default replication policy for a database's volume. `hosts` is the number of nodes available to its
-    namespace that can have a storage pool.
+    """Return the default replication policy for a database's volume.
+
+    `hosts` is the number of nodes available to its namespace that can have a storage pool.
     """
     policy = make_default_policy(state, volume)
     copies = max(policy.copies, 1 + (hosts >= MIN_NODES_TO_FENCE))
@@ -304,8 +305,9 @@ def explain_apps_awaiting_node(state: State, tasks: Iterable[Task]) -> str:
 
 
 def find_mass_node_loss_alert(state: State) -> Alert | None:
-    """Return the alert about a mass loss of nodes, or None. While it is raised, tasks and volume writers are not failed
-    over.
+    """Return the alert about a mass loss of nodes, or None.
+
+    While it is raised, tasks and volume writers are not failed over.
     """
     return next(iter(state.list_alerts(AlertKind.MASS_NODE_LOSS)), None)
 

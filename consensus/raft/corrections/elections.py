@@ -83,8 +83,9 @@ class Elections(SyncObjBase):
         self._suspicion_s = self.clock() + (turn + 0.25) * self.settings.heartbeat_s / 2
 
     def next_election_s(self) -> float:
-        """Return when `start_election_if_due` must next run unless the leader makes contact, or infinity if it need not
-        run.
+        """Return when `start_election_if_due` must next run unless the leader makes contact.
+
+        Return infinity if it need not run.
         """
         campaign_s = min(self._deadline_s, self._suspicion_s or math.inf) if self._may_campaign() else math.inf
         if self._SyncObj__raftLeader is None:

@@ -5,8 +5,8 @@ on loopback, the relay. The relay offers lego the real server's challenge, and k
 decided. The cluster itself handles the real order, its retries and the certificate's key. lego needs only the ACME
 account's key, from which it computes the record.
 
-dns_provider.py    sets a record for as long as a challenge needs it
-executable.py      finds and runs lego, version 4 or 5
+dns_provider.py      sets a record for as long as a challenge needs it
+executable.py        finds and runs lego, version 4 or 5
 fake_acme_server.py  the fake ACME server that lego talks to
-env_variables.py   filters the environment variables that lego gets from a secret, and redacts them from its output
+env_variables.py     filters the environment variables that lego gets from a secret, and redacts them from its output
 """

@@ -84,8 +84,9 @@ def choose_target(servers: Sequence[str], token: str | None) -> ConnectionTarget
 
 
 def choose_login_target(servers: Sequence[str], expected: str | None) -> ConnectionTarget:
-    """Choose the server URLs and the CA for `login`, which then pins that CA. `expected` is the user's CA fingerprint,
-    if any.
+    """Choose the server URLs and the CA for `login`, which then pins that CA.
+
+    `expected` is the user's CA fingerprint, if any.
 
     Raises ServerUnreachable if no server responds, UntrustedServer if the CA does not match the fingerprint, and
     click.UsageError for malformed settings. It also fails if the CA has changed or the user rejects it.

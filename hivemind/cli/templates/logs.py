@@ -92,8 +92,9 @@ _OPTIONS = (
 
 
 def add_log_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the log flags, which match the parameters of `print_resource_log`, and the `pass_session` flags to a
-    command.
+    """Add the log flags and the `pass_session` flags to a command.
+
+    The log flags match the parameters of `print_resource_log`.
     """
 
     @functools.wraps(command)

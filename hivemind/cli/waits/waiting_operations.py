@@ -54,8 +54,9 @@ def run_request_showing_blockers(session: Session, name: str, work: Callable[[As
 async def await_request_showing_blockers(
     client: AsyncRequests, name: str, work: Callable[[AsyncRequests], Awaitable[T]]
 ) -> T:
-    """Await `work` while printing what it is queued behind. This is the async form of
-    `run_request_showing_blockers`.
+    """Await `work` while printing what it is queued behind.
+
+    This is the async form of `run_request_showing_blockers`.
     """
     import trio
 

@@ -27,8 +27,10 @@ from runtime.supervision.supervisor import Component
 
 
 class TracingComponents:
-    """The tracing components. They are built before the agent, because the agent reports container state changes to
-    this object's `containers` attribute.
+    """The tracing components.
+
+    They are built before the agent, because the agent reports container state changes to this object's `containers`
+    attribute.
     """
 
     def __init__(self, core: NodeCore, secrets: SecretReader) -> None:

@@ -137,8 +137,9 @@ async def _choose_new_engine(config: DaemonConfig) -> NodeEngine:
 
 
 async def _load_identity(data_dir: Path) -> Identity | None:
-    """Load the node's identity, or return None if it is missing or damaged. `obtain_identity` reports the damage
-    later.
+    """Load the node's identity, or return None if it is missing or damaged.
+
+    `obtain_identity` reports the damage later.
     """
     try:
         return await trio.to_thread.run_sync(Identity.load, data_dir)

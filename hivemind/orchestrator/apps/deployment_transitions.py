@@ -163,8 +163,9 @@ def _monitor_new_replicas(
 
 
 def _check_domain_errors(state: State, app: App, deployment: Deployment) -> Decision | None:
-    """Return a wait while the app's domains return errors after the switch to the new replicas, or a failure if the
-    errors persist.
+    """Return a wait while the app's domains return errors after the switch to the new replicas.
+
+    Return a failure if the errors persist.
 
     Do not fail while other apps of the stack are still being replaced, because the errors may be theirs.
     """

@@ -166,8 +166,9 @@ class ImageCheckSchedule:
         return self._due.next_s
 
     def select_tables_to_watch(self) -> dict[str, object]:
-        """Return the state tables to watch while no check is scheduled, as they were at the last call of
-        `list_due_apps`.
+        """Return the state tables to watch while no check is scheduled.
+
+        They are as they were at the last call of `list_due_apps`.
         """
         return {"image_checks": self._seen.image_checks, "alerts": self._seen.alerts}
 

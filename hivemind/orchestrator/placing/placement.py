@@ -183,8 +183,9 @@ def _make_place_commands(state: State, decisions: list[Placement]) -> list[Place
 def _enforce_single_volume_writers(
     state: State, pending: Iterable[PlacementRequest], decisions: Iterable[Placement]
 ) -> list[tuple[PlacementRequest, Placement]]:
-    """If several new tasks need to be the only writer of the same volume, place only the first, and make the others
-    wait.
+    """Place only the first of several new tasks that each need to be the only writer of the same volume.
+
+    The others wait.
     """
     allowed: list[tuple[PlacementRequest, Placement]] = []
     writers: dict[tuple[str, str], list[Task]] = {}

@@ -101,7 +101,10 @@ class AutomaticMirrorController:
             return None
         for spec in layout.list_specs_mounting(volumes):
             if isinstance(spec, AppSpec) and spec.without_copy == "wait":
-                return f"{strip_namespace(spec.name)} has `without_copy: wait`, so its commits would stall during the first sync"
+                return (
+                    f"{strip_namespace(spec.name)} has `without_copy: wait`, so its commits would stall"
+                    " during the first sync"
+                )
         writer = ready.pop(volume.node_id)
         allowed = [node for node in ready.values() if hosts.may_store_data(node)]
         targets = [node for node in allowed if not hosts.explain_why_apps_cannot_start(node)]

@@ -134,7 +134,10 @@ def _explain_incomplete_mirror(group: VolumeGroup, node_id: str, found: Mapping[
         return f"node {node_id} {'does not respond' if found is None else 'has none'}"
     name = next(name for name in group.volumes if group.keys[name] not in found)
     command = f"`hivemind volume reset {format_for_command(name, group.namespace)}`"
-    return f"node {node_id} lacks volume {strip_namespace(name)}; after {command}, which starts it empty, the others can continue"
+    return (
+        f"node {node_id} lacks volume {strip_namespace(name)}; after {command}, which starts it empty, the"
+        " others can continue"
+    )
 
 
 def _make_promotion_choice(

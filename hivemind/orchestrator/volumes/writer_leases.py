@@ -37,8 +37,9 @@ class WriterLeases:
     def choose_lag_bounds(
         self, state: State, group: VolumeGroup, lags: Mapping[str, float], now_s: float
     ) -> dict[str, float]:
-        """Return the upper bounds on the mirrors' replication lag to commit before the group's writer is granted a
-        lease.
+        """Return the upper bounds on the mirrors' replication lag.
+
+        They must be committed before the group's writer is granted a lease.
 
         `lags` are the lags that the writer reports.
         """
@@ -52,8 +53,9 @@ class WriterLeases:
         }
 
     def grant(self, state: State, node_id: str, copies: Mapping[str, str], now_s: float) -> dict[str, float]:
-        """Grant leases for the volume copies that may keep serving. Return the durations in seconds, by the container
-        engine's volume name.
+        """Grant leases for the volume copies that may keep serving.
+
+        Return the durations in seconds, by the container engine's volume name.
 
         `copies` maps the container engine's volume names to Hivemind's. `state` must include all entries that were
         committed when the request arrived.

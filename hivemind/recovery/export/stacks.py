@@ -289,7 +289,8 @@ class StackRecoveryPoint(ExportablePoint):
         for image in sorted({image for spec in contents.workloads for image in iter_pinned_images(spec)}):
             if (manifest := await find(image)) is not None:
                 tags[image] = (
-                    f"{project}:{make_valid_name(strip_namespace(image.partition('@')[0]).partition(':')[0])}-{len(tags) + 1}"
+                    f"{project}:"
+                    f"{make_valid_name(strip_namespace(image.partition('@')[0]).partition(':')[0])}-{len(tags) + 1}"
                 )
                 plan.images[tags[image]] = list_config_and_layer_digests(manifest)
         for name, volume in contents.volumes.items():

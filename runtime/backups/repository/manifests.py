@@ -52,8 +52,10 @@ class PointListing(Struct, frozen=True):
         return list(self.damaged.values())
 
     def select_undamaged_point(self, wanted: str | None) -> RecoveryPoint:
-        """Return the recovery point that `wanted`, an id or a time, selects. Raises RepositoryDamaged if that would
-        silently skip a damaged point, and NoSuchPoint if no single point matches.
+        """Return the recovery point that `wanted`, an id or a time, selects.
+
+        Raises RepositoryDamaged if that would silently skip a damaged point, and NoSuchPoint if no single point
+        matches.
         """
         limit_s = parse_selector_cutoff(wanted)
         matching = [

@@ -157,6 +157,7 @@ class Repository:
 
     async def probe(self) -> None:
         """Check that the repository is at the location, and that this machine can write, read and list its objects.
+
         Raises NoRepository if it is not there.
 
         Raises DeletionRefused if it cannot delete, unless the repository is append-only.
@@ -300,8 +301,9 @@ class Repository:
         volume: str,
         is_doubtful: bool = False,
     ) -> BackupDataReference:
-        """Store a database dump in the format of `dump_format`. With `is_doubtful`, stored data may be damaged, so none
-        is reused without being read.
+        """Store a database dump in the format of `dump_format`.
+
+        With `is_doubtful`, stored data may be damaged, so none is reused without being read.
         """
         if self.writes_restic:
             async with self.begin_files(name, point_id, None, volume=volume, is_doubtful=is_doubtful) as backup:
@@ -621,8 +623,9 @@ class Repository:
             await folders.write_tombstones({run + FAILED for run in set(failed) - found.listing.ids} - found.tombstones)
 
     async def mark_missing_point_as_orphan(self, name: str, point_id: str) -> None:
-        """Mark a recovery point as an orphan, which protects its data from pruning. This is for a point that the
-        cluster remembers, in a stack that has pack files but no manifest at all.
+        """Mark a recovery point as an orphan, which protects its data from pruning.
+
+        This is for a point that the cluster remembers, in a stack that has pack files but no manifest at all.
 
         In an unfinished copy of the repository, there may be no other sign that those packs are in use.
         """

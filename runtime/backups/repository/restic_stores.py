@@ -64,8 +64,9 @@ class ResticStores:
         return EncryptedStore(self._location, self._key, [_RESTIC], self._check)
 
     async def read_passphrase_hash(self) -> PassphraseHash | None:
-        """Return the stored passphrase hash, or None if no user has entered the current passphrase since the upgrade to
-        a version that stores the hash.
+        """Return the stored passphrase hash, or None.
+
+        It is None if no user has entered the current passphrase since the upgrade to a version that stores the hash.
         """
         try:
             stored = msgspec.json.decode(

@@ -21,19 +21,19 @@ task's output and exit code. So tasks survive a restart of the daemon, which the
 
 **Modules.**
 
-engine       `ProcessEngine`, the implementation of the engine interface
-shim         the program that supervises one task
-task_files   reads and writes a task's directory, and derives the task's state from it
+engine            `ProcessEngine`, the implementation of the engine interface
+shim              the program that supervises one task
+task_files        reads and writes a task's directory, and derives the task's state from it
 process_identity  identifies processes across restarts and reused pids, and waits for their exit
-file_transfer  copies files into and out of a task's directory
-task_command  the argv, environment and user of a task
-ports        finds free ports at the node's address
-volumes      named volumes and mounts
-task_cgroups  the cgroups that cap all tasks together, to leave memory and pids for the daemon and the system
-cpu_cgroups  CPU limits by control groups
-logs         reads the output that the shim recorded
-events       the event stream
-metrics      CPU, memory and disk use of a task
-exec         runs extra commands in a running task's environment, like `docker exec`
-whoami       the program of the image `hivemind/whoami`
+file_transfer     copies files into and out of a task's directory
+task_command      the argv, environment and user of a task
+ports             finds free ports at the node's address
+volumes           named volumes and mounts
+task_cgroups      the cgroups that cap all tasks together, to leave memory and pids for the daemon and the system
+cpu_cgroups       CPU limits by control groups
+logs              reads the output that the shim recorded
+events            the event stream
+metrics           CPU, memory and disk use of a task
+exec              runs extra commands in a running task's environment, like `docker exec`
+whoami            the program of the image `hivemind/whoami`
 """

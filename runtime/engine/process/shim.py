@@ -92,8 +92,9 @@ def children_of(pid: int) -> list[int]:
 
 
 def scan_for_descendants(pid: int) -> list[int]:
-    """Return the pids of all running descendants of `pid` by scanning all processes. This is for kernels without
-    CONFIG_PROC_CHILDREN.
+    """Return the pids of all running descendants of `pid` by scanning all processes.
+
+    This is for kernels without CONFIG_PROC_CHILDREN.
     """
     children: dict[int, list[int]] = {}
     for name in filter(str.isdecimal, os.listdir("/proc")):

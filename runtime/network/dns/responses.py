@@ -98,8 +98,9 @@ def make_servfail(wire: bytes) -> bytes:
 
 
 def make_servfail_if_query(wire: bytes) -> bytes | None:
-    """Return a SERVFAIL answer, without its id, to an unvalidated message. Returns None if the message is not a valid
-    query.
+    """Return a SERVFAIL answer, without its id, to an unvalidated message.
+
+    Returns None if the message is not a valid query.
     """
     if len(wire) < HEADER_BYTES or wire[2] & 0x80:
         return None

@@ -278,8 +278,9 @@ class Resolver:
     # -- answers
 
     async def _answer_or_forward(self, query: bytes, address: str, client: Client | None, *, tcp: bool) -> bytes | None:
-        """Return the answer to a query, without its id. If necessary, first wait for an unknown client to be
-        identified, or forward the query upstream.
+        """Return the answer to a query, without its id.
+
+        If necessary, first wait for an unknown client to be identified, or forward the query upstream.
         """
         if client is None and self._refuses_unknown:
             return responses.make_servfail_if_query(query)

@@ -48,8 +48,9 @@ class AbandonedReplicas:
         self._kept.pop(task_id, None)
 
     def add_to_state(self, state: State, unreported: Mapping[str, TaskReport]) -> State:
-        """Return `state` with the abandoned replicas added back as members of their networks, but not as service
-        endpoints.
+        """Return `state` with the abandoned replicas added back as members of their networks.
+
+        They are not added as service endpoints.
         """
         if not self._kept:
             return state

@@ -81,8 +81,9 @@ def delete_stale_udp_entries(
 
 
 def delete_stale_udp6_entries(frontends: Mapping[Frontend, Set[Endpoint]], subnet: str) -> int:
-    """Delete the conntrack entries of IPv6 UDP clients of `host`-mode ports that point to no current backend, and
-    return the count.
+    """Delete the stale conntrack entries of IPv6 UDP clients of `host`-mode ports, and return the count.
+
+    An entry is stale if it points to no current backend.
 
     `subnet` is this node's container subnet.
     """

@@ -180,8 +180,9 @@ def _make_forward_chain(local: LocalSubnet, limited: set[Direction]) -> Chain:
 def _make_log_and_count_rules(
     policy: NetworkPolicy, verdict: str, conditions: Sequence[Expression], *statements: Expression
 ) -> list[tuple[Expression, ...]]:
-    """Return rules that count the connections matching `conditions`, log them if the policy asks for it, and then run
-    `statements`.
+    """Return rules that count the connections matching `conditions`, and then run `statements`.
+
+    In between, the rules log the connections if the policy asks for it.
     """
     policy_id = PolicyObjectNames(policy.name)
     rules: list[tuple[Expression, ...]] = []

@@ -143,8 +143,9 @@ def read_archive(
 def unpack_tar(
     root: Path, plain: IO[bytes], admit: Callable[[tarfile.TarInfo], bool] = lambda _: True
 ) -> VolumeContents:
-    """Unpack an uncompressed tar into the empty directory `root`. `admit` may change a member, or return False to skip
-    it.
+    """Unpack an uncompressed tar into the empty directory `root`.
+
+    `admit` may change a member, or return False to skip it.
 
     The reader `plain` must detect corruption itself.
     """

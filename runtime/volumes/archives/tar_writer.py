@@ -128,8 +128,9 @@ class TreeWalker(ABC):
     def _back_up_entry(
         self, name: str, status: os.stat_result, given: Mapping[str, bytes], target: str, descriptor: int | None
     ) -> None:
-        """Handle one entry such as `./a/b`. `given` holds its extended attributes, `target` a link's target, and
-        `descriptor` an open regular file.
+        """Handle one entry such as `./a/b`.
+
+        `given` holds its extended attributes, `target` a link's target, and `descriptor` an open regular file.
         """
 
     def walk(self) -> str:

@@ -130,8 +130,9 @@ class DumpCommandRunner:
     async def run_approved_dump(
         self, volume: str, dump: Dump, task: Task, stderr: StderrTail, compression: Compression = "zstd"
     ) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Run an already approved dump command in `task`, and stream the dump in its storage format. A preset that the
-        cluster chose is an example of an approved command.
+        """Run an already approved dump command in `task`, and stream the dump in its storage format.
+
+        A preset that the cluster chose is an example of an approved command.
         """
         mark, env = secrets.token_hex(16), build_preset_environment(dump.preset, self._state().resolve_task_spec(task))
         with self.reserve(volume):

@@ -345,8 +345,9 @@ def rebuild_archive(index: BackupIndexReader, data: Sequence[IO[bytes]], compres
 def rebuild_tar(
     index: BackupIndexReader, data: Sequence[Iterable[bytes]], progress: Callable[[int], object] = lambda _: None
 ) -> Iterator[bytes]:
-    """Yield the backup's uncompressed tar in chunks, rebuilt from uncompressed input. `progress` receives the size of
-    each span of file data.
+    """Yield the backup's uncompressed tar in chunks, rebuilt from uncompressed input.
+
+    `progress` receives the size of each span of file data.
     """
     sources = [_DataObjectReader(name, plain) for name, plain in zip(index.sources, data, strict=True)]
     parts, size = list[bytes](), 0

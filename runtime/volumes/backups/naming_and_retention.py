@@ -55,8 +55,9 @@ class BackupName(Struct, frozen=True, kw_only=True):
         return self.volume, self.owner, self.line, self.base
 
     def may_belong_to(self, owner: str) -> bool:
-        """Return whether the backup's name has the schedule hash `owner`, or has no such hash because an older version
-        created it.
+        """Return whether the backup's name has the schedule hash `owner`, or no such hash.
+
+        A name has no hash if an older version created the backup.
         """
         return self.owner in ("", owner)
 

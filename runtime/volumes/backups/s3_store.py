@@ -218,7 +218,8 @@ class S3Store:
             token = page.get("NextContinuationToken")
             if not (token or last) or (token or last) in tried:
                 raise StoreError(
-                    f"{self._location_description}: the listing of {self._prefix!r} is truncated and cannot be continued"
+                    f"{self._location_description}: the listing of {self._prefix!r} is truncated and"
+                    " cannot be continued"
                 )
             tried.add(token or last)
             position = {"ContinuationToken": token} if token else {"StartAfter": last}

@@ -226,7 +226,10 @@ class VolumeBackups:
         if last.began_s == int(run.started_at_s):
             return last.number  # This run stored that backup before the daemon was killed.
         if self._state().feature_level >= COMPARED_AGES:
-            evidence = f"the cluster has no record of backup {last.text}, which may have newer data of {strip_namespace(volume)}"
+            evidence = (
+                f"the cluster has no record of backup {last.text}, which may have newer data of"
+                f" {strip_namespace(volume)}"
+            )
             await self._data.report_reversion(volume, evidence)
         return last.number + 1
 

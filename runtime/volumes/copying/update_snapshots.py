@@ -244,7 +244,8 @@ class PreUpdateSnapshotTaker:
             if isinstance(error, EngineError) and error.temporary and not isinstance(error, PoolFailed):
                 raise
             raise EngineError(
-                f"the snapshot of volume {strip_namespace(name)} before the update has failed: {error}; an admin can turn such"
+                f"the snapshot of volume {strip_namespace(name)} before the update has failed: {error};"
+                " an admin can turn such"
                 " snapshots off with `hivemind admin config set volumes.update_snapshots 0`"
             ) from error
         log.info("update_snapshot_taken", volume=name, snapshot=due.name, app=due.app)

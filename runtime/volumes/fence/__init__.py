@@ -5,11 +5,11 @@ packet filter in a container's network namespace. The kernel expires the lease, 
 by then. A renewal has three steps, and is safe wherever it is interrupted: start a timer in the kernel, ask the leader,
 and tie the packet filter to that timer.
 
-plan       pure: decides which volumes a container network needs a lease on, and whether a granted lease suffices
-networks   the steps of a renewal, and the known state of each fence; acts only through `interface`
-lease_renewer  renews the leases, reports to the cluster, and delays container starts
-lease_requests  obtains a renewal from the leader, the mirrors, or an admin's `override`, in that order
+plan             pure: decides which volumes a container network needs a lease on, and whether a granted lease suffices
+networks         the steps of a renewal, and the known state of each fence; acts only through `interface`
+lease_renewer    renews the leases, reports to the cluster, and delays container starts
+lease_requests   obtains a renewal from the leader, the mirrors, or an admin's `override`, in that order
 mirror_promises  the mirror's side of a renewal without a leader
-interface  the kernel operations that fencing needs
-kernel     implements them with nftables in the containers' network namespaces; `rules` encodes the rules
+interface        the kernel operations that fencing needs
+kernel           implements them with nftables in the containers' network namespaces; `rules` encodes the rules
 """

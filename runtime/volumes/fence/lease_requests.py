@@ -106,8 +106,9 @@ class LeaseRequester:
         return promised or None
 
     async def _gather_mirror_promises(self, plan: FencePlan, lags: Mapping[str, Mapping[str, float]]) -> set[str]:
-        """Ask the mirrors to promise not to become the writer. Return the volumes of the groups in which all mirrors
-        that could be promoted have promised.
+        """Ask the mirrors to promise not to become the writer.
+
+        Return the volumes of the groups in which all mirrors that could be promoted have promised.
         """
         # A stale cluster state may be missing a mirror.
         if not plan.is_current or plan.state.feature_level < WRITERS_STAY_UP:
@@ -137,8 +138,9 @@ class LeaseRequester:
 
 
 def _is_within_lag_bounds(group: VolumeGroup, lags: Mapping[str, float]) -> bool:
-    """Return whether a new lease would respect the group's limits on replication lag (`lag_bounds`). Only a leader can
-    lift those limits.
+    """Return whether a new lease would respect the group's limits on replication lag (`lag_bounds`).
+
+    Only a leader can lift those limits.
     """
     bounds = ((node_id, bound_s) for node_id, bound_s in group.lag_bounds.items() if node_id in group.mirror_ids)
     return all(lags.get(node_id, math.inf) + RENEW_S <= bound_s for node_id, bound_s in bounds)

@@ -58,8 +58,9 @@ class LeaseRenewal(Struct, frozen=True):
 
 
 class FenceFailure(Struct, frozen=True):
-    """Why a replica's network could not be found, or its fence not lifted. `needed` holds the engine names of the
-    volumes that the network needs a lease on.
+    """Why a replica's network could not be found, or its fence not lifted.
+
+    `needed` holds the engine names of the volumes that the network needs a lease on.
     """
 
     needed: frozenset[str]

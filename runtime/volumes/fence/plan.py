@@ -111,7 +111,8 @@ def check_runtime_supports_fences(runtime: str) -> None:
 
 
 def do_grants_cover_copies(needed: frozenset[str], grants: Mapping[str, float], length_s: float) -> bool:
-    """Return whether the leases in `grants` cover all `needed` copies for `length_s`. The kernel's timer must have been
-    started before the leases were requested.
+    """Return whether the leases in `grants` cover all `needed` copies for `length_s`.
+
+    The kernel's timer must have been started before the leases were requested.
     """
     return all(grants.get(name, 0.0) >= length_s for name in needed)

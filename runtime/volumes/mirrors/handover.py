@@ -150,7 +150,10 @@ class HandoverRunner:
             return []
 
     def _describe_damage(self, volumes: list[str]) -> str:
-        return f"the replica of volume {strip_namespace(volumes[0])} on node {self._handover.to} is damaged: see `hivemind alert ls`"
+        return (
+            f"the replica of volume {strip_namespace(volumes[0])} on node {self._handover.to} is damaged: see"
+            " `hivemind alert ls`"
+        )
 
     async def _wait_until_apps_may_stop(self) -> None:
         await trio.sleep(SHORT_ROUND_S)

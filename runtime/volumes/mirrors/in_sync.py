@@ -178,8 +178,9 @@ class InSyncMirrors:
     # -- the in-sync record
 
     def _add_caught_up_to_awaited(self, group: VolumeGroup) -> None:
-        """Add the mirrors that keep up to the set that responses wait for. If a mirror is required and that set is
-        empty, add slower ones.
+        """Add the mirrors that keep up to the set that responses wait for.
+
+        If a mirror is required and that set is empty, add slower ones.
         """
         state, now_s = self._deps.fsm.state, trio.current_time()
         is_stuck = not self._awaited and must_wait_without_mirror(state, group.namespace)
@@ -221,8 +222,9 @@ class InSyncMirrors:
         return attempt.is_accepted or (not attempt.is_answered and (group.fence == "off" or self._deps.is_unfenced()))
 
     def _should_drop_mirror(self, group: VolumeGroup, node_id: str) -> bool:
-        """Return whether responses should stop waiting for a mirror. An in-sync mirror is never dropped unless a
-        response is waiting for it.
+        """Return whether responses should stop waiting for a mirror.
+
+        An in-sync mirror is never dropped unless a response is waiting for it.
         """
         is_down, is_recorded = (
             is_node_lost_or_removed(self._deps.fsm.state, node_id),

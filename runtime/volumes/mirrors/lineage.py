@@ -40,8 +40,10 @@ def update_highest_snapshot_numbers(taken: Mapping[str, int], names: Iterable[st
 
 
 def is_forgotten(taken: Mapping[str, int], engine_name: str, name: str) -> bool:
-    """Return whether the writer's disk has lost snapshot `name`: it was taken of the engine volume `engine_name`, but
-    is newer than any snapshot that the writer remembers.
+    """Return whether the writer's disk has lost snapshot `name`.
+
+    That is so if it was taken of the engine volume `engine_name`, but is newer than any snapshot that the writer
+    remembers.
     """
     match = _NAME.fullmatch(name)
     return (

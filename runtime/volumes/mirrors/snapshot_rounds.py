@@ -129,8 +129,9 @@ class SnapshotRounds:
         self._pins[node_id] = {name for key in self._sources if (name := self.find_common_parent(node_id, key))}
 
     def find_snapshots_lost_by_writer(self, node_id: str) -> dict[str, str]:
-        """Return the snapshots that the mirror has but that this writer has lost from its own disk. Only the mirror's
-        newest snapshot of each volume is considered; the result is indexed by volume key.
+        """Return the snapshots that the mirror has but that this writer has lost from its own disk.
+
+        Only the mirror's newest snapshot of each volume is considered; the result is indexed by volume key.
         """
         newest = {key: names[-1] for key, names in self._on_mirror[node_id].items() if names and key in self._sources}
         return {

@@ -68,8 +68,9 @@ class _VolumeKeyLockHolder(Struct, eq=False):
 
 
 class MirrorStore:
-    """Manages the replication snapshots in the storage pool. Call `take_ownership` on a key before changing its
-    snapshots.
+    """Manages the replication snapshots in the storage pool.
+
+    Call `take_ownership` on a key before changing its snapshots.
 
     Attributes:
         received: the record of completely received snapshots, by volume key; empty before `open`. Its timestamps may be

@@ -22,8 +22,9 @@ from runtime.volumes.mounting.scratch_manager import ScratchController
 def require_safe_mounts(
     engine: Engine, volumes: VolumeProvider, container: HasMounts, owner: str, namespace: str
 ) -> None:
-    """Raise InvalidSpec if a `sub_path` mount could escape its volume, unless the app or job `owner` is trusted with
-    access to the host.
+    """Raise InvalidSpec if a `sub_path` mount could escape its volume.
+
+    The app or job `owner` is exempt if it is trusted with access to the host.
     """
     state = volumes.state()
     if not any(mount.sub_path for mount in container.volumes) or not is_kept_off_process_engine(state, owner):

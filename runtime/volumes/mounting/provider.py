@@ -367,8 +367,9 @@ class VolumeProvider:
     async def _create_engine_volume(
         self, name: str, engine_name: str, *, like: str = "", legacy: bool = False, address: str = ""
     ) -> VolumeState:
-        """Create an engine volume, or return the existing one with that name. `address` is the validated IP address of
-        a network volume's server.
+        """Create an engine volume, or return the existing one with that name.
+
+        `address` is the validated IP address of a network volume's server.
         """
         if is_pooled(engine_name):
             return await self._create_pooled_volume(name, engine_name, like)

@@ -32,8 +32,9 @@ class ScratchVolume(Struct, frozen=True):
 
 
 def list_scratch_volumes(container: HasMounts, task_id: str, name: str = "") -> Iterator[ScratchVolume]:
-    """Yield the scratch volumes to create before the container. `name` identifies a sidecar or init container, and is
-    empty for the main container.
+    """Yield the scratch volumes to create before the container.
+
+    `name` identifies a sidecar or init container, and is empty for the main container.
     """
     for i, mount in enumerate(container.scratch):
         if not _is_tmpfs(mount):

@@ -44,8 +44,10 @@ class ScratchController:
     async def create_missing_volumes(
         self, container: HasMounts, task_id: str, *, image: str, fs_group: int | None = None, name: str = ""
     ) -> None:
-        """Create any missing scratch volumes for a container. `image` is an image that the engine already has. `name`
-        identifies a sidecar or init container, and is empty for the main container.
+        """Create any missing scratch volumes for a container.
+
+        `image` is an image that the engine already has. `name` identifies a sidecar or init container, and is empty for
+        the main container.
         """
         if not (container.scratch or container.anonymous_volumes):
             return

@@ -312,9 +312,7 @@ class StoragePool:
 
 
 def _is_limit_unreachable(limit_bytes: int, pool_bytes: int) -> bool:
-    """Return whether a volume that filled the whole pool would still be below both its size limit and its alert
-    threshold.
-    """
+    """Return whether a volume that filled the whole pool would stay below its size limit and alert threshold."""
     return pool_bytes <= 0.8 * limit_bytes
 
 

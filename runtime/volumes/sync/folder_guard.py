@@ -101,8 +101,9 @@ class VolumeSyncGuard:
     async def _save_files_before_sync(
         self, plan: SyncPlan, changes: SyncUndoRecord, volume: VolumeFiles, is_routine: bool
     ) -> tuple[str, Path | None]:
-        """Save the files that the sync will replace. Return the message for the user (`SyncReport.kept`), and the
-        directory with the saved files.
+        """Save the files that the sync will replace.
+
+        Return the message for the user (`SyncReport.kept`), and the directory with the saved files.
         """
         state, replaced = self._provider.state(), plan.stores.replaced
         # A copy that contains a database is recorded like the undo copy of a restore, so that routine deploys do not

@@ -72,7 +72,8 @@ async def fail_in_thread(state):
 async def main(times_limit):
     memory_tuning.tune_garbage_collector()
     gc.disable()
-    memory_tuning.time = types.SimpleNamespace(thread_time=itertools.count(0, times_limit * memory_tuning.MAX_COLLECTION_S).__next__)
+    memory_tuning.time = types.SimpleNamespace(thread_time=itertools.count(0, \
+times_limit * memory_tuning.MAX_COLLECTION_S).__next__)
     state = State()
     alive = weakref.ref(state)
     await fail_in_thread(state)

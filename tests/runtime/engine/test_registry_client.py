@@ -21,7 +21,7 @@ MIB = 1024 * 1024
 
 
 def connect(handler, *login, host="registry.test"):
-    # Helm's HTTP client follows redirects by itself.
+    # Helm's HTTP client follows redirects automatically.
     http = httpx2.AsyncClient(transport=httpx2.MockTransport(handler), follow_redirects=True)
     return RegistryClient(http, host, *login)
 

@@ -2,7 +2,7 @@
 
 - Only the container with the volume's present data answers clients. The exception is a person's order to promote the
   copy of a writer without a fence.
-- A failover takes a whole round, of one instant. It loses no more than it reports, and by itself no more lag than
+- A failover takes a whole round, of one instant. It loses no more than it reports, and if automatic, no more lag than
   `max_loss`. The old data is kept.
 - A handover loses nothing.
 - When all faults have ended, the database answers again and has its copies.

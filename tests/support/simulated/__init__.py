@@ -17,4 +17,6 @@
 | `pipelines` | runs of git stacks, with a real git server and child process |
 | `git_runs` | the same under simulated time, with stand-ins for both |
 | `apps` | an app whose programs can be counted |
+| `haproxy` | a stand-in for HAProxy |
+| `compose_projects` | a docker compose project on a simulated engine, for a stack to adopt |
 """

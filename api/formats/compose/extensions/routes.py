@@ -159,8 +159,9 @@ def coerce_scalars(value: Any, kind: inspect.Type | None = None) -> Any:
 def _read_traefik_config(
     proxies: Mapping[str, ComposeService], contents: Mapping[str, ComposeContent]
 ) -> tuple[StaticConfig, list[DeployNote]]:
-    """Return the static configuration of the compose file's Traefik service, and the errors to report if its labels are
-    translated into routes.
+    """Return the static configuration of the compose file's Traefik service, and a list of errors.
+
+    The errors are to be reported if its labels are translated into routes.
     """
     for name, service in proxies.items():
         try:

@@ -1,17 +1,17 @@
 """Loads compose projects as ``docker compose config`` does, including the contents of their local files.
 
-loading.py        combines files, `include`, `extends`, profiles and variables into one project
-yaml_parsing.py   YAML parsing; interpolation.py: variable interpolation; env_file.py: .env files
-normalisation.py  expands short syntax and converts types, with value_parsers.py, ports.py and mount_syntax.py
+loading.py            combines files, `include`, `extends`, profiles and variables into one project
+yaml_parsing.py       YAML parsing; interpolation.py: variable interpolation; env_file.py: .env files
+normalisation.py      expands short syntax and converts types, with value_parsers.py, ports.py and mount_syntax.py
 secret_references.py  the placeholders that stand for secret variables
-merging.py        merges override files
-local_files.py    embeds files from the project's folder, since nodes do not have them
-mount_layout.py   decides which of those files go into volumes
-source_files.py   the unparsed source files, kept for later changes
-build_secrets.py  the secrets that builds mount
-built_images.py   the names of the images that services build
-volumes_from.py   expands `volumes_from`
-errors.py         `ComposeError`
+merging.py            merges override files
+local_files.py        embeds files from the project's folder, since nodes do not have them
+mount_layout.py       decides which of those files go into volumes
+source_files.py       the unparsed source files, kept for later changes
+build_secrets.py      the secrets that builds mount
+built_images.py       the names of the images that services build
+volumes_from.py       expands `volumes_from`
+errors.py             `ComposeError`
 
 Variable values keep their original text: ``0755`` stays ``0755``, whereas docker compose converts it to 493.
 """

@@ -108,8 +108,9 @@ def _needs_value_at_load(path: FieldPath, text: str) -> bool:
 
 
 def _should_substitute_at_load(path: FieldPath, text: str, filled: str) -> bool:
-    """Return whether a secret value must be substituted while loading, because substituting it later would give a
-    different result.
+    """Return whether a secret value must be substituted while loading.
+
+    That is so if substituting it later would give a different result.
     """
     match path:
         case ("services", _, "build", *_):

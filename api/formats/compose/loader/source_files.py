@@ -102,8 +102,9 @@ def find_variable_names(text: str) -> Iterator[str]:
 
 
 def _make_local_file_fields(path: Path, data: bytes, *, with_owner: bool) -> dict[str, Any]:
-    """Return the non-default fields of a LocalFile. If only the file's owner differs from the default, it is included
-    only if `with_owner` is true.
+    """Return the non-default fields of a LocalFile.
+
+    If only the file's owner differs from the default, it is included only if `with_owner` is true.
     """
     content, encoding = encode_as_text(data)
     file: dict[str, Any] = {"content": content}

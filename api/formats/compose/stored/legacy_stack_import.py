@@ -270,8 +270,9 @@ async def import_legacy_source(
 
 
 def _remove_stack_settings_from_spec(spec: W, settings: StackSettings) -> W:
-    """Return a deployed spec as the compose files defined it, by removing the effects of `settings` and the mounts of
-    secret variables.
+    """Return a deployed spec as the compose files defined it.
+
+    This removes the effects of `settings` and the mounts of secret variables.
     """
     hidden = settings.hidden.get(spec.name, OverriddenFileValues())
     for database, each in hidden.connections.items():
@@ -315,6 +316,7 @@ def _restore_compose_file_values(container: Any, values: OverriddenFileValues) -
 
 def _revert_mistaken_references(own: Any, read: Any, suspects: Collection[str]) -> Any:
     """Undo the secret references that were inserted into `own` by mistake, restoring the original text from `read`.
+
     `suspects` lists the references that may be mistaken.
 
     Old versions searched the specs for secret values, and replaced each match with a reference.

@@ -48,8 +48,9 @@ def list_secret_variables(call: Call, namespace: str) -> list[tuple[str, str]]:
 
 
 def list_stored_and_past_secrets(call: Call, namespace: str) -> list[tuple[str, str]]:
-    """Return the stack's stored secret variables, and the earlier values of those in its settings. The settings'
-    current values are left out. Raises ApiError.
+    """Return the stack's stored secret variables, and the earlier values of those in its settings.
+
+    The settings' current values are left out. Raises ApiError.
     """
     return [*_list_settings_secrets(call, namespace)[1], *load_secret_variables(call, namespace).items()]
 

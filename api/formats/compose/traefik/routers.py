@@ -78,8 +78,9 @@ class TraefikBackendServices(Struct, frozen=True):
     ports: tuple[int, ...]
 
     def choose_service_options(self, router: Options) -> Options:
-        """Return the options of the Traefik service that `router` names. If it names none, use the only service that
-        the labels define.
+        """Return the options of the Traefik service that `router` names.
+
+        If it names none, use the only service that the labels define.
 
         Raises NotCarried if that service is ambiguous or defined elsewhere.
         """

@@ -207,7 +207,10 @@ def restart(session: Session, name: Sequence[str], every: bool) -> None:
     async def work(client: AsyncRequests, name: str) -> Any:
         path = f"/apps/{path_part(name)}"
         answer = await run_with_namespace_guard(client, path, lambda: client.post("/restart", {"name": name}))
-        text = f"Its replicas are replaced one by one: `hivemind wait {session.format_name_for_command(name)}` waits for them"
+        text = (
+            f"Its replicas are replaced one by one: `hivemind wait {session.format_name_for_command(name)}`"
+            " waits for them"
+        )
         return answer if session.output != "table" else {**answer, "message": text}
 
     run_for_each_name(session, _resolve_named_or_all_apps(session, name, every), work)

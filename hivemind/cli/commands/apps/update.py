@@ -117,8 +117,9 @@ def update(
 
 
 def _merge_changed_list_fields(before: Mapping[str, Any], body: Mapping[str, Any]) -> dict[str, Any]:
-    """Merge the items of each list field that differs between the specs `before` and `body`. Return the merged
-    fields.
+    """Merge the items of each list field that differs between the specs `before` and `body`.
+
+    Return the merged fields.
     """
     return {
         name: [*before[name], *(item for item in items if item not in before[name])]

@@ -202,7 +202,8 @@ def follow_restore(session: Session, started: Mapping[str, Any], *, detach: bool
     lines = [summary or f"Restored {_describe_restore_target(row)} to {describe_restore_source(row)}."]
     for each in (each for each in row["volumes"] if each["latest_commits"]):
         lines.append(
-            f"The database in volume {each['name']} has all commits up to {format_utc_timestamp(each['data_at'])}, so it is"
+            f"The database in volume {each['name']} has all commits up to"
+            f" {format_utc_timestamp(each['data_at'])}, so it is"
             f" newer than the files and the code. `--point {row['point']}` restores all of them to the same instant."
         )
     if row["undo_until"]:

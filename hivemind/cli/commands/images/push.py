@@ -133,9 +133,7 @@ def _find_loopback_registry_address(server: str, credentials: Credentials, ca: s
 
 
 def _fetch_registry_address(server: str, headers: dict[str, str], tls: ssl.SSLContext | None) -> str:
-    """Return the loopback address that the registry at `server` reports in a response header, or "" if it reports
-    none.
-    """
+    """Return the loopback address that the registry at `server` reports in a response header, or "" if none."""
     from hivemind.client.http_connection import HttpConnection
     from hivemind.client.http_messages import list_connection_errors
 

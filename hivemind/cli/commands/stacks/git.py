@@ -196,7 +196,8 @@ def make_git_source_body(
         ):
             if kept and options[flag] is None:
                 raise click.UsageError(
-                    f"secret {kept!r} is for {_parse_git_url_host(before['repository_url'])}: give --{flag.replace('_', '-')}"
+                    f"secret {kept!r} is for {_parse_git_url_host(before['repository_url'])}: give"
+                    f" --{flag.replace('_', '-')}"
                     " for the new server, or '' for none"
                 )
         if "api_url" not in given:

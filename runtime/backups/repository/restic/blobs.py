@@ -147,8 +147,9 @@ class BlobStore(Catalog):
                 self._has_looked_again = True
 
     def locate(self, key: bytes) -> list[BlobLocation]:
-        """Return the locations of all copies of a blob, best first. If none is found, refresh the listing once and look
-        again.
+        """Return the locations of all copies of a blob, best first.
+
+        If none is found, refresh the listing once and look again.
 
         A listing during a prune may miss both the old and the new pack.
         """
