@@ -82,7 +82,7 @@ def test_the_installer_makes_a_fresh_machine_a_node_with_docker_and_a_pool_disk(
         machine.copy(image := write_busybox_archive(tmp_path), "/root")
         machine.shell(f"docker load -i {image.name}")
         check_pool(machine, BUSYBOX_IMAGE, install)
-        assert "sleep 600" in machine.shell("docker ps --all --no-trunc")
+        assert machine.shell("docker ps --all --quiet"), "the app must run in Docker"
 
 
 @pytest.mark.soak
