@@ -225,7 +225,9 @@ CERTIFICATES_BY_DOMAIN: SecondaryIndex[str] = _declare(
 )
 """Uploaded certificates, by domain."""
 POLICIES_BY_SELECTED_NAMESPACE: SecondaryIndex[str] = _declare(
-    "network_policies", "selected namespace", lambda _, row: (row.selector.within(row.namespace).only_namespace,)
+    "network_policies",
+    "selected namespace",
+    lambda _, row: (row.selector.with_default_namespace(row.namespace).only_namespace,),
 )
 """Network policies by the namespace that they select, or by None if they select all namespaces."""
 VOLUMES_BY_COMPOSE_NAME: SecondaryIndex[str] = _declare(

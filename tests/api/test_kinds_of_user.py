@@ -54,7 +54,7 @@ async def test_each_kind_gets_past_exactly_the_operations_of_its_rights(kind: st
         client, _ = await make_key(world, client, f"key-{number}", role=role)
 
     def allows(route: Any) -> bool:
-        return bool(route.access <= (in_namespace if route.need.resource in NAMESPACED else in_cluster))
+        return bool(route.access <= (in_namespace if route.required_permission.resource in NAMESPACED else in_cluster))
 
     wrong = {}
     # The logout comes last, because it ends the token.

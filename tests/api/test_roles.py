@@ -98,7 +98,7 @@ async def test_the_audit_log_records_user_action_target_outcome_and_address(
 async def test_the_audit_log_is_bounded_and_survives_a_snapshot(world: Any, admin: Any) -> None:
     for _ in range(30):
         for _ in range(400):
-            world.app.journal.note(user_id="u", address="a", action="x", target="", outcome="done")
+            world.app.journal.add_record(user_id="u", address="a", action="x", target="", outcome="done")
         await world.app.journal.flush()
     audit = world.fsm.state.audit
     assert len(audit) == MAX_AUDIT_RECORDS

@@ -79,7 +79,7 @@ async def test_no_volume_goes_with_what_left_the_files(world, admin):
     assert set(world.fsm.state.volumes) == before != set()
     identity = world.app.dispatcher.services.authenticator.identify_token(run.headers["Authorization"].split()[1])
     (deletion,) = (route for route in all_routes() if route.name == "DELETE /volumes/{volume_name}")
-    assert identity.reach(deletion.required_permission).nowhere
+    assert identity.get_allowed_namespaces(deletion.required_permission).nowhere
 
 
 @pytest.mark.parametrize(("owner", "status"), [("admin", 200), ("olga", 403)])

@@ -63,7 +63,7 @@ async def test_a_failed_operation_is_shown_and_tried_again(nursery, monkeypatch,
             await trio.sleep(10)
         status = read_status(cluster, "bad")
         assert status.state is TaskState.FAILED
-        assert status.message.startswith("unexpected KeyError in operations.py:")
+        assert status.message.startswith("unexpected KeyError in engine_operations.py:")
         assert "password" not in status.message
         await trio.sleep(120)
     assert read_status(cluster, "bad").state is TaskState.RUNNING

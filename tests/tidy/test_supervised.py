@@ -14,7 +14,7 @@ UNSUPERVISED = {
         "self._watch_fault",
         "self._watch_refusal",
     },
-    "process.py": {"signals.watch", "give_up"},
+    "process.py": {"signals.handle_signals", "give_up"},
 }
 
 

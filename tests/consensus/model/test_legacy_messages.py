@@ -27,7 +27,7 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> ModuleType:
     """The module of version 0.4.0, which wrote and read these sentences."""
     folder: Path = unpack_release(tmp_path_factory.mktemp("release"), "6de7d675", "consensus")
     with import_released(folder, "consensus"):
-        return import_module("consensus.model.container_findings")
+        return import_module("consensus.model.findings")
 
 
 @pytest.mark.slow

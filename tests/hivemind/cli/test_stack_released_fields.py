@@ -16,7 +16,7 @@ from hivemind.deploying.older_node_fallbacks import put_stack_with_fallbacks
 from hivemind.deploying.project_files import read_project
 from hivemind.progress.events import print_event
 from tests.support.cluster import Cluster
-from tests.support.released import RELEASES, released_program, unpack_release
+from tests.support.released import RELEASES, import_released, released_program, unpack_release
 
 SOURCES = ("./a.conf", "./run.sh", "./site", "./empty", "./missing", "named", "/srv")
 OTHERS = {
@@ -28,21 +28,22 @@ OTHERS = {
 
 
 @pytest.fixture(scope="module")
-def released_stacks(tmp_path_factory):
-    return unpack_release(tmp_path_factory.mktemp("release"), RELEASES[3], "api/stacks") / "api/stacks"
+def release(tmp_path_factory):
+    return unpack_release(tmp_path_factory.mktemp("release"), RELEASES[3], "api/stacks", "consensus")
 
 
 @pytest.fixture
-def node(monkeypatch, released_stacks):
+def node(monkeypatch, release):
     """Stands for the client of a released node, and records what that would accept or refuse."""
 
     def load(name):
         module = ModuleType(f"released_{name}")
         monkeypatch.setitem(sys.modules, module.__name__, module)
-        exec((released_stacks / f"{name}.py").read_text(), vars(module))
+        exec((release / f"api/stacks/{name}.py").read_text(), vars(module))
         return module
 
-    compose, files, bodies = load("compose"), load("files"), []
+    with import_released(release, "consensus"):
+        compose, files, bodies = load("compose"), load("files"), []
 
     async def put(path, body):
         bodies.append(body)

@@ -134,7 +134,7 @@ class Scene:
         if chain is None:
             return False
         wal = bytearray(self.server.wal[: chain.base.start])
-        for chunk in chain.cut(at_s):
+        for chunk in chain.list_chunks_until(at_s):
             wal[chunk.start :] = await archive.read(chunk)
         assert self.server.wal.startswith(wal)
         return True

@@ -81,7 +81,7 @@ class Past:
 
     def restore(self, chain, at_s):
         """Return the commits of a recovery, which prefers the files of later timelines."""
-        wal, chunks = dict(enumerate(self.contents[chain.base])), chain.cut(at_s)
+        wal, chunks = dict(enumerate(self.contents[chain.base])), chain.list_chunks_until(at_s)
         starts = {each.timeline.number: each.start for each in self.contents if isinstance(each, TimelineFork)}
         for chunk in chunks:
             limit = starts[chunk.timeline + 1] if chunk.timeline < chunks[-1].timeline else math.inf
@@ -93,7 +93,7 @@ class Past:
 
 
 def list_offered(catalog):
-    spans = (chain.seconds for chain in catalog.list_chains(HISTORY) if chain.until_ms)
+    spans = (chain.restorable_range_s for chain in catalog.list_chains(HISTORY) if chain.until_ms)
     return {at_s for first, last in spans for at_s in range(first, last + 1)}
 
 

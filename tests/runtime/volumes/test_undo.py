@@ -143,6 +143,6 @@ async def test_the_copies_go_with_their_volume(host):
 async def test_neither_an_undo_nor_the_expiry_cuts_a_restore(host):
     kept = await host.data.keep("v", "the restore of b")
     load = DumpLoad(backup="b", app="db", undo_id=kept)
-    await host.provider.renew("v", await host.provider.ensure_engine_volume("v"), load)
+    await host.provider.confirm_copy_is_live("v", await host.provider.ensure_engine_volume("v"), load)
     assert not host.world.accepts(c.UndoVolume("v", kept))
     assert list_ending(host, WEEK_S) == []

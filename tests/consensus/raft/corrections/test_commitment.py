@@ -28,7 +28,7 @@ def test_entries_queued_during_a_sync_do_not_count_yet(bench):
     bench.core._applyCommand(b"\0x", None)
     bench.tick()
     flush.run()
-    journal.flushed(flush)
+    journal.mark_flushed(flush)
     bench.receive("b", "next_node_idx", **(ACK | {"next_node_idx": 4}))
     assert bench.core.raftCommitIndex == 2
     assert journal.has_unflushed_changes

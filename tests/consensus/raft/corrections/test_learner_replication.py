@@ -149,7 +149,7 @@ def test_a_follower_can_sleep_until_it_may_campaign(bench):
 
 def test_a_learner_without_a_leader_does_not_spin(bench):
     bench.tick()
-    bench.core.voter_history.restart(1, ["b", "c"])
+    bench.core.voter_history.reset_to_snapshot(1, ["b", "c"])
     bench.core.sync_peers_with_voter_set()
     for _ in range(20):
         due_s = bench.core.next_tick_s()

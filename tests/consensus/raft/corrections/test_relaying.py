@@ -21,7 +21,7 @@ def test_a_route_is_used_until_its_offer_expires(bench):
     ((relay, envelope),) = bench.take("relay")
     assert (relay, envelope["to"], envelope["body"]["unlinked"]) == ("c", "b", ["b"])
     bench.tick(5.0)
-    assert bench.core.transport.reachable() == {"c"}
+    assert bench.core.transport.list_reachable_voters() == {"c"}
 
 
 def test_nodes_of_older_versions_are_not_asked(bench):

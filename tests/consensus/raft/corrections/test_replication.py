@@ -180,7 +180,7 @@ def test_a_voter_begins_to_sync_new_entries_before_it_applies_older_ones(bench, 
     bench.append("b", 1, (1, 0), [[b"\0old", 2, 1]])
     bench.flush()
     applied_then = []
-    monkeypatch.setattr(bench.durability, "begin", lambda: applied_then.append(list(bench.fsm.entries)))
+    monkeypatch.setattr(bench.durability, "start_flush", lambda: applied_then.append(list(bench.fsm.entries)))
     bench.append("b", 1, (2, 1), [[b"\0new", 3, 1]], commit=2)
     assert (applied_then, bench.fsm.entries) == ([[]], [b"old"])
 

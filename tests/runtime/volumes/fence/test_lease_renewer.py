@@ -163,7 +163,7 @@ async def test_no_packet_passes_later_than_the_leader_reckons(seed, autojump_clo
         async with machine.daemon() as keeper:
             await disturb()
             if rng.random() < 0.5:
-                await keeper.extend(60)
+                await keeper.extend_leases_for_restart(60)
     assert machine.engine.first_instants
     assert all(machine.engine.first_instants)
 
@@ -264,7 +264,7 @@ async def test_an_announced_restart_gets_a_long_lease_which_the_next_daemon_shor
     machine = make_machine()
     async with machine.daemon() as keeper:
         await trio.sleep(5)
-        await keeper.extend(60)
+        await keeper.extend_leases_for_restart(60)
         await trio.sleep(3)
     await check_passes(machine.fence, 20)
     machine.answer_s = 60.0

@@ -31,8 +31,8 @@ def write(path: Path) -> bytes:
 
 async def report(machine) -> dict[str, str]:
     """Let the machine check its pool and report it. Returns the messages of the cluster's alerts by id."""
-    await machine.mirrors.health.check()
-    pool = StoragePoolReport(node_id=machine.node_id, kind="file", damage=machine.mirrors.health.describe())
+    await machine.mirrors.health.check_for_damage()
+    pool = StoragePoolReport(node_id=machine.node_id, kind="file", damage=machine.mirrors.health.get_damage_report())
     machine.site.world.feed.accepted(c.ReportPool(pool))
     return {
         kind.get_lifecycle_id(subject): each.message
@@ -158,11 +158,11 @@ async def test_a_regular_scrub_reports_errors_outside_of_volumes_until_they_are_
         await site.create(a)
         damage_block(a.host.pool, write(a.root / "other"))
         site.nursery.start_soon(a.mirrors.health.run)
-        await until(lambda: a.mirrors.health.describe() not in (None, PoolDamage()))
+        await until(lambda: a.mirrors.health.get_damage_report() not in (None, PoolDamage()))
         assert f"`btrfs device stats -z {a.root}`" in (await report(a))["pool-damaged.a"]
         assert scrub.count_device_errors(a.root)
         await trio.run_process(["btrfs", "-q", "device", "stats", "-z", a.root], capture_stdout=True)
-        await until(lambda: a.mirrors.health.describe() == PoolDamage())
+        await until(lambda: a.mirrors.health.get_damage_report() == PoolDamage())
 
 
 async def test_an_inspection_reads_any_tree_and_follows_no_link(btrfs_pool):

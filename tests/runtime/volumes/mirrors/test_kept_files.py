@@ -27,7 +27,7 @@ async def bring_back(site, old, new):
         )
         site.nursery.start_soon(files.run)
     await new.deliver(old)
-    await old.host.cleaner.clean()
+    await old.host.cleaner.reconcile_copies()
     await until(lambda: all(copy.comparison for copy in site.world.state.kept_copies.values()))
     return {copy.volume: copy for copy in site.world.state.kept_copies.values()}
 

@@ -193,12 +193,12 @@ async def test_a_size_is_a_limit_that_survives_a_restore_and_follows_the_volume(
         host.provider.state = lambda: state
 
     resize(None)
-    await host.cleaner.clean()
+    await host.cleaner.reconcile_copies()
     (data / "large").write_bytes(b"x" * 48 * MIB)
     large = await host.backup("data")
     (data / "large").unlink()
     resize("16Mi")
-    await host.cleaner.clean()
+    await host.cleaner.reconcile_copies()
     with pytest.raises(VolumeStorageFull):
         await host.restore("data", large)
     assert os.listdir(data) == ["row"]
