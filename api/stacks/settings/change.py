@@ -33,7 +33,7 @@ from api.formats.compose.stored.rendered_specs import collect_deployed_objects, 
 from api.formats.compose.stored.secret_variables import mark_secret_overrides
 from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
 from api.stacks.compose_deploy import StackAnswer
-from api.stacks.settings.rendering import render_settings_change
+from api.stacks.settings.rendering import has_non_database_services, render_settings_change
 from api.views.stack import LABEL
 from consensus.log.feature_levels import BUILD_SETTINGS, DATABASE_VARIABLES, FIELD_SETTINGS, STACK_SETTINGS
 from consensus.model.app_spec import AppSpec
@@ -105,7 +105,7 @@ async def _attempt_settings_change(call: Call, stack: str, body: StackSettingsCh
         warnings += [] if has_services else [f"stack {stack} has no services yet; its first deploy gets the settings"]
         return DeployResult([], warnings)
 
-    if any(each.database for each in body.services.values()) and not _has_non_database_services(running, settings):
+    if any(each.database for each in body.services.values()) and not has_non_database_services(running, settings):
         warnings.append(f"stack {stack} has no other services yet; they get the URL at its first deploy")
     wanted, notes = await render_settings_change(call, stack, body, (present, settings), previous, running)
     submission = replace(submission, source=_make_deploy_source(previous.source, body))
@@ -154,7 +154,7 @@ def _check_changes_fit_services(
                 f"{place}.{field}: stack {stack!r} already has a service {name!r}; choose another name{advice}"
             )
         is_known = running.has_service(name) or name in settings.services or name in rendered or is_new
-        if _has_non_database_services(running, settings) and not is_known:
+        if has_non_database_services(running, settings) and not is_known:
             known = ", ".join(sorted(running.specs)[:20])
             raise NotFound(f"{place}: stack {stack!r} has no service {name!r}; its services are {known}")
         _require_removed_settings_exist(f"{place}.variables", change.variables, own.variables)
@@ -176,14 +176,6 @@ def _check_changes_fit_services(
                 for route in (*own.routes, *(app.routes if app else ()))
             ):
                 raise NotFound(f"{place}.remove_routes: {name} has no domain {text[:300]!r}")
-
-
-def _has_non_database_services(running: DesiredObjects, settings: StackSettings) -> bool:
-    """Return whether the stack runs any service other than added databases.
-
-    A database may be added before the first deploy of the stack's files.
-    """
-    return any(spec.name not in settings.databases for spec in running.workloads)
 
 
 def _check_database_clients(

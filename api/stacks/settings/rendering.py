@@ -111,7 +111,11 @@ async def render_settings_change(
     ]
     warnings += warn_of_database_url_conflicts(body, new.settings)
     if body.variables and not warnings and present.variables != changed.variables and _renders_same_objects(old, new):
-        warnings.append("no service changes; for a variable that the files do not use, name the service with --service")
+        warnings.append(
+            "no service changes; for a variable that the files do not use, name the service with --service"
+            if has_non_database_services(running, changed)
+            else f"stack {stack} has no other services yet; its first deploy gets the variables"
+        )
     warnings += [
         *merge.warnings,
         *_warn_of_database_disconnections(stack, old.settings, new.settings, new.objects.specs),
@@ -121,6 +125,14 @@ async def render_settings_change(
     return replace(
         wanted, settings=choose_settings_to_store(call.state, changed, rendered), rendering=rendering
     ), warnings
+
+
+def has_non_database_services(running: DesiredObjects, settings: StackSettings) -> bool:
+    """Return whether the stack runs any service other than added databases.
+
+    A database may be added before the first deploy of the stack's files.
+    """
+    return any(spec.name not in settings.databases for spec in running.workloads)
 
 
 def _has_undeployed_variables(call: Call, stack: str, settings: StackSettings) -> bool:

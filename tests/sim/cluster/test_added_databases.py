@@ -178,6 +178,7 @@ def test_a_stack_that_needs_a_database_gets_it_before_its_first_good_deploy(shop
     if has_failed:
         shop.deploy(1, environment={"NEEDS": "1"}, fails=True)
     shop.database("add", "redis")
+    assert ("its first deploy gets the variables" in shop.env("set", "UNUSED=1")) != has_failed
     shop.deploy(2, environment={"NEEDS": "1"}, networks=["default"])
     assert (
         shop.read_url(variable="REDIS_URL") == f"redis://default:{read_server_password(shop.name, 'redis')}@redis:6379"
