@@ -179,7 +179,8 @@ def generate_project(
     if recipe.secrets:
         document["secrets"] = {name: {"environment": name} for name in recipe.secrets}
     text = yaml.dump(document, Dumper=_BlockStyleDumper, sort_keys=False, allow_unicode=True, width=10_000)
-    known = {*stack_variables, *urls, *(name for name, value in variables.items() if REFERENCE.search(value))}
+    known = {*stack_variables, *urls}
+    known |= {name for name, value in omit_database_variables(variables).items() if REFERENCE.search(value)}
     has_steps = recipe.method == "dockerfile" or recipe.install_command is not None
     return GeneratedProject(
         recipe=recipe,

@@ -13,6 +13,7 @@ import pytest
 from api.formats.detection.compose_generation import generate_project, warn_about_env_file
 from api.formats.detection.project_folder import BoundedProjectFolder, DetectionError
 from consensus.model.build_settings import BuildSettings
+from consensus.model.database_variables import map_database_variables
 from consensus.model.stack_build_settings import StackBuild
 from hivemind.deploying.events import DeployWarning
 from hivemind.deploying.project_files import BuildWithoutComposeOptions, read_project
@@ -373,6 +374,13 @@ def test_each_step_depends_only_on_what_it_gets(make, files, install, needs_sour
     declared = [re.findall("^ARG (.*)", text, re.MULTILINE) for text in (before, install_step, build_step)]
     assert declared == [["HIVEMIND_BUILD_SECRETS"], ["VITE_URL", "HIVEMIND_BUILD_SECRETS"], []]
     assert generated.withheld == ["DATABASE_URL", "OTHER"]
+
+
+def test_a_failed_build_names_a_database_only_by_the_variable_of_its_clients(make):
+    variables = map_database_variables({"postgres": ("postgres", "DATABASE_URL")})
+    # As in a deploy, the other variables include the stack's.
+    generated = generate_project(Folder(make(SERVER)), BuildSettings(), variables, variables)
+    assert generated.withheld == ["DATABASE_URL"]
 
 
 @pytest.mark.parametrize(
