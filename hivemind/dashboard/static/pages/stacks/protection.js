@@ -10,7 +10,7 @@ import { AddMachine } from "../add-machine.js";
 
 /** @type {Record<string, [string, string]>} */
 const PROTECTIONS = {
-  stateless: ["no data", "quiet"],
+  stateless: ["stateless", "quiet"],
   none: ["unprotected", "busy"],
   backups: ["backups only", "quiet"],
   copies: ["copies only", "quiet"],
