@@ -138,9 +138,13 @@ class Platform(ABC):
 
 
 class Hivemind(Platform):
+    cluster_class = LabCluster
+
     def start(self) -> None:
         self._resources.enter_context(patch.dict(NO_WATCH, clear=True))
-        self.cluster = LabCluster(self.lab, data_dir=self.folder / "cluster", rate_limited=True, timeout_s=WAIT_S)
+        self.cluster = self.cluster_class(
+            self.lab, data_dir=self.folder / "cluster", rate_limited=True, timeout_s=WAIT_S
+        )
         with self.trust_registry():
             for host in self.lab.hosts:
                 host.start_engine()

@@ -97,6 +97,10 @@ class GitServer:
         self._git(self._work, "push", "--quiet", "--no-verify", "--force", str(self._bare), "main")
         return self._git(self._work, "rev-parse", "HEAD").strip()
 
+    def clone(self, folder: Path) -> None:
+        """Make a working copy in `folder`, from which `git push` changes the served repository."""
+        self._git(folder.parent, "clone", "--quiet", str(self._bare), str(folder))
+
     def add_default_branch(self, name: str, *, keeps_main: bool) -> None:
         """Create a branch from main, and let HEAD name it."""
         self._git(self._bare, "branch", "--copy" if keeps_main else "--move", "main", name)
