@@ -1,24 +1,31 @@
-"""Makes the manual's pictures of the dashboard, from the guide's site and two others on three Docker hosts.
+"""Takes the manual's pictures of the dashboard, and replaces the files hivemind/docs/guide/dashboard*.png.
 
-    .venv/bin/python -m scripts.screenshots
+    .venv/bin/python -m scripts.screenshots [tour] [repository]
 
-Requires an idle machine, root, Chromium and the lab. It replaces the files hivemind/docs/guide/dashboard*.png.
+`tour` shows the quick start's site and two others on three Docker hosts. `repository` follows the guide "From a
+repository to a site" on one host. The default is both. Requires root, Chromium and the lab.
 """
 
 from __future__ import annotations
 
 import json
+import random
+import sys
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, chdir
 from pathlib import Path
 
-from playwright.sync_api import expect
+from playwright.sync_api import BrowserContext, Page, expect
 
+from tests.applications.platforms import Hivemind
+from tests.applications.repository_guide import REPOSITORY, RepositoryReader, open_reader
+from tests.applications.visitor import Visitor
 from tests.e2e.copied_databases import WAIT_S, remove_pools
 from tests.e2e.lab_cluster import LabCluster, LabNode
 from tests.hivemind.manual.shell import ROOT, blocks
+from tests.lab.cpu_times import separate_cpu_times
 from tests.lab.lab import Lab, why_no_lab
 from tests.support import postgres_images
 from tests.support.browser import chromium, load, logged_in, why_no_browser
@@ -27,7 +34,7 @@ from tests.support.program_images import NGINX_IMAGE, nginx_archive
 from tests.support.waiting import wait_until
 
 DOCS = ROOT / "hivemind/docs/guide"
-PICTURES = {
+TOUR = {
     "dashboard": ("", "shop.example.com"),
     "dashboard-stack": ("stacks/shop", "shop.example.com"),
     "dashboard-app": ("apps/web?namespace=shop", "node-"),
@@ -35,9 +42,15 @@ PICTURES = {
     "dashboard-nodes": ("nodes", "node-3"),
 }
 """By name: the page's path, and a text that it has once it is loaded."""
+SETTINGS = {
+    "dashboard-variables": ("stacks/shop/variables", "MAIL_KEY"),
+    "dashboard-data": ("stacks/shop/data", "uploads"),
+}
+_VIEWPORT = {"width": 1280, "height": 760}
 _MAJOR = 15
-_HISTORY_S = 45.0
-"""The charts need a few readings."""
+_VISITS_PER_S = 3.0
+_HISTORY_S = 150.0
+"""How long the site is visited before the pictures are taken. The charts get a reading every 15 s."""
 
 
 class GuideCluster(LabCluster):
@@ -45,6 +58,10 @@ class GuideCluster(LabCluster):
 
     def make_node(self, number: int, address: str, argv: Sequence[str]) -> Node:
         return LabNode(self.lab.host(number), number, f"node-{number}", self.data_dir, argv)
+
+
+class GuidePlatform(Hivemind):
+    cluster_class = GuideCluster
 
 
 def run(cluster: LabCluster, folder: Path, *commands: str) -> None:
@@ -88,30 +105,95 @@ def deploy_shop(cluster: LabCluster, folder: Path) -> None:
     wait_until(is_protected, WAIT_S, "the database's copy", poll_s=1.0)
 
 
-def main() -> None:
-    if problem := why_no_lab() or why_no_browser() or postgres_images.why_missing(_MAJOR):
-        raise SystemExit(problem)
+def visit_shop(cluster: LabCluster, folder: Path) -> None:
+    """Request the shop's page for `_HISTORY_S`, so that the charts have traffic to show."""
+    (ca := folder / "ca.pem").write_text(
+        cluster.cli(1, "admin", "ca", "--data-dir", str(cluster.node(1).data_dir)).stdout
+    )
+    end = time.monotonic() + _HISTORY_S
+    with Visitor("shop.example.com", cluster.node(1).address, ca) as visitor:
+        while time.monotonic() < end:
+            visitor.get("/").raise_for_status()
+            time.sleep(random.expovariate(_VISITS_PER_S))
+
+
+def rewrite_requests(window: BrowserContext, pattern: str, replacement: str) -> None:
+    """Replace a regular expression in the dashboard's API requests, which it sends over a WebSocket."""
+    window.add_init_script(
+        f"""const send = WebSocket.prototype.send;
+        WebSocket.prototype.send = function (text) {{
+          send.call(this, text.replace(new RegExp({json.dumps(pattern)}), {json.dumps(replacement)}));
+        }};"""
+    )
+
+
+def save_picture(page: Page, name: str, text: str) -> None:
+    """Save the page once it has loaded and shows `text`."""
+    expect(page.get_by_role("main").get_by_text(text).first).to_be_visible(timeout=WAIT_S * 1000)
+    expect(page.locator(".loading")).to_have_count(0, timeout=WAIT_S * 1000)
+    page.screenshot(path=DOCS / f"{name}.png")
+
+
+def save_pictures(window: BrowserContext, cluster: LabCluster, pictures: Mapping[str, tuple[str, str]]) -> None:
+    for name, (path, text) in pictures.items():
+        with window.new_page() as page:
+            load(page, f"{cluster.node(1).url}/{path}")
+            save_picture(page, name, text)
+
+
+def take_tour_pictures(folder: Path) -> None:
     with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="hivemind-pictures-")))
         stack.callback(remove_pools, folder / "cluster")
         lab = stack.enter_context(Lab(3))
         for archive in (nginx_archive(), postgres_images.make_archive(_MAJOR)):
             for host in lab.hosts:
                 host.engine.load_image(archive)
+        stack.enter_context(separate_cpu_times(lab, folder))
         cluster = stack.enter_context(GuideCluster(lab, data_dir=folder / "cluster"))
         deploy_shop(cluster, folder / "shop")
         for name in ("blog", "docs"):
             deploy_site(cluster, folder / name)
         back_up(cluster, folder)
-        time.sleep(_HISTORY_S)
-        window = logged_in(stack.enter_context(chromium()), cluster, viewport={"width": 1280, "height": 760})
-        for name, (path, text) in PICTURES.items():
-            page = window.new_page()
-            load(page, f"{cluster.node(1).url}/{path}")
-            expect(page.get_by_role("main").get_by_text(text).first).to_be_visible()
-            expect(page.locator(".loading")).to_have_count(0)
-            page.screenshot(path=DOCS / f"{name}.png")
-            page.close()
+        started = time.time()
+        visit_shop(cluster, folder)
+        window = logged_in(stack.enter_context(chromium()), cluster, viewport=_VIEWPORT)
+        # The shortest period of the charts is 15 minutes, for most of which this cluster did not exist.
+        rewrite_requests(window, r"since=\d+", f"since={started:.0f}")
+        save_pictures(window, cluster, TOUR)
+
+
+def take_repository_pictures(folder: Path) -> None:
+    with open_reader(folder, GuidePlatform) as reader:
+        follow_with_pictures(reader)
+
+
+def follow_with_pictures(reader: RepositoryReader) -> None:
+    guide, cluster = DOCS / "repository-to-site.md", reader.platform.cluster
+    reader.follow(guide, end="## Deploy the site")
+    with chromium() as browser:
+        window = logged_in(browser, cluster, viewport=_VIEWPORT | {"height": 1520})
+        rewrite_requests(window, REPOSITORY, reader.git.url)
+        load(page := window.new_page(), f"{cluster.node(1).url}/new")
+        page.get_by_label("Repository URL").fill(REPOSITORY)
+        page.get_by_role("button", name="Continue").click()
+        page.get_by_label("Domain", exact=True).fill("shop.example.com", timeout=WAIT_S * 1000)
+        page.get_by_label("Variables", exact=True).fill("SHOP_NAME=Photo prints")
+        save_picture(page, "dashboard-new-stack", "Data directory")
+    reader.follow(guide, "## Deploy the site", "## Roll back")
+    with chromium() as browser:
+        save_pictures(logged_in(browser, cluster, viewport=_VIEWPORT | {"height": 860}), cluster, SETTINGS)
+
+
+def main() -> None:
+    sets = {"tour": take_tour_pictures, "repository": take_repository_pictures}
+    names = sys.argv[1:] or list(sets)
+    if not set(names) <= set(sets):
+        raise SystemExit(__doc__)
+    if problem := why_no_lab() or why_no_browser() or postgres_images.why_missing(_MAJOR):
+        raise SystemExit(problem)
+    for name in names:
+        with tempfile.TemporaryDirectory(prefix="hivemind-pictures-") as folder:
+            sets[name](Path(folder))
 
 
 if __name__ == "__main__":
