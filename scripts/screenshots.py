@@ -49,7 +49,7 @@ SETTINGS = {
 _VIEWPORT = {"width": 1280, "height": 760}
 _MAJOR = 15
 _VISITS_PER_S = 3.0
-_HISTORY_S = 150.0
+_HISTORY_S = 120.0
 """How long the site is visited before the pictures are taken. The charts get a reading every 15 s."""
 
 

@@ -24,8 +24,8 @@ REPOSITORY = "https://github.com/acme/shop"
 _IMAGES = {"builds.python_image": "python:3.11-slim", "databases.postgres_image": "postgres:18"}
 _GIT_CONFIG = "[user]\nname = Ann\nemail = ann@example.com\n"
 _FILE_NAME = re.compile(r"`([\w.]+)`:$")
-_REPEATABLE = re.compile(r"curl \S+$|hivemind logs ")
-"""Commands that only read, and whose output may take a moment, as when a certificate is being issued."""
+_REPEATABLE = re.compile(r"curl \S+$|hivemind (?:logs|stack info) ")
+"""Commands that only read, and whose output may take a moment, as after a new certificate or a scan of files."""
 _COMMIT = re.compile(r"\b[0-9a-f]{10}\b")
 
 
