@@ -379,7 +379,7 @@ def test_each_step_depends_only_on_what_it_gets(make, files, install, needs_sour
 def test_a_failed_build_names_a_database_only_by_the_variable_of_its_clients(make):
     variables = map_database_variables({"postgres": ("postgres", "DATABASE_URL")})
     # As in a deploy, the other variables include the stack's.
-    generated = generate_project(Folder(make(SERVER)), BuildSettings(), variables, variables)
+    generated = generate_project(BoundedProjectFolder(make(SERVER)), BuildSettings(), variables, variables)
     assert generated.withheld == ["DATABASE_URL"]
 
 
