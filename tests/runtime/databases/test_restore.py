@@ -50,7 +50,7 @@ class Parts:
         yield (self.root / schedule / name).read_bytes()
 
     @asynccontextmanager
-    async def drafting(self, name, like):
+    async def create_draft_copy(self, name, like):
         yield SimpleNamespace(name="copy")
 
     async def unpack(self, name, copy, pieces):
@@ -58,7 +58,7 @@ class Parts:
             raise ArchiveRefused("incomplete archive")
 
     @asynccontextmanager
-    async def make_folder(self):
+    async def make_work_directory(self):
         (folder := self.root / f"work{len(list(self.root.iterdir()))}").mkdir()
         yield folder
 
@@ -67,7 +67,7 @@ class Parts:
         self.wal = {path.name: path.read_bytes()[:1] for path in (work / "wal").iterdir()}
         yield self
 
-    async def run(self, function, user, **variables):
+    async def run_script_function(self, function, user, **variables):
         return ""
 
 
