@@ -55,7 +55,7 @@ async def list_offered(scene):
     for at_s in range(int(scene.server.now_s) + 1):
         if chains := list(catalog.iterate_chains_to(history, at_s)):
             usable = (each for each in chains if not (scene.root / "nightly" / each.backup).read_bytes())
-            assert any(whole.issuperset([each.base, *each.cut(at_s)]) for each in usable), at_s
+            assert any(whole.issuperset([each.base, *each.list_chunks_until(at_s)]) for each in usable), at_s
             offered.add(at_s)
     return offered
 
