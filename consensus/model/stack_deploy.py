@@ -202,8 +202,9 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         adoption: the state of taking over an existing compose project. A failed adoption is kept until the next deploy.
         migrations: the data migrations, by name. Their results do not increment `version`.
         previous_settings: the settings version from before this deploy changed the settings; None if it changed none.
-        replaces: the deploy that was current before this one, possibly through a restore; 0 if that deploy is not in
-            this stack's history. None until this deploy succeeds, for a first deploy, and below feature level 8.
+        replaces: the number of the deploy that was current before this one, which a restore may have made current. It
+            is 0 if that deploy is not in this stack's history. It is None if this deploy has not succeeded, is the
+            stack's first, or ran below feature level 8.
     """
 
     stack: str

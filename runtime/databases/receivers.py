@@ -168,7 +168,7 @@ class WalReceivers:
             server.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             await _listen_on_postgres_socket(listener, folder / _SOCKET)
             engine_id = await self._helpers.start(
-                _make_helper_key(request.stream), spec, _build_receiver_spec(request, folder)
+                _make_helper_key(request.stream), spec, _build_wal_receiver_spec(request, folder)
             )
             with trio.move_on_after(_LOG_IN_S):
                 async with trio.open_nursery() as nursery:
@@ -294,7 +294,7 @@ def _make_helper_key(stream_id: str) -> str:
     return f"wal-{stream_id}"
 
 
-def _build_receiver_spec(request: ReceiveRequest, folder: Path) -> ContainerSpec:
+def _build_wal_receiver_spec(request: ReceiveRequest, folder: Path) -> ContainerSpec:
     options = ("--synchronous", "--no-loop", "--verbose", "--status-interval=1", "--no-password")
     return ContainerSpec(
         name="",

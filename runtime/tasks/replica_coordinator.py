@@ -261,7 +261,7 @@ class ReplicaCoordinator:
     # -- reports
 
     def report(self, task_id: str, report: ReportStatus) -> None:
-        """Report a replica's status after the lifecycle of one of its containers has returned `report`."""
+        """Record one container's status, and report the combined status of its replica."""
         kept = self._kept.get(labels.get_parent_task_id(task_id))
         if kept is None:
             self._reporter.put(task_id, report.status, report.waits_for)

@@ -173,7 +173,10 @@ class ImageCheckSchedule:
         return {"image_checks": self._seen.image_checks, "alerts": self._seen.alerts}
 
     def list_due_apps(self, state: State, wall_s: float) -> list[str]:
-        """Return the sorted names of the apps that are due. An app stays due until `note` finds no more work for it."""
+        """Return the sorted names of the apps that are due.
+
+        An app stays due until `schedule_next_check` finds no more work for it.
+        """
         before, checks = self._seen, state.image_checks
         names = {*checks.diff(before.image_checks)}
         for key in state.alerts.diff(before.alerts):

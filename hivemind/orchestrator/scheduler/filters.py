@@ -1,6 +1,6 @@
 """Scheduler filters: each one rejects the nodes that cannot run a task, and describes the reason.
 
-`explain` combines the reasons into the status message of a pending task, "no node fits: …".
+`explain_no_node_fits` combines the reasons into the status message of a pending task, "no node fits: …".
 """
 
 from __future__ import annotations
