@@ -1,6 +1,7 @@
 """Admission checks, which every command passes before the API proposes it to Raft.
 
 host_access/             controls access to the host from containers, with an allow-list of spec fields and their values
+data_directory_guard.py  rejects a secret value that would move a database out of its volume
 data_loss_guard.py       rejects requests that would replace a container whose database is outside its volumes
 data_placement.py        keeps volume data on the nodes of its tenant
 database_passwords.py    validates a new password for a managed database, and explains its effect

@@ -14,6 +14,7 @@ import trio
 from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
+from api.admission.data_directory_guard import reject_data_directory_move
 from api.admission.database_passwords import check_database_password
 from api.admission.secret_references import reject_references_in_content
 from api.dispatch.call import Call
@@ -208,6 +209,9 @@ async def update(call: Call) -> Response:
             version, message = row.version, "The secret already has this value"
         else:
             reject_references_in_content(call.state, "secrets", row.name, "value", value)
+            # A deploy changes its variables in an atomic batch, whose later operations render the path again.
+            if not call.is_in_atomic_batch_or_dry_run:
+                reject_data_directory_move(call.state, row.name, value, call.deps.secret_values.open)
             call.warnings += check_database_password(call.state, row, value)
             version = row.version + 1
             sealed = await _encrypt_value(call, value, row.namespace, strip_namespace(row.name), version)

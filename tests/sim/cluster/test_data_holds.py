@@ -20,20 +20,21 @@ HELD = "db is held as it is"
 class Shop:
     """A stack whose database has left its volume. Its file names the variable, which only version 0.7.0 did unasked."""
 
-    def __init__(self, cluster, folder):
+    def __init__(self, cluster, folder, *, is_moved=True):
         self.cluster, self.folder = cluster, folder
         self.run("env set --secret DB_USER=postgres -n shop")
         self.deploy("/var/lib/${DB_USER}ql/data")
         assert not self.list_holds()
-        self.run("env set DB_USER=hunter2 -n shop")
-        (self.alert,) = wait_until(self.list_holds, 30, "the alert")
+        if is_moved:
+            self.run("env set DB_USER=hunter2 -n shop")
+            (self.alert,) = wait_until(self.list_holds, 30, "the alert")
 
     def run(self, line):
         return run(self.cluster, 1, *shlex.split(line))
 
-    def deploy(self, directory=DIRECTORY, version=1):
+    def deploy(self, directory=DIRECTORY, version=1, **environment):
         common = {"image": "app", "command": ["sleep", "99999"], "restart": "always"}
-        database = {"environment": {"PGDATA": directory}, "volumes": [f"data:{DIRECTORY}"]}
+        database = {"environment": {"PGDATA": directory, **environment}, "volumes": [f"data:{DIRECTORY}"]}
         web = {"environment": {"VERSION": str(version)}, "depends_on": ["db"]}
         project = {"services": {"db": common | database, "web": common | web}, "volumes": {"data": {}}}
         (self.folder / "compose.yaml").write_text(json.dumps(project))
@@ -98,6 +99,25 @@ def test_the_container_outlasts_every_change_until_the_dump_is_confirmed(simulat
     shop.run(f"stack rollback shop --to {held_deploy['number']}")
     assert [each.env["PGDATA"] for each in shop.list_servers()] == [DIRECTORY]
     assert "db wrote outside its volume" in shop.run("backup restore shop --yes")
+    assert [each.env["PGDATA"] for each in shop.list_servers()] == [DIRECTORY]
+
+
+def test_a_secret_update_that_would_move_the_database_is_refused(simulate, tmp_path):
+    shop = Shop(simulate(nodes=1), tmp_path, is_moved=False)
+    (server,) = shop.list_servers()
+    (secret,) = (each["name"] for each in json.loads(shop.run("app info shop/db -o json"))["secrets"])
+    (tmp_path / "value").write_text("hunter2")
+    update = f"secret update {secret} {tmp_path}/value -n shop"
+
+    refused = shop.cluster.cli(1, *update.split())
+
+    assert refused.returncode != 0
+    assert "db would start empty outside its volume" in refused.stderr
+    assert "hunter2" not in refused.stderr
+    time.sleep(30)  # simulated
+    assert shop.list_servers() == [server]
+    shop.deploy(POSTGRES_USER="${DB_USER}")
+    shop.run("env set DB_USER=hunter2 -n shop")
     assert [each.env["PGDATA"] for each in shop.list_servers()] == [DIRECTORY]
 
 
