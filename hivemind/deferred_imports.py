@@ -139,3 +139,10 @@ def import_daemon_libraries() -> None:
     # Only image builds use HTTP/2, and h2's connection loads large tables for header compression.
     with temporarily_replace_modules(make_lazy_function_module("h2.connection", "H2Connection")):
         import_module("runtime.engine.docker.grpc_server")
+    # Only gRPC probes are HTTP/2 clients. httpcore imports its HTTP/2 module again for the first such connection.
+    with temporarily_replace_modules(hidden=("h2.connection",)):
+        import_module("httpcore2")
+    # Only the pages of the API reference and of the manual escape text, and `html` loads a table of 2,000 entities.
+    with temporarily_replace_modules(make_lazy_function_module("html", "escape")):
+        import_module("api.openapi.html_page")
+        import_module("hivemind.manual.site")

@@ -135,3 +135,29 @@ finally:
             "hivemind.cloud.aws",
         ),
     }
+
+
+@pytest.mark.slow
+def test_the_libraries_of_the_daemon_keep_their_features() -> None:
+    program = """
+import sys
+from hivemind.deferred_imports import import_daemon_libraries
+import_daemon_libraries()
+import httpx2, trio
+from api.openapi.html_page import escape
+assert not {"h2.connection", "html"} & sys.modules.keys()
+assert escape("<") == "&lt;"
+
+async def receive_preface():
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    async with httpx2.AsyncClient(http1=False, http2=True, trust_env=False) as client, trio.open_nursery() as nursery:
+        nursery.start_soon(client.get, f"http://127.0.0.1:{listener.socket.getsockname()[1]}/")
+        stream = await listener.accept()
+        print(await stream.receive_some())
+        nursery.cancel_scope.cancel()
+
+trio.run(receive_preface)
+"""
+    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120)
+    assert (ended.returncode, ended.stderr) == (0, "")
+    assert "PRI * HTTP/2.0" in ended.stdout
