@@ -18,8 +18,8 @@ from api.http.errors import ApiError, Unavailable
 from api.http.responses import Response
 from api.resources.route import Route
 from api.resources.subject import RouteTargetRow
-from api.routes.containers import require_task as find_container
-from api.routes.nodes import require_node as find_node
+from api.routes.containers import require_task
+from api.routes.nodes import require_node
 from api.views.container import UNKNOWN, format_optional_time, is_state_unknown
 from api.views.health_counts import HealthCounts
 from consensus.apply.node import get_health_status_text
@@ -264,7 +264,7 @@ async def _find_health_count_namespaces(call: Call) -> NamespaceScope:
 
 async def get_container_health(call: Call) -> Response:
     """Get the health of a container with its history."""
-    task = find_container(call)
+    task = require_task(call)
     container = resolve_container_name(call.state.resolve_task_spec(task), call.query.text("container"))
     status = task.containers.get(container, TaskStatus()) if container else task.status
     health = status.worst_health if container else task.health
@@ -289,7 +289,7 @@ async def get_container_health(call: Call) -> Response:
 
 async def get_node_health(call: Call) -> Response:
     """Get the health of a node with its history."""
-    node = find_node(call)
+    node = require_node(call)
     member = call.deps.cluster.members().get(node.id)
     vitals = member.vitals if member is not None else None
     alive = member is not None and member.state == "alive"

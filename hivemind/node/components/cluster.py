@@ -11,8 +11,7 @@ from consensus.clock import CLOCK
 from consensus.commands import StartNode, TaskReport
 from consensus.log.feature_levels import FIELDS_SINCE
 from consensus.store.state import State
-from hivemind.api_server import maintenance as upkeep
-from hivemind.api_server.maintenance import ClusterMaintenance
+from hivemind.api_server.maintenance import TRANSFER_SERVICE, ClusterMaintenance
 from hivemind.cluster import orchestrator_deps, partition_watch, state_check, stored_clock_state, view
 from hivemind.cluster.clock_watch import ClockWatch
 from hivemind.cluster.duplicate_identity import DuplicateIdentityGuard
@@ -183,7 +182,7 @@ class ClusterComponents:
             fsm, core.proposer, hash_password=core.passwords.hash, catch_up=self.view.catch_up
         )
         channel.serve(password_reset.SERVICE, reset.serve)
-        channel.serve(upkeep.TRANSFER_SERVICE, self.upkeep.serve_leadership_transfer)
+        channel.serve(TRANSFER_SERVICE, self.upkeep.serve_leadership_transfer)
         channel.serve(state_check.CHECKPOINT_SERVICE, self.state_check.serve_fingerprint_at_index)
         channel.serve(state_check.WRONG_STATE_SERVICE, self.state_check.serve_divergence_notice)
         channel.serve_stream(state_check.STATE_SERVICE, self.state_check.serve_state_snapshot)
