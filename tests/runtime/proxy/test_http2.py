@@ -222,7 +222,7 @@ def test_a_grpc_stream_that_the_server_ends_first_has_its_status(address, port, 
             call = client.begin("POST", f"/grpc/{method}", *GRPC)
             assert client.read_headers(call)["grpc-status"] == status
             client.take_round_trip()
-            assert {event.parse_errno for event in client.find(call, StreamReset)} <= {0}
+            assert {event.error_code for event in client.find(call, StreamReset)} <= {0}
 
 
 @pytest.mark.parametrize("method", ["break", "hang"])

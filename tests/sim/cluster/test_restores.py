@@ -102,7 +102,8 @@ class Shop(Owner):
         # A restore gives the same values new version numbers.
         values = {
             field: {
-                name: getattr(contents, field)[name].get_value(each) for name, each in getattr(source, field).items()
+                name: getattr(contents, field)[name].get_version_value(each)
+                for name, each in getattr(source, field).items()
             }
             for field in ("secrets", "configs")
         }
@@ -268,10 +269,10 @@ def test_a_restore_that_cannot_finish_leaves_the_stack_running(open_shop, tmp_pa
 
 
 class FullDisks:
-    Disk = disks.DiskSpace
+    DiskSpace = disks.DiskSpace
 
     @staticmethod
-    def measure(_path):
+    def measure_disk(_path):
         return disks.DiskSpace(total=1 << 30, free=1 << 20)
 
 
@@ -444,7 +445,9 @@ def test_free_space_is_checked_against_the_files_and_not_the_manifest(open_shop,
     (find_uploads(shop) / "photo").unlink()
     with monkeypatch.context() as patch:
         patch.setattr(
-            volume_fetch, "disks", SimpleNamespace(Disk=DiskSpace, measure=lambda _: DiskSpace(1_000_000, 500_000))
+            volume_fetch,
+            "disks",
+            SimpleNamespace(DiskSpace=DiskSpace, measure_disk=lambda _: DiskSpace(1_000_000, 500_000)),
         )
         assert "the restore needs" in shop.restore(fails=True)
     shop.wait_tidy()
