@@ -67,7 +67,7 @@ def mount_layers(stack: ExitStack, folder: Path, layers: Layers) -> Path:
     with loop_device.attach(folder / "disk.img") as device:
         run(*layers.mkfs, device)
         run("mount", "-o", "noatime,nodiscard", device, disk)
-    stack.callback(image_file.unmount, disk)
+    stack.callback(run, "umount", disk)
     if not layers.pool:
         return disk
     pool.mkdir()
@@ -77,7 +77,7 @@ def mount_layers(stack: ExitStack, folder: Path, layers: Layers) -> Path:
     else:
         image_file.create(disk / "pool.img", _POOL_MIB << 20)
     image_file.mount(disk / "pool.img", pool)
-    stack.callback(image_file.unmount, pool)
+    stack.callback(run, "umount", pool)
     return pool
 
 
