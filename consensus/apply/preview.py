@@ -204,11 +204,11 @@ def _delete_preview_objects(draft: Draft, row: Preview) -> str:
         assert child is not None
         pipeline.remove(draft, child.name)
         return ""
-    refusals = [outcome for outcome in delete_namespace_objects(draft, row.id) if isinstance(outcome, Refusal)]
+    refusals = [outcome for outcome in delete_objects(draft, row.id) if isinstance(outcome, Refusal)]
     return refusals[0].message if refusals else ""
 
 
-def delete_namespace_objects(draft: Draft, namespace: str) -> Iterator[AnyOutcome]:
+def delete_objects(draft: Draft, namespace: str) -> Iterator[AnyOutcome]:
     for table, delete in _DELETIONS.items():
         for key in list_keys(draft.state, table, namespace):
             # Automatic snapshots are deleted with their volume.

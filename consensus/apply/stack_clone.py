@@ -149,7 +149,7 @@ def delete_test_clone(draft: Draft, command: DeleteTestClone) -> AnyOutcome:
     if name not in draft.state.clones or not is_leftover_test_clone(draft.state, draft.state.clones[name]):
         return conflict(f"namespace {name!r} is not that of a finished restore test")
     stack_restore.delete_stack_restores(draft, name)
-    outcomes = list(preview.delete_namespace_objects(draft, name))
+    outcomes = list(preview.delete_objects(draft, name))
     refusals = [each for each in outcomes if isinstance(each, Refusal)]
     # Some objects can only be deleted once the containers have stopped.
     if refusals and len(refusals) == len(outcomes):

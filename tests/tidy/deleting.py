@@ -25,7 +25,7 @@ _RUNNERS = {"run_sync", "start_soon", "partial"}
 _COMMAND = re.compile(r"(Delete|Remove|Forget|Discard|Drop|Prune|Purge)[A-Z]\w*")
 _ROWS_WITH_DATA = re.compile(r"Volume|Copy|Secret$|Config|ClusterImage|Certificate|DataKey|^version_type$")
 _PROGRAMS = re.compile(r"rm|mv|shred|rsync|dd")
-_DECLARATIONS = {"add_request", "Route", "route", "_route", "_make_route"}
+_DECLARATIONS = {"add_request", "Route", "route", "_route", "_make_route", "_make_tenant_route"}
 """These declare the commands and routes by which people order a deletion."""
 _HANDLER = re.compile(r"_?(delete|remove|revoke)(_\w+)?")
 

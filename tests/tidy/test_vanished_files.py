@@ -44,7 +44,7 @@ EXCEPTIONS = {
     "api/stacks/catalog/template_files.py:_list_files": "a source with only some of its templates would be wrong",
     "api/stacks/catalog/template_files.py:read_templates": "the same",
     "hivemind/deploying/build_context.py:list_files": "it hands on only names",
-    "runtime/adoption/volume_copy.py:_index": "it lists a new copy, which nothing else changes",
+    "runtime/adoption/volume_copy.py:_update_file_index": "it lists a new copy, which nothing else changes",
     "runtime/volumes/kept/missing_file_merge.py:add_missing": "it lists a private folder, which nothing else changes",
     "hivemind/deploying/manifests.py:read_documents": "applying only some of the manifests would be wrong",
     "hivemind/deploying/folder_upload.py:index_folder": "only the mounted paths themselves must stay",
@@ -59,10 +59,10 @@ EXCEPTIONS = {
     "runtime/engine/docker/json_file_logs.py:json_files": "it sorts by names, and readers expect rotation",
     "runtime/engine/process/engine.py:log_files": "readers expect rotation",
     "runtime/logs/retained_logs.py:_convert": "files vanish only when another reader has converted all of them",
-    "runtime/network/nft/bridge_filter.py:ensure": "the functions that it calls pass over ports that have gone",
+    "runtime/network/nft/bridge_filter.py:ensure_configured": "its callees pass over ports that have gone",
     "runtime/volumes/directory_replacement.py:remove_left_over": "`_remove` accepts a path that is gone",
     "runtime/volumes/sync/open_files.py:has_writer": "`_is_fd_open_for_writing` passes over closed descriptors",
-    "runtime/volumes/pool/damage.py:_walk": "`_record_damage` passes over vanished files",
+    "runtime/volumes/pool/damage.py:_walk_and_read_files": "`_record_damage` passes over vanished files",
     "runtime/volumes/copying/tree_copy.py:_update_folder": "`_skip_if_source_replaced` passes over vanished files",
 }
 """Functions whose entries cannot vanish, or whose callers deal with it, each with the reason."""

@@ -403,7 +403,7 @@ class S3Store:
 
         keys = {"Objects": [{"Key": self._prefix + name} for name in names], "Quiet": True}
         try:
-            response = self._client().delete_namespace_objects(Bucket=self._target.bucket, Delete=keys)
+            response = self._client().delete_objects(Bucket=self._target.bucket, Delete=keys)
         except ClientError as error:
             log.info("batch_deletion_rejected", bucket=self._target.bucket, reason=str(error))
             return False
