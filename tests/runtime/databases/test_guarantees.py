@@ -70,7 +70,7 @@ def synchronous(opened):
 
 async def apply_setting(server, place, name, value):
     if place == "command line":
-        server.server_line_arguments = ["-c", f"{name}={value}"]
+        server.arguments = ["-c", f"{name}={value}"]
     elif place == "ALTER SYSTEM":
         await server.ask(f"ALTER SYSTEM SET {name} = '{value}'")
     elif place == "include":
@@ -158,7 +158,7 @@ async def test_our_slots_do_not_keep_a_server_from_starting(synchronous, place, 
         await apply_setting(server, place, name, value)
         await server.check_withdrawn(f"{name} is")
         await server.wait_for(lambda: not list((server.volume / "pg_replslot").iterdir()))
-        server.server_line_arguments = ["--max-wal-senders=0"]
+        server.arguments = ["--max-wal-senders=0"]
         await server.restart()
         await server.check_withdrawn(f"{name} is")
 
@@ -204,7 +204,7 @@ async def test_a_session_that_waits_for_a_replay_is_released(synchronous):
 @soak
 async def test_an_empty_list_of_standbys_on_the_command_line(synchronous):
     async with synchronous() as server:
-        server.server_line_arguments = ["-c", "synchronous_standby_names="]
+        server.arguments = ["-c", "synchronous_standby_names="]
         await server.restart()
         await server.check_withdrawn("synchronous_standby_names is '' on the command line")
 
@@ -280,7 +280,7 @@ async def test_a_standby_has_no_confirmation(synchronous):
 @soak
 async def test_a_lack_of_slots_is_named(opened):
     async with opened() as server:
-        server.server_line_arguments = ["-c", "max_replication_slots=1"]
+        server.arguments = ["-c", "max_replication_slots=1"]
         server.start()
         await server.stop_daemon()
         await server.ask("SELECT pg_create_physical_replication_slot('theirs')")
@@ -363,7 +363,7 @@ async def test_a_setting_that_alter_system_has_copied_is_cleared_too(synchronous
 @soak
 async def test_clients_that_take_all_connections_are_not_blocked(synchronous):
     async with synchronous() as server:
-        server.server_line_arguments = ["-c", "max_connections=4", "-c", "superuser_reserved_connections=0"]
+        server.arguments = ["-c", "max_connections=4", "-c", "superuser_reserved_connections=0"]
         await server.restart()
         await server.wait_synchronous()
         await server.stop_daemon()
@@ -383,7 +383,7 @@ async def test_clients_that_take_all_connections_are_not_blocked(synchronous):
 @soak
 async def test_a_server_without_addresses_is_released_before_the_login_ends(synchronous):
     async with synchronous() as server:
-        server.server_line_arguments = ["-c", "listen_addresses="]
+        server.arguments = ["-c", "listen_addresses="]
         await server.restart()
         await server.commit()
         assert not server.site.confirmer
@@ -411,7 +411,7 @@ async def test_variables_and_settings_that_move_the_server_do_not_mislead_the_lo
     async with opened() as server:
         server.env |= {"PGDATA": "/other", "PGHOSTADDR": "127.0.0.2", "PGSERVICE": "none", "PGPORT": "1"}
         (server.other / "postgresql.conf").write_text(f"include '{DATA}/postgresql.conf'\ndata_directory = '{DATA}'\n")
-        server.server_line_arguments = [
+        server.arguments = [
             "-p",
             str(server.port),
             f"--hba_file={DATA}/pg_hba.conf",

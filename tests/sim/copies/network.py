@@ -127,7 +127,7 @@ class Member:
             self.caught_up.set()
             self._news.notify()
 
-    async def leads(self):
+    async def wait_until_leader(self):
         await self._news.wait_for(lambda: self.leader == self.node_id)
         return self.term
 
