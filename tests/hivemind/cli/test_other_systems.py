@@ -58,6 +58,7 @@ NOT_CALLED = {
 ONLY_IMPORTED = (
     "consensus.raft.journal",
     "consensus.raft.commit_index_file",
+    "consensus.raft.durable_length_file",
     "consensus.raft.snapshot_store",
     "runtime.backups.repository.restic.restoring",
     "runtime.engine.volume_permissions",
