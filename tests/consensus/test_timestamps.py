@@ -66,7 +66,7 @@ OUTSIDE_THE_STATE = {
     "runtime/volumes/pool/volumes.py": "only shown",
 }
 """The modules that write files or backup objects and handle times, with what depends on the stored times."""
-_WRITES = re.compile(r"durable\.write\b|write_text\(|write_bytes\(|write_stored\(|(folder|store|\))\.put\(")
+_WRITES = re.compile(r"atomic_files\.write\b|write_text\(|write_bytes\(|write_stored\(|(folder|store|\))\.put\(")
 _TIMES = re.compile(r"(at|times?|now|since|until|began)_s\b|time\.time|mtime")
 
 

@@ -159,7 +159,11 @@ async def test_each_mount_gets_the_value_that_it_had(clock, world, later_version
     await restores.reach("succeeded")
     old, new = world.app("web").spec.secrets
     key = restores.save().secrets["key"]
-    assert (key.get_value(old.version), key.get_value(new.pinned), new.version) == (b"first", b"second", None)
+    assert (key.get_version_value(old.version), key.get_version_value(new.pinned), new.version) == (
+        b"first",
+        b"second",
+        None,
+    )
 
 
 @pytest.mark.parametrize("had_data", [True, False])
@@ -304,7 +308,7 @@ async def test_certificates_network_policies_and_helm_releases_are_restored(cloc
         await restores.reach("succeeded")
         now, found = restores.save(), await send("GET", release)
         assert (now.certificates, now.policies, list(now.apps)) == (saved.certificates, saved.policies, ["my-release"])
-        assert now.secrets["login.password"].get_value() == saved.secrets["login.password"].get_value()
+        assert now.secrets["login.password"].get_version_value() == saved.secrets["login.password"].get_version_value()
         assert (found["status"], found["values"]) == ("deployed", {"image": "nginx:2"})
         upgraded = await send("PUT", release, {"chart": "bitnami/nginx", "values": {"extra": True}})
         assert upgraded["revision"] == found["revision"] + 1 == found["revisions"][-1] + 1

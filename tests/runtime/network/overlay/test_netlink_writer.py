@@ -32,7 +32,7 @@ plan = replace(plan, subnet6="fd12::/64", ranges6=("fd12::/48",), peers=tuple(pe
 
 def settle():
     for passes in range(8):
-        due = reconciler.changes(plan, read_state())
+        due = reconciler.compute_changes(plan, read_state())
         if not due:
             return
         netlink_writer.apply(due)
@@ -42,7 +42,7 @@ settle()
 deadline = time.monotonic() + 10
 while "inet6 fe80" not in subprocess.check_output(["ip", "addr", "show", VXLAN], text=True):
     assert time.monotonic() < deadline, "this kernel has no IPv6, or the link no address of its own"
-assert reconciler.changes(plan, read_state()) == []
+assert reconciler.compute_changes(plan, read_state()) == []
 assert "via fe80::af4:100" in subprocess.check_output(["ip", "-6", "route", "get", "fd12:0:0:1::7"], text=True)
 ip("link add bridge type bridge")
 ip("link set other master bridge")
@@ -57,7 +57,7 @@ for link in (VXLAN, "hivemind0"):
     settle()
     # Other nodes may have a direct route to the tunnel address, on which answers get lost.
     assert "src 10.244.0.1 " in subprocess.check_output(["ip", "route", "get", "10.244.1.7"], text=True)
-netlink_writer.apply(reconciler.removal(read_state()))
+netlink_writer.apply(reconciler.compute_teardown_changes(read_state()))
 assert VXLAN not in read_state().links
 assert not read_state().routes
 """
@@ -91,7 +91,7 @@ def probe():
     except BaseException as error:
         failed.append(error)
 
-threads = [threading.Thread(target=target) for target in (probe, netlink_writer.load, probe)]
+threads = [threading.Thread(target=target) for target in (probe, netlink_writer.import_pyroute2, probe)]
 for thread in threads:
     thread.start()
 for thread in threads:
