@@ -67,9 +67,12 @@ def test_scheduled_tests_stay_within_the_budget_and_reach_all_data(shop, monkeyp
         "data_verified",
         True,
     )
+    # A poll can miss the failure: the next backup repairs the damage, and its test replaces the result.
+    results = []
+    shop.replicas[-1].add_outcome_listener(lambda *_: results.append(get_tests().last))
     damage(pack := list_packs(shop)[2])
-    wait_until(lambda: get_tests().last.status == "failed", 6 * 60, poll_s=2)
-    assert pack.name in get_tests().last.message
+    failure = wait_until(lambda: next((each for each in results if each.status == "failed"), None), 6 * 60, poll_s=2)
+    assert pack.name in failure.message
 
 
 @pytest.mark.usefixtures("overlay")
