@@ -10,13 +10,13 @@ from api.views.struct_fields import extract_struct_fields
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import (
     BackupResult,
+    BackupRun,
     BackupSchedule,
     BackupScheduleOptions,
     BackupSpec,
     DirectoryTarget,
     Dump,
     Retention,
-    RunningBackup,
     S3Location,
     S3Target,
     Target,
@@ -147,7 +147,7 @@ def format_backup_target(target: Target) -> str:
     return target.path
 
 
-def _compute_backup_status(running: RunningBackup | None, last: BackupResult | None) -> str | None:
+def _compute_backup_status(running: BackupRun | None, last: BackupResult | None) -> str | None:
     if running is not None:
         return "running"
     return None if last is None else "failed" if last.error else "succeeded"

@@ -13,7 +13,7 @@ from api.views.container import format_optional_time
 from api.views.restore_test import RestoreTestItem, make_restore_test_item
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import DirectoryTarget
-from consensus.model.backup_policy import OFF, BackupPolicy, FinishedStackBackup, StackBackup, StackBackupSettings
+from consensus.model.backup_policy import OFF, BackupPolicy, PointResult, StackBackup, StackBackupSettings
 from consensus.model.recovery_point import Consistency, PointRetention, RecoveryPoint
 from consensus.queries.backups import backup_checks, stack_backups
 from consensus.queries.backups.backup_checks import CheckStatus
@@ -266,7 +266,7 @@ def _describe_backup_status(state: State, row: StackBackup, *, is_due: bool) -> 
     return ("waiting", "") if row.last_good is None else ("succeeded", row.last_good.report.warning)
 
 
-def _make_backup_result_view(result: FinishedStackBackup) -> StackBackupResult:
+def _make_backup_result_view(result: PointResult) -> StackBackupResult:
     report = result.report
     return StackBackupResult(
         number=result.number,

@@ -9,7 +9,7 @@ from msgspec import Struct
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
-from consensus.model.volume_group import HandoverFailure, VolumeGroup, VolumePolicy
+from consensus.model.volume_group import Setback, VolumeGroup, VolumePolicy
 from consensus.queries.stacks.operation_conflicts import describe_wait, find_move_conflict
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.queries.volumes.durable_responses import explain_missing_writes
@@ -297,7 +297,7 @@ def _make_move_view(state: State, group: VolumeGroup) -> OngoingMoveView | None:
     return OngoingMoveView(to=handover.to, reason=handover.reason, stage=handover.stage, since=since, message=message)
 
 
-def _make_failed_move_view(setback: HandoverFailure | None) -> FailedMoveView | None:
+def _make_failed_move_view(setback: Setback | None) -> FailedMoveView | None:
     if setback is None:
         return None
     return FailedMoveView(to=setback.to, reason=setback.reason, problem=setback.problem, at=format_utc(setback.at_s))

@@ -24,7 +24,7 @@ from consensus.log.feature_levels import APP_EVENTS, TENANTS
 from consensus.model.anonymous_volume import AppVolumes
 from consensus.model.app import App, Revision, StoppedApp
 from consensus.model.app_spec import AppSpec
-from consensus.model.autoscale import LastAutoscaleChange
+from consensus.model.autoscale import Autoscaled
 from consensus.model.event import EventType
 from consensus.model.namespace import format_for_url
 from consensus.model.node import HostPort
@@ -219,9 +219,7 @@ def _with_autoscaler_decision(draft: Draft, app: App, command: ScaleApp) -> App 
     autoscale, previous = app.spec.autoscale, app.spec.replicas
     if autoscale is None or previous != command.previous or autoscale.clamp(command.replicas) != command.replicas:
         return conflict(f"app {app.name!r} has changed meanwhile")
-    done = LastAutoscaleChange(
-        at_s=draft.time_s, previous_replicas=previous, replicas=command.replicas, reason=command.reason
-    )
+    done = Autoscaled(at_s=draft.time_s, previous_replicas=previous, replicas=command.replicas, reason=command.reason)
     return replace(app, autoscaled=done)
 
 

@@ -28,7 +28,7 @@ from consensus.log.feature_levels import (
     STACK_STATES,
     WHOLE_DEPLOYS,
 )
-from consensus.model.app import App, BlueGreenStandby, Revision
+from consensus.model.app import App, Revision, Standby
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.deployment import Change, Deployment, DeploymentStatus, RevisionReplicaCount, count_rollout_steps
 from consensus.model.event import EventType
@@ -187,7 +187,7 @@ def begin_deployment(draft: Draft, app: App, deployment: Deployment) -> Deployme
     if app.standby is not None and not same and _can_reuse_standby(draft, app, deployment, specs[0]):
         revisions: tuple[int, ...] = (app.standby.revision,)
         deployment = replace(deployment, forgiven=_retire_broken_replicas(draft, app, app.standby.revision))
-        app = replace(app, standby=BlueGreenStandby(app.standby.revision, deployment.replicas))
+        app = replace(app, standby=Standby(app.standby.revision, deployment.replicas))
     else:
         app = retire_standby_replicas(draft, app)
         revisions = (app.revision,) if same else tuple(draft.put_spec(spec) for spec in specs)
@@ -316,7 +316,7 @@ def _with_target_image(app: App, deployment: Deployment) -> Deployment:
 def start_first_step(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     """Begin the first step. A change that needs no new replicas is promoted at once."""
     if isinstance(deployment.strategy, BlueGreen) and not deployment.in_place:
-        draft.put_app(replace(app, standby=BlueGreenStandby(deployment.new_revision, deployment.replicas)))
+        draft.put_app(replace(app, standby=Standby(deployment.new_revision, deployment.replicas)))
     deployment = put_deployment(draft, deployment, step=1, step_at_s=draft.time_s, message="")
     if deployment.in_place:
         deployment = promote_spec(draft, app, deployment)
@@ -343,7 +343,7 @@ def promote_spec(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     spec = draft.state.specs[app.name, new]
     standby = None
     if isinstance(deployment.strategy, BlueGreen) and not deployment.in_place and deployment.strategy.keep_old_s > 0:
-        standby = BlueGreenStandby(old, app.spec.replicas, draft.time_s + deployment.strategy.keep_old_s)
+        standby = Standby(old, app.spec.replicas, draft.time_s + deployment.strategy.keep_old_s)
     if deployment.in_place:
         target = compute_target_spec(app, deployment)
         spec = replace(spec, **{name: getattr(target, name) for name in (*_IN_PLACE_FIELDS, *_WITH_LIVE_PINS, "ports")})
@@ -413,7 +413,7 @@ def begin_rollback(draft: Draft, app: App, deployment: Deployment, reason: str) 
     rolled_back_images.record_rollback(draft, (specs[app.name, each] for each in deployment.new_revisions), restored)
     if not deployment.promoted:
         if app.standby is not None:
-            app = replace(app, standby=BlueGreenStandby(app.standby.revision, 0, 0.0))
+            app = replace(app, standby=Standby(app.standby.revision, 0, 0.0))
         draft.put_app(replace(app, rollout=deployment.id))
         is_recorded = draft.state.feature_level >= STACK_STATES and app.spec.namespace in draft.state.stack_states
         if is_recorded and not deployment.in_place:
@@ -423,9 +423,7 @@ def begin_rollback(draft: Draft, app: App, deployment: Deployment, reason: str) 
                 mark_migration_app_failed(draft, app)
         return _mark_rolling_back(draft, deployment, reason)
     old = deployment.old_revision
-    standby = (
-        BlueGreenStandby(deployment.new_revision, 0, 0.0) if _can_standby_take_over(draft, app, deployment) else None
-    )
+    standby = Standby(deployment.new_revision, 0, 0.0) if _can_standby_take_over(draft, app, deployment) else None
     spec = draft.state.specs[app.name, old]
     spec = spec.sized(_replicas_after_rollback(app, deployment, spec))
     create_missing_volumes(draft, spec)

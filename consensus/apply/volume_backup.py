@@ -23,7 +23,7 @@ from consensus.commands import (
 from consensus.encoding.timestamp import format_utc
 from consensus.log.feature_levels import BACKUP_ADVICE, FIELDS_SINCE
 from consensus.model.alert import Alert, AlertKind, Severity
-from consensus.model.backup import BackupResult, BackupSchedule, BackupSpec, RunningBackup
+from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec
 from consensus.model.cluster import REHEARSAL
 from consensus.model.event import EventType
 from consensus.model.namespace import format_for_command, format_for_url
@@ -165,7 +165,7 @@ def _start_or_queue_backup(draft: Draft, schedule: BackupSchedule, *, is_request
         draft.put(replace(schedule, is_requested=True))
         return BackupStarted(number=schedule.next_number)
     node_id = draft.state.volumes[schedule.spec.volume].node_id or ""
-    run = RunningBackup(number=schedule.next_number, node_id=node_id, started_at_s=draft.time_s)
+    run = BackupRun(number=schedule.next_number, node_id=node_id, started_at_s=draft.time_s)
     draft.put(replace(schedule, running=run, next_number=run.number + 1, run_now=False, is_requested=False))
     _emit_backup_event(draft, EventType.BACKUP_STARTED, schedule, run)
     return BackupStarted(number=run.number)
@@ -228,7 +228,7 @@ def begin_verification(draft: Draft, command: BeginVerification) -> AnyOutcome:
         return conflict(absence)
     number = 1 if schedule.last_verification is None else schedule.last_verification.number + 1
     node_id = draft.state.volumes[schedule.spec.volume].node_id or ""
-    draft.put(replace(schedule, verifying=RunningBackup(number=number, node_id=node_id, started_at_s=draft.time_s)))
+    draft.put(replace(schedule, verifying=BackupRun(number=number, node_id=node_id, started_at_s=draft.time_s)))
     return BackupStarted(number=number)
 
 
@@ -280,7 +280,7 @@ def _raise_backup_failed_alert(draft: Draft, schedule: BackupSchedule, reason: s
 
 
 def _emit_backup_event(
-    draft: Draft, event_type: EventType, schedule: BackupSchedule, run: RunningBackup, **data: str | int
+    draft: Draft, event_type: EventType, schedule: BackupSchedule, run: BackupRun, **data: str | int
 ) -> None:
     name, volume = schedule.name, schedule.spec.volume
     resources = [f"backup-schedule/{name}", f"volume/{volume}", f"node/{run.node_id}"]

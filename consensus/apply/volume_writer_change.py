@@ -30,7 +30,7 @@ from consensus.log.feature_levels import OBSERVED_DATABASES, SAFE_RESTARTS, UNDO
 from consensus.model.event import EventType
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume_copies import DumpLoad, FailoverBaseline, copy_id, is_pooled
-from consensus.model.volume_group import Failover, Handover, HandoverFailure, Mirror, VolumeGroup
+from consensus.model.volume_group import Failover, Handover, Mirror, Setback, VolumeGroup
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
 from consensus.queries.stacks.operation_conflicts import describe_wait, find_move_conflict
 from consensus.queries.volumes.copy_records import find_live_copy, is_member, is_node_lost_or_removed, list_live_copies
@@ -120,7 +120,7 @@ def record_handover_blocker(draft: Draft, command: DelayHandover) -> AnyOutcome:
         return group
     if group.handover is not None:
         return conflict("a move has begun meanwhile")
-    setback = HandoverFailure(to="", reason="drain", problem=command.problem, at_s=draft.time_s)
+    setback = Setback(to="", reason="drain", problem=command.problem, at_s=draft.time_s)
     draft.put_volume_group(replace(group, setback=setback if command.problem else None))
     return Done()
 
@@ -129,7 +129,7 @@ def _abort_handover(draft: Draft, group: VolumeGroup, problem: str) -> VolumeGro
     handover = group.handover
     if handover is None:
         return group
-    setback = HandoverFailure(to=handover.to, reason=handover.reason, problem=problem, at_s=draft.time_s)
+    setback = Setback(to=handover.to, reason=handover.reason, problem=problem, at_s=draft.time_s)
     return replace(group, handover=None, setback=setback)
 
 

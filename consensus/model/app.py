@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct, field
 
 from consensus.model.app_spec import AppSpec, Port
-from consensus.model.autoscale import LastAutoscaleChange
+from consensus.model.autoscale import Autoscaled
 from consensus.model.domain_page import DomainPage
 
 
@@ -26,7 +26,7 @@ def revision_to_log_index(revision: int) -> int:
     return revision if revision > 0 else -revision // 64
 
 
-class BlueGreenStandby(Struct, frozen=True):
+class Standby(Struct, frozen=True):
     """The second, complete set of replicas in a blue-green deployment, which gets no requests.
 
     If `until_s` is None, this is the new set. Otherwise it is the old set, which is kept until that time (Unix seconds;
@@ -99,10 +99,10 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
     updated_at_s: float
     rollout: str = ""
     failed_rollout: str = ""
-    standby: BlueGreenStandby | None = None
+    standby: Standby | None = None
     history: tuple[Revision, ...] = ()
     places: dict[int, str] = field(default_factory=dict)
-    autoscaled: LastAutoscaleChange | None = None
+    autoscaled: Autoscaled | None = None
     architectures: dict[int, str] = field(default_factory=dict)
     data_versions: dict[str, int] = field(default_factory=dict)
     followed: dict[str, str] = field(default_factory=dict)

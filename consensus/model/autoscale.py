@@ -49,7 +49,7 @@ class Autoscale(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         yield from duration_problems(self, ("up_window", "down_window"))
 
 
-class LastAutoscaleChange(Struct, frozen=True, kw_only=True):
+class Autoscaled(Struct, frozen=True, kw_only=True):
     """The autoscaler's last change to an app's replica count. `at_s` is in Unix seconds."""
 
     at_s: float

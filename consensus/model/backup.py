@@ -197,7 +197,7 @@ class BackupSpec(BackupScheduleOptions, frozen=True, kw_only=True, omit_defaults
                 yield "incremental", "expected false with a dump, since only backups of files can be incremental"
 
 
-class RunningBackup(Struct, frozen=True, kw_only=True):
+class BackupRun(Struct, frozen=True, kw_only=True):
     """A running backup or verification. `node_id` is the node that has the volume."""
 
     number: int
@@ -248,12 +248,12 @@ class BackupSchedule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     updated_at_s: float
     next_number: int = 1
     scheduled_until_s: float = 0.0
-    running: RunningBackup | None = None
+    running: BackupRun | None = None
     last: BackupResult | None = None
     last_good: BackupResult | None = None
     failures: int = 0
     skipped: str = ""
-    verifying: RunningBackup | None = None
+    verifying: BackupRun | None = None
     last_verification: BackupResult | None = None
     verified_until_s: float = 0.0
     run_now: bool = False

@@ -157,7 +157,7 @@ class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
             yield "max_freeze", f"expected at most {_MAX_FREEZE_S:g}s, got {self.max_freeze}"
 
 
-class RunningStackBackup(Struct, frozen=True, kw_only=True):
+class PointRun(Struct, frozen=True, kw_only=True):
     """A running backup. `point` is the id of the recovery point that it will write."""
 
     number: int
@@ -192,7 +192,7 @@ class PointReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     added_bytes: int = 0
 
 
-class FinishedStackBackup(RunningStackBackup, frozen=True, kw_only=True, omit_defaults=True):
+class PointResult(PointRun, frozen=True, kw_only=True, omit_defaults=True):
     """A finished stack backup.
 
     `postdated_s` is for volumes that, because of a wrong clock, appear to have been created after the backup ended. It
@@ -207,7 +207,7 @@ class FinishedStackBackup(RunningStackBackup, frozen=True, kw_only=True, omit_de
 class LostBackup(Struct, frozen=True):
     """A successful backup that is missing from the repository. It may reappear, as when a disk is remounted."""
 
-    result: FinishedStackBackup
+    result: PointResult
     reason: str
 
 
@@ -252,9 +252,9 @@ class StackBackup(Struct, frozen=True, kw_only=True, omit_defaults=True):
     settings: StackBackupSettings = StackBackupSettings()
     next_number: int = 1
     is_requested: bool = False
-    running: RunningStackBackup | None = None
-    last: FinishedStackBackup | None = None
-    last_good: FinishedStackBackup | None = None
+    running: PointRun | None = None
+    last: PointResult | None = None
+    last_good: PointResult | None = None
     failures: int = 0
     included_by: Person | None = None
     tests: StackRestoreTestState = StackRestoreTestState()

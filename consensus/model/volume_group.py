@@ -199,7 +199,7 @@ class Handover(Struct, frozen=True, kw_only=True, omit_defaults=True):
     stage: Literal["copying", "stopping"] = "copying"
 
 
-class HandoverFailure(Struct, frozen=True, kw_only=True):
+class Setback(Struct, frozen=True, kw_only=True):
     """Why the last handover was abandoned or, if `to` is "", why none can start. `at_s` is Unix time."""
 
     to: str
@@ -281,7 +281,7 @@ class VolumeGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
     long_lease_s: float = 0.0
     extended_at: int = 0
     handover: Handover | None = None
-    setback: HandoverFailure | None = None
+    setback: Setback | None = None
     failover: Failover | None = None
     promotion: Promotion | None = None
     lag_bounds: dict[str, float] = {}

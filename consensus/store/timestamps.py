@@ -53,24 +53,22 @@ _FIELDS: Mapping[TimestampPurpose, str] = {
     """,
     TimestampPurpose.WAIT: """
         since_s began_at_s failed_at_s free_at_s phase_since_s serving_since_s status_since_s step_at_s
-        token_key_since_s LastAutoscaleChange.at_s FailedOrder.at_s HandoverFailure.at_s
+        token_key_since_s Autoscaled.at_s FailedOrder.at_s Setback.at_s
     """,
-    TimestampPurpose.DEADLINE: """
-        locked_until_s previous_token_key_until_s retry_at_s Joining.until_s BlueGreenStandby.until_s
-    """,
+    TimestampPurpose.DEADLINE: "locked_until_s previous_token_key_until_s retry_at_s Joining.until_s Standby.until_s",
     TimestampPurpose.EXPIRY: "ApiKey.expires_at_s JoinToken.expires_at_s",
     TimestampPurpose.SCHEDULE: "scheduled_until_s verified_until_s",
     TimestampPurpose.IDENTITY: """
         BackupPolicy.created_at_s BackupSchedule.created_at_s Cluster.created_at_s Pipeline.created_at_s
-        Restore.created_at_s StackDeploy.created_at_s User.created_at_s Volume.created_at_s
-        FinishedStackBackup.postdated_s Handover.since_s
+        Restore.created_at_s StackDeploy.created_at_s User.created_at_s Volume.created_at_s PointResult.postdated_s
+        Handover.since_s
     """,
     TimestampPurpose.RECORD: """
-        AuditRecord.time_s BackupResult.started_at_s BackupResult.ended_at_s RunningBackup.started_at_s
+        AuditRecord.time_s BackupResult.started_at_s BackupResult.ended_at_s BackupRun.started_at_s
         CopySize.changed_at_s DataKey.created_at_s ImageScan.data_updated_at_s IssuedCertificate.not_after_s
-        IssuedCertificate.not_before_s FinishedStackBackup.started_at_s FinishedStackBackup.ended_at_s
-        RunningStackBackup.started_at_s Promotion.data_at_s PullRequest.changed_at_s RemovedNode.removed_at_s
-        RestoreSource.at_s RevokedToken.expires_at_s Run.scheduled_at_s TaskStatus.started_at_s TaskStatus.finished_at_s
+        IssuedCertificate.not_before_s PointResult.started_at_s PointResult.ended_at_s PointRun.started_at_s
+        Promotion.data_at_s PullRequest.changed_at_s RemovedNode.removed_at_s RestoreSource.at_s
+        RevokedToken.expires_at_s Run.scheduled_at_s TaskStatus.started_at_s TaskStatus.finished_at_s
         VolumeRestore.until_s
     """,
     TimestampPurpose.DURATION: "lag_s long_lease_s max_loss_s most_lost_s retry_delay_s sync_interval_s timeout_s",

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from consensus import clock
 from consensus.log.feature_levels import PROJECT_SNAPSHOTS, SELECTED_FILES
 from consensus.model.backup import Dump
-from consensus.model.backup_policy import PointReport, RunningStackBackup
+from consensus.model.backup_policy import PointReport, PointRun
 from consensus.model.backup_selection import list_exclusion_patterns
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.namespace import strip_namespace
@@ -74,7 +74,7 @@ class StackBackupRun:
             no check was done. `create_recovery_point` calls `prune` once the recovery point is stored.
     """
 
-    def __init__(self, deps: BackupRunDeps, stack: str, run: RunningStackBackup) -> None:
+    def __init__(self, deps: BackupRunDeps, stack: str, run: PointRun) -> None:
         self.findings: IntegrityFindings | None = None
         self._deps = deps
         self._stack = stack

@@ -14,7 +14,7 @@ import trio
 from consensus import clock
 from consensus.commands import BeginStackBackup, EndStackBackup, ForgetStackBackup, RecordBackupCheck
 from consensus.log.feature_levels import RECORDED_CHECKS
-from consensus.model.backup_policy import CheckReport, PointReport, RunningStackBackup
+from consensus.model.backup_policy import CheckReport, PointReport, PointRun
 from consensus.queries.backups import stack_backups
 from consensus.queries.backups.host_path_backups import locate_included_host_paths
 from consensus.queries.backups.stack_backups import get_stack_backup_state
@@ -159,7 +159,7 @@ class _BackupScheduler:
             return None
         return summarize_check(work.findings)
 
-    async def _run_backup(self, stack: str, run: RunningStackBackup, work: StackBackupRun) -> PointReport:
+    async def _run_backup(self, stack: str, run: PointRun, work: StackBackupRun) -> PointReport:
         """Run the backup and return its report.
 
         The backup is cancelled if the cluster drops its record, which happens when the stack or the policy is deleted.

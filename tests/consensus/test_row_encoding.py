@@ -58,11 +58,6 @@ RENAMED = {
     "PipelineOwner": "Person",
     "RunState": "PipelineRunStatus",
     "RunStatus": "JobRunStatus",
-    "consensus.model.app.Standby": "BlueGreenStandby",
-    "consensus.model.autoscale.Autoscaled": "LastAutoscaleChange",
-    "consensus.model.backup.BackupRun": "RunningBackup",
-    "consensus.model.backup_policy.PointResult": "FinishedStackBackup",
-    "consensus.model.backup_policy.PointRun": "RunningStackBackup",
     "consensus.model.backup_policy.StateUploads": "ClusterStateUploadStatus",
     "consensus.model.clone.RestoreTests": "StackRestoreTestState",
     "consensus.model.cloud_machine.MachineStage": "MachineJoinStage",
@@ -76,7 +71,6 @@ RENAMED = {
     "consensus.model.pipeline_run.ReachedStep": "StartedStep",
     "consensus.model.reboot.RebootStep": "NodeRebootProgress",
     "consensus.model.volume_group.InSync": "InSyncMirrors",
-    "consensus.model.volume_group.Setback": "HandoverFailure",
 }
 """Today's names of released modules and types."""
 MOVED = {"Person": "consensus.model.ownership"}

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from consensus.model.app import App
-from consensus.model.backup_policy import OFF, FinishedStackBackup, LostBackup, StackBackup
+from consensus.model.backup_policy import OFF, LostBackup, PointResult, StackBackup
 from consensus.model.backup_selection import list_exclusion_patterns
 from consensus.model.cron_schedule import next_due_s
 from consensus.model.image_pin import iter_pinned_images
@@ -99,7 +99,7 @@ def _has_data(state: State, volume: Volume) -> bool:
     return volume.node_id is not None and (copy is None or copy.status != "new")
 
 
-def find_last_backup_of_volume(state: State, volume: Volume) -> FinishedStackBackup | None:
+def find_last_backup_of_volume(state: State, volume: Volume) -> PointResult | None:
     """Return the stack's last good backup if it contains this volume, otherwise None.
 
     A backup of an earlier volume with the same name does not count.
@@ -110,7 +110,7 @@ def find_last_backup_of_volume(state: State, volume: Volume) -> FinishedStackBac
     return good if good.ended_at_s >= volume.created_at_s or volume.created_at_s in good.postdated_s else None
 
 
-def find_expected_backup(row: StackBackup) -> FinishedStackBackup | None:
+def find_expected_backup(row: StackBackup) -> PointResult | None:
     """Return the last good backup that the repository should contain, even if it is currently marked as lost."""
     return row.last_good if row.lost is None else row.lost.result
 
@@ -197,7 +197,7 @@ def compute_next_backup_s(state: State, stack: str, now_s: float) -> float:
     return min([scheduled_s, *(max(at_s, last.ended_at_s) + FIRST_DELAY_S for at_s in changes)])
 
 
-def _has_images_not_backed_up(state: State, stack: str, last: FinishedStackBackup) -> bool:
+def _has_images_not_backed_up(state: State, stack: str, last: PointResult) -> bool:
     specs = (row.spec for row in list_workloads(state, stack)) if last.report.images else ()
     new = {image for spec in specs for image in iter_pinned_images(spec)}.difference(last.report.images)
     return any(state.find_registry_image(image, stack) is None for image in new)

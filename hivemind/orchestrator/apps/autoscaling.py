@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from consensus.commands import ScaleApp
 from consensus.model.app import App
-from consensus.model.autoscale import Autoscale, LastAutoscaleChange
+from consensus.model.autoscale import Autoscale, Autoscaled
 from consensus.model.task import Task
 from consensus.store.state import State
 from hivemind.orchestrator.apps.cpu_use import CpuUsageHistory
@@ -45,7 +45,7 @@ class _RecommendationHistory(Struct):
 
     created_at_s: float
     replicas: int
-    autoscaled: LastAutoscaleChange | None
+    autoscaled: Autoscaled | None
     recommendations: list[ReplicaCountRecommendation]
 
     def add(self, new: ReplicaCountRecommendation, longest_s: float) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from consensus.apply.volume_backup import explain_backup_blocker
 from consensus.commands import BeginBackup, EndBackup
-from consensus.model.backup import BackupSchedule, RunningBackup
+from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.cron_schedule import last_due_s, next_due_s
 from consensus.model.node import NodeStatus
 from consensus.model.operation import OperationStep
@@ -49,7 +49,7 @@ def compute_next_action_s(schedule: BackupSchedule) -> float:
     return min(retry_at_s(schedule), next_due_s(spec.schedule, spec.time_zone, schedule.scheduled_until_s))
 
 
-def compute_backup_deadline_s(schedule: BackupSchedule, run: RunningBackup) -> float:
+def compute_backup_deadline_s(schedule: BackupSchedule, run: BackupRun) -> float:
     return run.started_at_s + schedule.spec.timeout_s + REPORT_GRACE_S
 
 
@@ -90,7 +90,7 @@ class BackupPlanner:
         return commands
 
 
-def explain_lost_backup_run(state: State, schedule: BackupSchedule, run: RunningBackup, wall_s: float) -> str:
+def explain_lost_backup_run(state: State, schedule: BackupSchedule, run: BackupRun, wall_s: float) -> str:
     """Return why a backup or verification will never report a result, or "" if it still may."""
     node = state.nodes.get(run.node_id)
     if node is None or node.status in (NodeStatus.LOST, NodeStatus.LEFT):
@@ -101,7 +101,7 @@ def explain_lost_backup_run(state: State, schedule: BackupSchedule, run: Running
 
 
 def _plan_failing_lost_backup(
-    state: State, schedule: BackupSchedule, run: RunningBackup, wall_s: float
+    state: State, schedule: BackupSchedule, run: BackupRun, wall_s: float
 ) -> EndBackup | None:
     error = explain_lost_backup_run(state, schedule, run, wall_s)
     return EndBackup(name=schedule.name, number=run.number, error=error) if error else None

@@ -14,7 +14,7 @@ import structlog
 import trio
 
 from consensus.commands import EndBackup, EndVerification
-from consensus.model.backup import BackupSchedule, RunningBackup
+from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.sizes_and_durations import Duration
 from consensus.replica.background_proposals import retry_until_committed
 from consensus.replica.proposer import Proposer
@@ -69,7 +69,7 @@ class BackupRunner:
     ) -> None:
         self.slots = BackupSlots(slots)
         self._pause_s = _CRASH_BACKOFF_S[min(crashes, len(_CRASH_BACKOFF_S) - 1)]
-        self._interrupted: set[tuple[str, RunningBackup]] | None = None
+        self._interrupted: set[tuple[str, BackupRun]] | None = None
         self._resume_at_s = 0.0
         self._node_id = node_id
         self._fsm = fsm
@@ -100,9 +100,7 @@ class BackupRunner:
         return wanted
 
     @asynccontextmanager
-    async def _acquire_slot(
-        self, schedule: BackupSchedule, run: RunningBackup, turn: _StartDelay
-    ) -> AsyncIterator[None]:
+    async def _acquire_slot(self, schedule: BackupSchedule, run: BackupRun, turn: _StartDelay) -> AsyncIterator[None]:
         if (schedule.name, run) in (self._interrupted or ()) and trio.current_time() < self._resume_at_s:
             turn.delay = f"the daemon of node {self._node_id} crashed during the backup, so it was postponed"
             log.warning("backup_postponed", schedule=schedule.name, pause_s=self._pause_s, reason="the daemon crashed")
@@ -112,7 +110,7 @@ class BackupRunner:
             turn.delay = ""
             yield
 
-    async def _verify(self, schedule: BackupSchedule, run: RunningBackup) -> None:
+    async def _verify(self, schedule: BackupSchedule, run: BackupRun) -> None:
         name, spec = schedule.name, schedule.spec
         end, turn = None, _StartDelay()
         with trio.move_on_after(spec.timeout_s):
@@ -129,11 +127,11 @@ class BackupRunner:
         log.info("backup_verified", schedule=name, stored=end.stored, problem=end.error)
         await retry_until_committed(self._proposer, end)
 
-    async def _back_up(self, schedule: BackupSchedule, run: RunningBackup) -> None:
+    async def _back_up(self, schedule: BackupSchedule, run: BackupRun) -> None:
         # The cluster rejects the result only if the backup has already been ended.
         await retry_until_committed(self._proposer, await self._create_backup(schedule, run))
 
-    async def _create_backup(self, schedule: BackupSchedule, run: RunningBackup) -> EndBackup:
+    async def _create_backup(self, schedule: BackupSchedule, run: BackupRun) -> EndBackup:
         name, spec = schedule.name, schedule.spec
         error, stderr, turn = "", StderrTail(), _StartDelay()
         with trio.move_on_after(spec.timeout_s):

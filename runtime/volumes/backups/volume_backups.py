@@ -15,7 +15,7 @@ from nacl.exceptions import CryptoError
 
 from consensus import clock
 from consensus.log.feature_levels import COMPARED_AGES
-from consensus.model.backup import BackupResult, BackupSchedule, BackupSpec, RunningBackup, S3Target
+from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec, S3Target
 from consensus.model.namespace import flatten_reference, strip_namespace
 from consensus.queries.volumes.copy_records import tracks_volume_copies
 from consensus.store.state import State
@@ -116,9 +116,7 @@ class VolumeBackups:
         self._state = state
         self._unseal = unseal
 
-    async def make(
-        self, schedule: BackupSchedule, run: RunningBackup, stderr: StderrTail | None = None
-    ) -> FinishedBackup:
+    async def make(self, schedule: BackupSchedule, run: BackupRun, stderr: StderrTail | None = None) -> FinishedBackup:
         """Create a backup, and delete expired backups only after it has succeeded.
 
         `stderr` collects a dump's stderr.
@@ -136,7 +134,7 @@ class VolumeBackups:
         number = await self._choose_backup_number(last, spec.volume, run)
         line = self._data.line(spec.volume)
 
-        def name_for(run: RunningBackup | BackupResult, base: int = 0) -> str:
+        def name_for(run: BackupRun | BackupResult, base: int = 0) -> str:
             return make_backup_name(
                 spec.volume,
                 began_s=run.started_at_s,
@@ -214,7 +212,7 @@ class VolumeBackups:
             stored_number=number if number != run.number and self._state().feature_level >= COMPARED_AGES else 0,
         )
 
-    async def _choose_backup_number(self, last: BackupName | None, volume: str, run: RunningBackup) -> int:
+    async def _choose_backup_number(self, last: BackupName | None, volume: str, run: BackupRun) -> int:
         """Return the number for the new backup's name, which must be higher than that of the `last` stored backup.
 
         If the store has a backup number that the cluster does not know, then the cluster state and this node's disk

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from consensus import commands as c
 from consensus.apply.deployment import MAX_PENDING_DEPLOYMENTS
 from consensus.log.feature_levels import LEVEL
-from consensus.model.app import App, BlueGreenStandby
+from consensus.model.app import App, Standby
 from consensus.model.app_spec import Port
 from consensus.model.autoscale import Autoscale
 from consensus.model.deployment import Change, Deployment, DeploymentAction, DeploymentStatus
@@ -212,10 +212,10 @@ def test_a_return_to_the_replicas_on_standby_needs_no_new_ones() -> None:
     wanted = replace(before.spec, replicas=6)
     back = begin(feed, BlueGreen(), image=None, spec=wanted)
     assert of(feed, back).new_revision == before.revision
-    assert feed.state.apps["web"].standby == BlueGreenStandby(before.revision, 6), "without an end"
+    assert feed.state.apps["web"].standby == Standby(before.revision, 6), "without an end"
     # The leader has decided it a moment ago.
     feed.accepted(c.EndStandby("web", before.revision))
-    assert feed.state.apps["web"].standby == BlueGreenStandby(before.revision, 6)
+    assert feed.state.apps["web"].standby == Standby(before.revision, 6)
     move(feed, back, DeploymentAction.PROMOTE, DeploymentAction.COMPLETE)
     app = feed.state.apps["web"]
     assert (app.spec, app.revision) == (wanted, before.revision)

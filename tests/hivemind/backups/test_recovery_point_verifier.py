@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.backup_policy import FinishedStackBackup, PointReport, PolicySettings, StackBackup
+from consensus.model.backup_policy import PointReport, PointResult, PolicySettings, StackBackup
 from consensus.model.cron_schedule import next_due_s
 from consensus.model.recovery_point import BackupDataReference, RecoveryPoint, SavedImage, VolumeEntry
 from consensus.model.stack_backup_contents import StackContents
@@ -41,9 +41,7 @@ def test_no_month_exceeds_the_budget_and_small_stacks_are_tested_whole(schedule,
             State(cluster=CLUSTER).stack_backups,
         )
         for number, size in enumerate(sizes):
-            good = FinishedStackBackup(
-                number=1, point="", started_at_s=0, ended_at_s=0, report=PointReport(size_bytes=size)
-            )
+            good = PointResult(number=1, point="", started_at_s=0, ended_at_s=0, report=PointReport(size_bytes=size))
             rows = rows.set(str(number), StackBackup(stack=str(number), last_good=good))
         at_s = start_s = NOW_S + draw.uniform(0, 12 * MONTH_S)
         spent = 0

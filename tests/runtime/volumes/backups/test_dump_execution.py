@@ -22,7 +22,7 @@ from nacl.pwhash import argon2id
 from consensus import commands as c
 from consensus.log.feature_levels import compute_required_feature_level
 from consensus.model.app_spec import AppSpec
-from consensus.model.backup import BackupSpec, DirectoryTarget, Dump, DumpApproval, Retention, RunningBackup
+from consensus.model.backup import BackupRun, BackupSpec, DirectoryTarget, Dump, DumpApproval, Retention
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_copies import DumpLoad
@@ -91,7 +91,7 @@ class Node:
 
     async def make(self) -> str:
         self.number += 1
-        run = RunningBackup(number=self.number, node_id="n1", started_at_s=1.8e9 + self.number)
+        run = BackupRun(number=self.number, node_id="n1", started_at_s=1.8e9 + self.number)
         return (await self.backups.make(self.feed.state.backup_schedules["s"], run, self.stderr)).stored
 
     async def restore(self, name: str) -> int:
@@ -482,7 +482,7 @@ async def test_a_backup_is_verified_and_a_damaged_or_missing_one_is_named(node: 
 async def test_backups_after_the_state_went_back_do_not_push_out_the_newer_ones(node: Node) -> None:
     node.schedule()
     newer = [await node.make() for _ in range(3)][-1]
-    run = RunningBackup(number=2, node_id="n1", started_at_s=1.9e9)
+    run = BackupRun(number=2, node_id="n1", started_at_s=1.9e9)
     made = await node.backups.make(node.feed.state.backup_schedules["s"], run)
     assert (made.stored_number, node.list_files()) == (4, [newer, made.stored])
     assert newer in node.feed.state.alerts["disk-reverted.n1"].message

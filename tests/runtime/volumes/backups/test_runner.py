@@ -10,7 +10,7 @@ import trio.testing
 
 from consensus import commands as c
 from consensus.log.errors import Unavailable
-from consensus.model.backup import BackupSchedule, RunningBackup
+from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.volume import Volume
 from consensus.replica.proposer import RaftlessTestProposer
 from consensus.replica.state_machine import StateMachine
@@ -31,7 +31,7 @@ class PlayedBackups:
         self.ended: list[str] = []
         self.error: Exception | None = None
 
-    async def make(self, schedule: BackupSchedule, run: RunningBackup, stderr: object) -> FinishedBackup:
+    async def make(self, schedule: BackupSchedule, run: BackupRun, stderr: object) -> FinishedBackup:
         self.begun.append((schedule.name, run.number))
         try:
             await self.go.wait()

@@ -25,11 +25,11 @@ from consensus.commands import CreateVolume, ResetVolume
 from consensus.log.feature_levels import LEVEL, VOLUME_COPIES
 from consensus.model.backup import (
     BackupResult,
+    BackupRun,
     BackupSchedule,
     BackupSpec,
     DirectoryTarget,
     Retention,
-    RunningBackup,
     S3Target,
 )
 from consensus.model.volume import Volume
@@ -74,8 +74,8 @@ class Node:
         return schedule
 
 
-def run(number: int, at_s: float = 1_800_000_000.0) -> RunningBackup:
-    return RunningBackup(number=number, node_id="n1", started_at_s=at_s + number)
+def run(number: int, at_s: float = 1_800_000_000.0) -> BackupRun:
+    return BackupRun(number=number, node_id="n1", started_at_s=at_s + number)
 
 
 @pytest.fixture
