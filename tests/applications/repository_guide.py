@@ -122,7 +122,7 @@ class RepositoryReader:
             self._wait_for_run()
 
     def _wait_for_run(self) -> None:
-        """Wait until the cluster has noticed the pushed commit by itself, and its run has ended."""
+        """Wait until the cluster has found the pushed commit by polling, and its run has ended."""
         if not (pipelines := self.platform.get("/cicd/pipelines")["pipelines"]):
             return  # The repository is not deployed yet.
         commit = self.run("git rev-parse HEAD").stdout.strip()
