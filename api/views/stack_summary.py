@@ -18,6 +18,7 @@ from consensus.queries.network.unserved_domains import suggest_deploy_command
 from consensus.queries.root_causes import find_root_cause
 from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from consensus.queries.stacks.stack_state import find_current_deploy
+from consensus.queries.volumes.data_holds import explain_data_hold, list_apps_under_data_hold
 from consensus.store.state import State
 
 Tone = Literal["good", "busy", "warning", "bad", "quiet"]
@@ -25,6 +26,7 @@ HEALTHY_APP_STATUSES = ("running", "completed", "scaled_down")
 """The app statuses that indicate no problem."""
 _STOPPED = {"scaled_down": "all services are stopped", "partly_stopped": "some services are stopped"}
 _HEADLINE_SUFFIXES = {
+    "degraded": ", but a database writes outside its volume",
     "deploy_failed": ", but an update has failed",
     "unreadable": ", but the repository cannot be read",
     "rolled_back": " after a rollback",
@@ -40,17 +42,18 @@ class StackSummary(Struct, frozen=True, kw_only=True):
 
     Attributes:
         status: the first of the following that applies: `restoring`, `deploying`, `rolling_back` or `building` during
-            that operation; the stack's own `status` if the stack is not running normally; `deploy_failed` or
-            `restore_failed` if that operation failed and the previous version still runs; `unreadable` if its git
-            repository cannot be read; `rolled_back` if it was rolled back to an earlier commit; `drifted` if it was
-            changed manually; `unapplied` if a newer commit, a domain or a setting is not deployed yet; otherwise
-            `running`.
+            that operation; the stack's own `status` if the stack is not running normally; `degraded` if a database
+            writes outside its volume; `deploy_failed` or `restore_failed` if that operation failed and the previous
+            version still runs; `unreadable` if its git repository cannot be read; `rolled_back` if it was rolled back
+            to an earlier commit; `drifted` if it was changed manually; `unapplied` if a newer commit, a domain or a
+            setting is not deployed yet; otherwise `running`.
         tone: the style in which to display the status.
         message: one sentence. Whatever the status, it mentions changes that are not deployed yet, unless an operation
             is in progress.
         entry: the ID of the history entry that the sentence is about; null if it is about none.
         headline: a short sentence for a header, without the reason of a failure and without commands.
-        reason: the root cause of a failed deploy or build, or the problem with the repository; otherwise empty.
+        reason: the root cause of a failed deploy or build, or the problem with the repository or the data; otherwise
+            empty.
     """
 
     status: str
@@ -151,7 +154,7 @@ def _add_unapplied_changes(summary: StackSummary, stack: SummaryInputs) -> Stack
     """Add the stack's first unapplied change to the summary. A `running` status then becomes `unapplied`."""
     # The `rolled_back` summary already says which commit runs, and how to deploy the newest.
     lacking = [each for each in stack.unapplied if (each.kind, summary.status) != ("commit", "rolled_back")]
-    if not lacking:
+    if not lacking or lacking[0].message == summary.reason:
         return summary
     more = f"; `hivemind stack info {stack.name}` lists {len(lacking) - 1} more" * (len(lacking) > 1)
     if summary.status != "running":
@@ -167,6 +170,9 @@ def _summarise_idle_stack(state: State, stack: SummaryInputs, failed: StackHisto
     if stack.status != "running":
         return _summarise_non_running_stack(stack, failed)
     version = _format_running_version(state, stack)
+    if held := [key for key in list_apps_under_data_hold(state) if state.apps[key].spec.namespace == stack.name]:
+        reason = explain_data_hold(held[0])
+        return replace(_make_summary("degraded", "bad", f"{version} is running, but {reason}"), reason=reason)
     if failed is not None:
         status = "deploy_failed" if failed.restore is None else "restore_failed"
         # Unless it was rolled back, a failed deploy has changed the stack.

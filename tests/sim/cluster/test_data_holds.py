@@ -56,6 +56,8 @@ def test_the_container_outlasts_every_change_until_the_dump_is_confirmed(simulat
     (server,) = shop.list_servers()
     assert shop.alert["severity"] == "critical"
     assert "hunter2" not in shop.alert["message"]
+    assert "degraded" in shop.run("stack ls")
+    assert HELD in shop.run("stack info shop")
     (tmp_path / "repository").mkdir()
     (tmp_path / "value").write_text("a long enough passphrase")
     shop.run(f"backup init {tmp_path}/repository --passphrase-file {tmp_path}/value")
@@ -95,6 +97,7 @@ def test_the_container_outlasts_every_change_until_the_dump_is_confirmed(simulat
     assert HELD not in shop.deploy()
     assert [each.env["PGDATA"] for each in shop.list_servers()] == [DIRECTORY]
     wait_until(lambda: not shop.list_holds(), 30, "the end of the alert")
+    assert "degraded" not in shop.run("stack ls")
 
     shop.run(f"stack rollback shop --to {held_deploy['number']}")
     assert [each.env["PGDATA"] for each in shop.list_servers()] == [DIRECTORY]

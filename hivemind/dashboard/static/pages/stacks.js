@@ -108,8 +108,7 @@ function listWarnings({ cause, summary, unapplied = [], data_outside_volumes: ou
   // A failure or a deploy in progress explains why the commit or an update is missing, and a rollback is a choice.
   const isExplained = Boolean(cause) || summary.tone === "busy" || summary.status === "rolled_back";
   const lacking = unapplied.filter((/** @type {any} */ one) => !(isExplained && ["commit", "update"].includes(one.kind)));
-  // The headline omits why a repository cannot be read, and which of its files is ignored.
-  const isAboutSource = summary.status === "unreadable" || (summary.status === "running" && summary.tone === "warning");
-  const reservations = isAboutSource ? [summary.reason || summary.message] : [];
-  return [...reservations, ...[...lacking, ...(outside ?? [])].map((one) => one.message)];
+  // The headline omits why a repository cannot be read, which of its files is ignored, and how to save a held database.
+  const reasons = summary.reason && !summary.entry ? [summary.reason] : [];
+  return [...new Set([...reasons, ...[...lacking, ...(outside ?? [])].map((one) => one.message)])];
 }
