@@ -58,6 +58,7 @@ _STEPS: dict[Stage, tuple[StepKind, str]] = {
     "test": ("view_logs", "Fix the step that failed, and push again."),
     "build": ("view_logs", "Fix the build, and push again."),
     "config": ("view_logs", "Correct the stack's files or settings, and deploy again."),
+    "conflict": ("deploy", "Let the other operation finish, and deploy again."),
     "pull": ("registry_login", "Correct the image's name, or log in to its registry."),
     "placement": ("view_nodes", "Lower the service's requirements, or add a node."),
     "migration": ("view_logs", "Correct the migration or its settings, and deploy again."),

@@ -24,7 +24,18 @@ from consensus.queries.stacks.stack_history import HistoryEntry, list_history_en
 from consensus.store.state import State
 
 Stage = Literal[
-    "clone", "test", "build", "config", "pull", "placement", "migration", "start", "health_check", "cancelled", "deploy"
+    "clone",
+    "test",
+    "build",
+    "config",
+    "conflict",
+    "pull",
+    "placement",
+    "migration",
+    "start",
+    "health_check",
+    "cancelled",
+    "deploy",
 ]
 UNSUCCESSFUL = (StackDeployStatus.ROLLING_BACK, StackDeployStatus.ROLLED_BACK, StackDeployStatus.FAILED)
 _SUBJECT = re.compile(r"^(the update of \S+ [a-z ]+|(job )?\S+ fails): (\d+ of \d+ new replicas fail: )?", re.ASCII)
@@ -32,6 +43,8 @@ _DEPENDENCY = re.compile(r"(\S+), which it depends on, has (?:failed|ended): (.*
 """Matches the text of `describe_failed_dependency`."""
 _ADVICE = re.compile(r"\. (?=If the new|Fix the cause)|; (?=`hivemind stack rollback )")
 """Matches where the leader has appended the next step to a deploy's message."""
+_CONFLICT = re.compile(r": (?:try again after `|wait for that|wait for its end)|stays stopped, because its data")
+"""Matches the refusal of a deploy because of another operation; see `OperationClaim.explain_refusal`."""
 _STAGES: tuple[tuple[Stage, re.Pattern[str]], ...] = (
     ("pull", re.compile(r"\bpull|no image")),
     ("placement", re.compile("no node fits|never will")),
@@ -114,6 +127,8 @@ def _find_run_root_cause(run: PipelineRun) -> RootCause:
     first, *lines = run.message.split("\n")
     reason = first.removeprefix(f"{run.step}: ")
     stage: Stage = "build" if " was not built: " in reason else _STEPS.get(run.step, "test")
+    if stage == "config" and _CONFLICT.search(reason):
+        stage = "conflict"
     message = f"the step {run.step} failed: {reason}" if stage == "test" else reason
     return RootCause(stage=stage, message=message, reason=reason, last_lines=[each[2:] for each in lines])
 

@@ -17,8 +17,12 @@ from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.outcomes import Refusal
 from consensus.queries.stacks.stack_drift import Drift, compare_fingerprints, fingerprint_stack_objects, list_drift
+from consensus.model.operation import OperationStage
+from consensus.queries.stacks.operation_claims import OperationClaim
 from tests.api.conftest import Client
 from tests.api.git_stacks import SERVICES, URL, execute, get_pipeline, list_runs, push
+
+_SWAP = OperationStage.RESTORE_SWAP
 
 
 async def follow(client: Any, stack: str = "shop", **settings: Any) -> tuple[int, Any]:
@@ -227,3 +231,21 @@ async def test_the_new_image_of_an_added_database_is_no_drift(admin: Any, world:
     upgraded = replace(app, spec=replace(app.spec, image="postgres:99", stop_grace_period="2m"))
     state = replace(state, apps=state.apps.set(app.name, upgraded))
     assert [each.fields for each in list_drift(state, "shop", deployed)] == [["stop_grace_period"]]
+
+
+@pytest.mark.parametrize(
+    ("reason", "stage"),
+    [
+        ("compose.yaml: line 3: services.web.image: expected a string", "config"),
+        *(
+            (OperationClaim(activity=_SWAP, id="1", stack="shop", title="x", **ways).explain_refusal(), "conflict")
+            for ways in ({}, {"wait": "a"}, {"cancel": "b"}, {"wait": "a", "cancel": "b"})
+        ),
+    ],
+)
+async def test_a_push_that_another_operation_refused_is_not_blamed_on_the_files(admin, world, reason, stage):
+    await follow(admin)
+    await execute(world, failure=f"deploy: {reason}")
+    cause = (await admin.get("/stacks/shop"))["cause"]
+    assert (cause["stage"], "files" in cause["next_step"]["text"]) == (stage, stage == "config")
+    assert "pipeline trigger" in cause["next_step"]["text"]

@@ -173,17 +173,18 @@ class StackSummary(Struct, frozen=True, kw_only=True):
 
     Attributes:
         status: the first of the following that applies: `restoring`, `deploying`, `rolling_back` or `building` during
-            that operation; the stack's own `status` if the stack is not running normally; `deploy_failed` or
-            `restore_failed` if that operation failed and the previous version still runs; `unreadable` if its git
-            repository cannot be read; `rolled_back` if it was rolled back to an earlier commit; `drifted` if it was
-            changed manually; `unapplied` if a newer commit, a domain or a setting is not deployed yet; otherwise
-            `running`.
+            that operation; the stack's own `status` if the stack is not running normally; `degraded` if a database
+            writes outside its volume; `deploy_failed` or `restore_failed` if that operation failed and the previous
+            version still runs; `unreadable` if its git repository cannot be read; `rolled_back` if it was rolled back
+            to an earlier commit; `drifted` if it was changed manually; `unapplied` if a newer commit, a domain or a
+            setting is not deployed yet; otherwise `running`.
         tone: the style in which to display the status.
         message: one sentence. Whatever the status, it mentions changes that are not deployed yet, unless an operation
             is in progress.
         entry: the ID of the history entry that the sentence is about; null if it is about none.
         headline: a short sentence for a header, without the reason of a failure and without commands.
-        reason: the root cause of a failed deploy or build, or the problem with the repository; otherwise empty.
+        reason: the root cause of a failed deploy or build, or the problem with the repository or the data; otherwise
+            empty.
     """
 
     status: str

@@ -194,10 +194,10 @@ type StackDeploySummary struct {
 // StackSummary is a summary of a stack's current state: one overall status, with its explanation.
 type StackSummary struct {
 	// Status: the first of the following that applies: restoring, deploying, rolling_back or building during that
-	// operation; the stack's own Status if the stack is not running normally; deploy_failed or restore_failed if that
-	// operation failed and the previous version still runs; unreadable if its git repository cannot be read;
-	// rolled_back if it was rolled back to an earlier commit; drifted if it was changed manually; unapplied if a newer
-	// commit, a domain or a setting is not deployed yet; otherwise running.
+	// operation; the stack's own Status if the stack is not running normally; degraded if a database writes outside its
+	// volume; deploy_failed or restore_failed if that operation failed and the previous version still runs; unreadable
+	// if its git repository cannot be read; rolled_back if it was rolled back to an earlier commit; drifted if it was
+	// changed manually; unapplied if a newer commit, a domain or a setting is not deployed yet; otherwise running.
 	Status string `json:"status"`
 	// Tone: the style in which to display the status.
 	Tone string `json:"tone"`
@@ -208,7 +208,8 @@ type StackSummary struct {
 	Entry string `json:"entry"`
 	// Headline: a short sentence for a header, without the reason of a failure and without commands.
 	Headline string `json:"headline"`
-	// Reason: the root cause of a failed deploy or build, or the problem with the repository; otherwise empty.
+	// Reason: the root cause of a failed deploy or build, or the problem with the repository or the data; otherwise
+	// empty.
 	Reason string `json:"reason"`
 }
 
