@@ -11,5 +11,14 @@ class DeployError(Exception):
     """A step of a deploy has failed."""
 
 
+class ImageNotBuilt(DeployError):
+    """A build has failed. `summary` is the message without the build's last output, for callers that show the log."""
+
+    def __init__(self, image: str, reason: str, advice: str = "") -> None:
+        prefix, suffix = f"{image} was not built: ", f"; {advice}" if advice else ""
+        super().__init__(prefix + reason + suffix)
+        self.summary = prefix + reason.partition("\n")[0] + suffix
+
+
 class InvalidInput(DeployError):
     """A file or an option is wrong. The message names it."""

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote_plus
 
 from hivemind.client.errors import ApiError
-from hivemind.deploying.errors import DeployError
+from hivemind.deploying.errors import ImageNotBuilt
 from hivemind.deploying.events import OutputLine, Report
 from hivemind.exception_groups import first_error
 
@@ -43,7 +43,7 @@ async def run_build(
 ) -> str:
     """Build an image, report its log, and return its digest. `named` holds the additional build contexts.
 
-    Raises DeployError if the build fails, with `advice` appended to the message. Also raises ClientError.
+    Raises ImageNotBuilt if the build fails, with `advice` appended to the message. Also raises ClientError.
     """
     options = {**options, "contexts": list(named), "has_credentials": bool(credentials)}
     wanted = {name: value for name, value in options.items() if value}
@@ -80,15 +80,16 @@ async def run_build(
         if "unknown parameter 'options_in_body'" not in error.message:
             raise
         if size > _MAX_URL_OPTIONS_SIZE:
-            raise DeployError(
-                f"{images[0]} was not built: its build arguments and labels have more than"
-                f" {_MAX_URL_OPTIONS_SIZE // 1000} kB,"
-                " which this node cannot receive; upgrade the cluster, or shorten them"
+            raise ImageNotBuilt(
+                images[0],
+                f"its build arguments and labels have more than {_MAX_URL_OPTIONS_SIZE // 1000} kB,"
+                " which this node cannot receive",
+                "upgrade the cluster, or shorten them",
             ) from None
         last = await send(options_in_body=False)
     if "digest" not in last:
-        reason = "; ".join(filter(None, (last["error"], advice))) if "error" in last else "the response ended early"
-        raise DeployError(f"{images[0]} was not built: {reason}")
+        reason, advice = (last["error"], advice) if "error" in last else ("the response ended early", "")
+        raise ImageNotBuilt(images[0], reason, advice)
     return str(last["digest"])
 
 

@@ -21,7 +21,7 @@ from hivemind.client import ApiError, Client, ClientError, ServerUnreachable, To
 from hivemind.client._async.requests import AsyncRequests
 from hivemind.client.answers import RETRYABLE
 from hivemind.client.plain import PlainClient, finished
-from hivemind.deploying.errors import DeployError
+from hivemind.deploying.errors import DeployError, ImageNotBuilt
 from hivemind.exception_groups import first_error
 from hivemind.git_deploy_worker import sandbox
 from hivemind.git_deploy_worker.checkout_confinement import HOME
@@ -90,7 +90,7 @@ def deploy_and_get_exit_code(connection: LoopbackConnection, request: DeployRequ
 def _describe_error(error: BaseException) -> str:
     if isinstance(error, OSError) and error.filename is not None:
         return f"{error.filename}: {error.strerror}"
-    return str(error)
+    return error.summary if isinstance(error, ImageNotBuilt) else str(error)
 
 
 def _is_temporary_error(error: BaseException) -> bool:

@@ -13,9 +13,10 @@ from api.formats.detection.formats import detect_format
 from api.formats.detection.project_folder import BoundedProjectFolder
 from consensus.model.pipeline_stack import PipelineStack
 from hivemind.cli.connection.session import Session
-from hivemind.deploying.errors import DeployError
+from hivemind.deploying.errors import DeployError, ImageNotBuilt
 from hivemind.git_deploy_worker.checkout_confinement import ESCAPES_CHECKOUT_MESSAGE, ConfinedCheckout
 from hivemind.git_deploy_worker.deploy_by_format import deploy_checkout_and_wait, substitute_variables
+from hivemind.git_deploy_worker.main import _describe_error
 from runtime.pipelines.deploy_process_protocol import DeployRequest
 
 OUTSIDE = {
@@ -247,3 +248,9 @@ def test_the_confinement_holds_where_no_field_is_checked(tmp_path):
     if "kernel" not in said:
         pytest.skip("the kernel has no Landlock")
     assert said["kernel"] == [True, False, True]
+
+
+def test_the_reason_of_a_failed_build_omits_the_output_that_the_log_has():
+    error = ImageNotBuilt("web", "step RUN make failed: exited with code 2\ncc: no such file", "see `hivemind build`")
+    assert "cc: no such file" in str(error)
+    assert _describe_error(error) == "web was not built: step RUN make failed: exited with code 2; see `hivemind build`"
