@@ -294,13 +294,18 @@ async def change_backup_passphrase(call: Call) -> Response:
     _require_all_permissions(call)
     body = await call.decode_body(PassphraseBody)
     with use_repository(call) as repository:
-        if repository.is_append_only:
+        if repository.is_append_only and not await repository.is_key_file_missing():
             raise Conflict(
                 "the S3 key cannot delete the old key files: first run `hivemind backup init` with one that can"
             )
         await repository.change_passphrase(body.passphrase)
     call.note()
     message = "Passphrase changed; keep the new one outside the cluster"
+    if repository.is_append_only:
+        message = (
+            "Key file recreated with this passphrase. To rewrite restic's key files too, run `hivemind backup init`"
+            " with an S3 key that can delete, and repeat this command"
+        )
     return Response(Message(name=str(repository.location), message=message))
 
 

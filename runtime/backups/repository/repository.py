@@ -168,7 +168,10 @@ class Repository:
                 raise DeletionRefused(f"the credentials for {self.location} may not delete objects")
 
     async def change_passphrase(self, passphrase: str) -> None:
-        """Encrypt the key with a new passphrase. This also replaces a lost or damaged key file."""
+        """Encrypt the key with a new passphrase. This also replaces a lost or damaged key file.
+
+        Append-only credentials can only create a missing key file, and leave restic's key files as they are.
+        """
         wrapped, passkey = await key_file.wrap_key(self.key, passphrase), await hash_passphrase(passphrase)
         try:
             await key_file.read_key_file(self.location)
@@ -179,7 +182,16 @@ class Repository:
         else:
             await self.check()
         await key_file.write_key_file(self.location, wrapped)
-        await self._restic.rewrite_key_files(passkey)
+        if not self.is_append_only:
+            await self._restic.rewrite_key_files(passkey)
+
+    async def is_key_file_missing(self) -> bool:
+        """Return whether the location has backups, but no key file. Raises StoreError."""
+        try:
+            await key_file.read_key_file(self.location)
+        except KeyFileMissing:
+            return True
+        return False
 
     async def enable_restic_access(self, passphrase: str) -> None:
         """Make a repository from an earlier version readable by restic. `passphrase` must already have unlocked it."""

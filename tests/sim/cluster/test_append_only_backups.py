@@ -97,3 +97,26 @@ def test_the_keys_that_replace_those_of_a_stolen_node_reach_only_a_new_repositor
     assert set(old.glob("*/*/state/*")) == states
     owner.run("backup", "restore", "shop", "--from", old, "--passphrase-file", tmp_path / "old-passphrase", "--yes")
     assert "monday" in [path.read_text() for path in (tmp_path / "cluster").rglob("logo")]
+
+
+def test_a_key_that_cannot_delete_recreates_a_lost_key_file(simulate, tmp_path):
+    owner = Owner(simulate(nodes=1), tmp_path)
+    owner.deploy("shop", uploads=1)
+    (tmp_path / "key").write_text("secret")
+    with serve_faulty_s3(owner.target) as s3:
+        s3.is_locked = True
+        place = ["s3://backups/prod", "--passphrase-file", tmp_path / "passphrase", "--s3-endpoint", s3.target.endpoint]
+        place += ["--s3-access-key-id", "id", "--s3-secret-key-file", tmp_path / "key"]
+        owner.run("backup", "init", *place)
+        time.sleep(1)  # Simulated time, by which the cluster states are named.
+        owner.run("backup", "run")
+        (key_file,) = owner.target.rglob("hivemind-repository.json")
+        key_file.unlink()
+        assert "hivemind backup passphrase" in owner.run("backup", "run", fails=True)
+        assert "Key file recreated" in owner.run("backup", "passphrase", *place[1:3])
+        time.sleep(1)
+        owner.run("backup", "run")
+        owner.run("backup", "restore", "shop", "--yes")
+        s3.is_locked = False
+        owner.run("backup", "init", *place)
+        assert "Passphrase changed" in owner.run("backup", "passphrase", *place[1:3])
