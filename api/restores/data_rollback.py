@@ -62,7 +62,8 @@ async def prepare_data_rollback(call: Call, stack: str, to: int | None, *, is_pa
         row = await prepare_rollback_from_backup(call, stack, format_utc(math.floor(undone[0].created_at_s)))
     except NotFound as error:
         raise Conflict(f"{lack}, and {error.message}. {remedy}") from error
-    return replace(row, warnings=(f"using a backup, because {lack}", *row.warnings))
+    alternative = f". {remedy}, from their snapshots" if local is not None and local.snapshots else ""
+    return replace(row, warnings=(f"using a backup, because {lack}{alternative}", *row.warnings))
 
 
 def _find_restore_undoing_deploys(state: State, undone: Sequence[StackDeploy]) -> int:
