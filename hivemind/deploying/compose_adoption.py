@@ -14,7 +14,8 @@ from msgspec.structs import replace
 
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
-from hivemind.deploying.connection import Connection
+from hivemind.deploying.connection import Connection, fetch_all_rows
+from hivemind.deploying.errors import DeployError
 from hivemind.deploying.events import DeployWarning, Notice, Report
 from runtime.portable_files import make_relative
 
@@ -104,3 +105,22 @@ def omit_folders_adopted_by_node(project: Project, response: Mapping[str, Any]) 
     plan = response.get("adoption") or {}
     copied = {*(each["volume"] for each in plan.get("copies", ())), *plan.get("in_place", ())}
     return replace(project, folders={name: each for name, each in project.folders.items() if name not in copied})
+
+
+def reject_copies_of_shared_folders(connection: Connection, folders: Sequence[Path]) -> None:
+    """Raise DeployError if one of the local `folders` overlaps with a folder that an adopted stack uses in place.
+
+    A copy would split the data: neither stack would see what the other one writes. Also raises ClientError.
+    """
+    from api.views.stack import FOLDER_LABEL
+
+    volumes = fetch_all_rows(connection.with_namespace(None), "/volumes", "volumes")
+    for volume in (each for each in volumes if each["type"] == "hostpath" and FOLDER_LABEL in each["labels"]):
+        shared = Path(volume["path"]).resolve()
+        for path in (each.resolve() for each in folders):
+            if path.is_relative_to(shared) or shared.is_relative_to(path):
+                raise DeployError(
+                    f"{path} would be copied to a new volume, but stack {volume['namespace']} uses {volume['path']} in"
+                    f" place, on node {volume['node_id']}. To share the files, write the absolute path in the mount."
+                    " Nothing was deployed"
+                )

@@ -20,8 +20,8 @@ class Connection(Protocol):
     @property
     def namespace(self) -> str | None: ...
 
-    def with_namespace(self, namespace: str) -> Self:
-        """Return the same connection for another namespace."""
+    def with_namespace(self, namespace: str | None) -> Self:
+        """Return the same connection for another namespace. With None, lists cover all that the user may see."""
 
     def ask(self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]]) -> T:
         """Call `work` with a lightweight API client, and return its result. `work` must await only that client."""

@@ -13,6 +13,7 @@ from hivemind.client.address import path_part
 from hivemind.deploying.compose_adoption import (
     add_folders_to_adoption,
     omit_folders_adopted_by_node,
+    reject_copies_of_shared_folders,
     report_adoption_plan,
 )
 from hivemind.deploying.connection import Connection
@@ -151,6 +152,8 @@ def sync_folders_to_volumes(
     # The cluster does not manage the files in other types of volume.
     others = {volume["name"] for volume in volumes if volume["type"] not in ("local", "folder")}
     project = replace(project, folders={name: each for name, each in project.folders.items() if name not in others})
+    if project.adoption is None and (new := [each.path for name, each in project.folders.items() if name not in homes]):
+        reject_copies_of_shared_folders(connection, new)
     edits = connection.run(
         lambda client: folder_sync.compare_folders_with_volumes(client, project, homes, choices, report)
     )

@@ -40,10 +40,10 @@ class LoopbackConnection(Struct, frozen=True):
 
     port: int
     token: str
-    namespace: str
+    namespace: str | None
     output: str = "table"
 
-    def with_namespace(self, namespace: str) -> LoopbackConnection:
+    def with_namespace(self, namespace: str | None) -> LoopbackConnection:
         return replace(self, namespace=namespace)
 
     def ask(self, work: Callable[[AsyncRequests], Coroutine[Any, Any, T]]) -> T:

@@ -142,7 +142,7 @@ class Session(Struct, frozen=True):
             *link.servers, credentials=credentials, namespace=self.namespace, ca=link.ca, continuity=continuity
         )
 
-    def with_namespace(self, namespace: str) -> Session:
+    def with_namespace(self, namespace: str | None) -> Session:
         return replace(self, namespace=namespace)
 
     def format_name_for_command(self, name: str) -> str:

@@ -137,6 +137,12 @@ def test_later_deploys_copy_code_and_leave_data_alone(project):
     found = {each.name: each.read_text() for each in project.locate_new("web", "/site").iterdir()}
     assert found == {"index.php": "edited", "visits.log": "production"}
 
+    for name, warns in (("public", True), ("site", False)):
+        next(each for each in project.folder.iterdir() if each.is_dir()).rename(project.folder / name)
+        project.services["web"]["volumes"] = [f"./{name}:/site"]
+        assert ("lacks everything that web has written there" in run(project, "deploy")) == warns
+    assert (project.locate_new("web", "/site") / "visits.log").read_text() == "production"
+
 
 def test_an_adopted_database_counts_as_written_although_the_stack_has_not_touched_it(project):
     def execute(folder, statement):
@@ -322,6 +328,12 @@ def test_a_shared_folder_stays_shared_after_later_deploys(project, tmp_path):
         assert "other files there" not in run(each, "deploy", "--force-recreate")
         assert list_sources(each)[target] == str(folder)
     assert (list_sources(project)["/new"], list_sources(reader)["/index.json"]) == (str(folder / "new"), str(file))
+    (folder / "old").mkdir()
+    (folder / "old/film").write_bytes(b"\0")
+    newcomer = make_neighbour(project, "newcomer")
+    for source in ("../downloads/old", "../downloads", ".."):
+        newcomer.services["web"] = project.services["web"] | {"volumes": [f"{source}:/files"]}
+        assert "write the absolute path" in run(newcomer, "deploy", code=1), source
     call(project, "stack", "rm", reader.name, "--volumes")
     assert (folder / "new/film").exists()
 
