@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.operation import OperationStage
 from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.outcomes import Refusal
-from consensus.queries.stacks.stack_drift import Drift, compare_fingerprints, fingerprint_stack_objects, list_drift
-from consensus.model.operation import OperationStage
 from consensus.queries.stacks.operation_claims import OperationClaim
+from consensus.queries.stacks.stack_drift import Drift, compare_fingerprints, fingerprint_stack_objects, list_drift
 from tests.api.conftest import Client
 from tests.api.git_stacks import SERVICES, URL, execute, get_pipeline, list_runs, push
 

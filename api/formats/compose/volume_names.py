@@ -66,7 +66,7 @@ def _explain_replacement(state: State, stack: str, new: str, service: str, old: 
         return f"is the new, empty volume {new}; volume {old}, which {service} has there now, stays"
     return (
         f"is the new volume {new}, which lacks everything that {service} has written there. That is not in the local"
-        f" folder, but in volume {old}, which stays. To use it again, restore the folder's name and its mount, and deploy"
+        f" folder, but in volume {old}, which stays. To use it again, restore the folder's name, and deploy"
     )
 
 
