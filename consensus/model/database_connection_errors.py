@@ -21,6 +21,8 @@ URL_ENGINES = {
 _PORTS = {"DATABASE_URL": 5432, "REDIS_URL": 6379}
 """The default ports for the variables that `hivemind database add` sets without `--variable`."""
 _REFUSAL = re.compile("refused|no such file", re.IGNORECASE)
+_DJANGO_WITHOUT_DATABASE = "settings.DATABASES is improperly configured"
+"""What Django reports if `dj_database_url.config()` has found no URL."""
 _NO_TLS = re.compile("server does not support SSL|SSL is not enabled on the server|rejected SSL upgrade")
 """The error messages of libpq and node-postgres, Go's pq, and asyncpg."""
 
@@ -30,6 +32,8 @@ def infer_missing_url_variables(lines: Sequence[str]) -> list[str]:
 
     def is_symptom(line: str, variable: str) -> bool:
         if re.search(rf"\b{variable}\b", line):
+            return True
+        if variable == "DATABASE_URL" and _DJANGO_WITHOUT_DATABASE in line:
             return True
         if variable not in _PORTS:
             return False

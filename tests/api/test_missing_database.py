@@ -44,6 +44,7 @@ def test_a_url_that_the_code_reads_is_a_missing_variable(tmp_path, name, source,
         ('LOG:  listening on Unix socket "/var/run/postgresql/.s.PGSQL.5432"', []),
         ("Error: connect ECONNREFUSED 10.0.0.7:5432", []),
         ("KeyError: 'REPLICA_DATABASE_URL'", []),
+        ("ImproperlyConfigured: settings.DATABASES is improperly configured. Please supply the", ["DATABASE_URL"]),
     ],
 )
 def test_the_symptoms_in_a_log(line, expected):
