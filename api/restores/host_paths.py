@@ -51,7 +51,8 @@ def plan_host_path_restores(
         try:
             node_id = find_host_path_node(state, point.name, choice, entry.node)
         except NoHolder as error:
-            raise Conflict(f"host path {path}: {error}") from None
+            hint = "" if "NODE:" in str(error) else f"; `--host-path NODE:{path}` restores it on another node"
+            raise Conflict(f"host path {path}: {error}{hint}") from None
         keeps = _list_kept_file_patterns(
             entry, list_exclusion_patterns(get_stack_backup_state(state, point.name).settings.exclude, path)
         )

@@ -14,7 +14,7 @@ from consensus.apply.draft import Draft
 from consensus.apply.task import delete_task_record, mark_for_removal
 from consensus.apply.volume import bind_unbound_volumes, create_missing_volumes, used_by
 from consensus.commands import BindVolume, ClaimCopy, EndDumpLoad, ResetVolume, RestoreKeptCopy, UndoVolume
-from consensus.log.feature_levels import RESTORED_LINES
+from consensus.log.feature_levels import HOST_PATH_MOVES, RESTORED_LINES
 from consensus.model.event import EventType
 from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.operation import OperationStep
@@ -27,6 +27,7 @@ from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.nodes.restart_during_drain import explain_restart_blocker
 from consensus.queries.stacks.operation_conflicts import find_data_replace_conflict
 from consensus.queries.volumes.copy_records import (
+    explain_immovable_host_path,
     find_live_copy,
     is_member,
     is_node_lost_or_removed,
@@ -58,6 +59,8 @@ def bind_to_node(draft: Draft, command: BindVolume) -> AnyOutcome:
         return invalid(f"node: there is no node {command.node_id!r}")
     if volume.node_id != command.expected:
         return conflict(f"volume {volume.name!r} is on node {volume.node_id} by now")
+    if volume.type == "hostpath" and state.feature_level >= HOST_PATH_MOVES:
+        return _bind_host_path(draft, volume, command.node_id)
     refusal = used_by(volume.name, list_tasks_blocking_data_replacement(state, volume, command.node_id))
     refusal = refusal or check_no_other_operation(draft, OperationStep.VOLUME_RESTORE, volume.name)
     if refusal is not None:
@@ -74,6 +77,13 @@ def bind_to_node(draft: Draft, command: BindVolume) -> AnyOutcome:
     else:
         order = Undo(cause=command.cause, index=draft.index) if command.cause else None
         _switch_to_restored_copy(draft, volume, command.node_id, command.engine_name, order)
+    return Done()
+
+
+def _bind_host_path(draft: Draft, volume: Volume, node_id: str) -> AnyOutcome:
+    if volume.node_id is None or not is_node_lost_or_removed(draft.state, volume.node_id):
+        return conflict(explain_immovable_host_path(volume))
+    draft.put(replace(volume, node_id=node_id))
     return Done()
 
 

@@ -40,7 +40,7 @@ class BindVolume(Command, frozen=True):
 
     Rejected if the data is no longer on the node `expected`, or while a task uses the volume. The previous copy is
     retained, unless the data was `moved` from it. With a `cause` (`Undo.cause`), it is retained so that this request
-    can be undone.
+    can be undone. A hostpath volume has no copies, and is only assigned to the node.
     """
 
     name: str

@@ -510,6 +510,8 @@ RECORDED_FAILURES = 8
 """From this level on, the state lists the failed backups whose leftover data a prune may delete."""
 DATA_TRANSFERS = 8
 """From this level on, a volume added to a stack's service is filled from the replica being replaced."""
+HOST_PATH_MOVES = 8
+"""From this level on, a hostpath volume can be assigned to another node if its own node is gone."""
 DATA_HOLDS = 8
 """From this level on, the operation conflict table protects a database that writes outside its volumes."""
 SELECTED_FILES = 7

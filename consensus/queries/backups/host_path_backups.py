@@ -46,8 +46,10 @@ def find_host_path_node(state: State, stack: str, choice: str, last: str = "") -
         if not found:
             raise NoHolder(f"there is no node {named[:80]!r}")
     else:
+        used = sorted(map_host_paths_to_nodes(state, stack).get(path, ()))
         found = (
-            sorted(map_host_paths_to_nodes(state, stack).get(path, ()))
+            [each for each in used if is_member(state, each)]
+            or used
             or [node.id for node in members if node.id == last]
             or [node.id for node in members if any(normalize_path(k) == path and v for k, v in node.host_paths.items())]
             or [node.id for node in members]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from consensus.encoding.timestamp import format_utc
+from consensus.log.feature_levels import HOST_PATH_MOVES
 from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
@@ -112,10 +113,20 @@ def suggest_kept_copy(state: State, volume: Volume) -> str:
 def _list_options_without_node(state: State, task: Task, volumes: Sequence[Volume]) -> list[str]:
     """Return the options for continuing without the volumes' node.
 
-    The volumes form one group, so a single promotion covers all of them.
+    The volumes form one group, so a single promotion covers all of them. Hostpath volumes must each move as well.
     """
+    if state.feature_level >= HOST_PATH_MOVES and (folders := [each for each in volumes if each.type == "hostpath"]):
+        moves = " and ".join(map(_suggest_host_path_move, folders))
+        local = [each for each in volumes if each.type != "hostpath"]
+        ways = filter(None, _list_options_without_node(state, task, local) if local else ())
+        return [f"{moves}, and {way}" for way in ways] or [moves]
     copied = (way for volume in volumes if (way := _suggest_mirror_or_kept_copy(state, volume)))
     return [next(copied, ""), _suggest_restore(state, [task.app], volumes)]
+
+
+def _suggest_host_path_move(volume: Volume) -> str:
+    command = f"hivemind volume move {strip_namespace(volume.name)} NODE -n {volume.namespace}"
+    return f"put the files of {volume.path} on another node and run `{command}`"
 
 
 def _accepts_task(state: State, node_id: str, task: Task) -> bool:

@@ -69,6 +69,14 @@ def list_tasks_using_volume(state: State, volume: str) -> list[Task]:
     ]
 
 
+def explain_immovable_host_path(volume: Volume) -> str:
+    """Return why a hostpath volume cannot move while its node is available."""
+    return (
+        f"volume {volume.name!r} is the directory {volume.path} on node {volume.node_id}, which the cluster does not"
+        " copy: it can move only if that node is lost or removed"
+    )
+
+
 def list_tasks_blocking_data_replacement(state: State, volume: Volume, node_id: str | None) -> list[Task]:
     """Return the tasks that must be stopped before the volume's data is replaced on `node_id`.
 

@@ -126,6 +126,9 @@ class SyncVolumeMethods(SyncOperations):
 
         A volume in the storage pool moves while its apps run, together with the volumes that are mounted with it,
         and the move continues if the request ends. Any other volume must not be mounted by a container.
+
+        A hostpath volume can move only if its node is lost or removed. Nothing is copied, so its directory must
+        exist.
         """
         return typed(self.post(f"/volumes/{path_part(name)}/move", {"node": node}), models.VolumeData)
 

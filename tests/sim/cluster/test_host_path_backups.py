@@ -264,3 +264,45 @@ def test_an_empty_server_gets_a_host_path_on_request(simulate, tmp_path, monkeyp
     assert (read(path), site.starts) == ({"photo": "one"}, [("shop 1", ["first"])])
     site.run("backup", "run")
     assert [each["pinned"] for each in json.loads(site.run("backup", "ls", "-o", "json"))][-1]
+
+
+@pytest.mark.parametrize("is_removed", [True, pytest.param(False, marks=pytest.mark.soak)])
+def test_a_hostpath_volume_of_a_lost_node_moves_to_its_restored_directory(simulate, tmp_path, is_removed):
+    shop = Media(cluster := simulate(nodes=3), tmp_path)
+    wait_all_voting(cluster)
+    old, new = cluster.node(3).name, cluster.node(2).name
+    move = ("volume", "move", "media", new, "-n", "shop")
+    shop.run("volume", "create", "media", "--type", "hostpath", "--path", shop.path, "--node", old, "-n", "shop")
+    web = {"image": "busybox:local", "pull_policy": "never", "command": ["sleep", "99999"], "volumes": ["media:/media"]}
+    (file := tmp_path / "compose.yaml").write_text(
+        json.dumps({"services": {"web": web}, "volumes": {"media": {"external": True}}})
+    )
+    shop.run("stack", "deploy", "-f", file, "shop")
+    shop.run("backup", "set", "shop", "--include", shop.path)
+    shop.run("backup", "run")
+    assert "only if that node is lost" in shop.run(*move, fails=True)
+
+    cluster.node(3).kill9()
+    shutil.rmtree(shop.path)
+    wait_until(lambda: shop.read("node", "info", old)["status"] == "lost", 300, "the loss of the node", poll_s=5)
+    if is_removed:
+        shop.run("node", "rm", old, "--force")
+    advice = "`hivemind volume move media NODE -n shop`"
+    wait_until(lambda: advice in shop.run("alert", "ls", "-o", "json"), 600, "the advice", poll_s=10)
+    assert f"--host-path {new}:{shop.path} --only-host-paths" in shop.run(*move, fails=True)
+    assert "--host-path NODE:" in shop.restore("--host-path", shop.path, fails=True)
+    shop.restore("--host-path", f"{new}:{shop.path}", "--detach")
+    wait_until(shop.path.exists, 300, "the restored directory", poll_s=5)
+    assert "nothing was copied" in shop.run(*move)
+
+    def list_nodes():
+        return [each["node_id"] for each in shop.read("container", "ls", "-n", "shop") if each["status"] == "running"]
+
+    wait_until(lambda: list_nodes() == [new], 300, "the container on the new node", poll_s=5)
+    assert read(shop.path) == {"a/photo": "one"}
+    assert shop.read("backup", "run")[0]["status"] == "succeeded"
+    if not is_removed:
+        cluster.node(3).start()
+        cluster.wait_ready([1, 2, 3])
+        wait_until(lambda: len(cluster.list_running()) == 1, 300, "the end of the old container", poll_s=5)
+        assert list_nodes() == [new]

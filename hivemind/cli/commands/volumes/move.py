@@ -30,7 +30,8 @@ def move(session: Session, name: str, node: str | None, cancel: bool) -> None:
     """Move a volume to NODE, and wait for it.
 
     A pooled volume moves while its apps run, together with their other volumes. The apps stop only for the final sync.
-    For other volumes, the apps must be stopped and no job may be using them.
+    For other volumes, the apps must be stopped and no job may be using them. A hostpath volume of a lost node moves
+    without its files.
     """
     path = f"/volumes/{path_part(name)}"
     if cancel == (node is not None):
