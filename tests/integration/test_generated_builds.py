@@ -154,6 +154,7 @@ def test_a_generated_project_deploys_and_an_edit_reinstalls_nothing(site, docker
     assert not is_cached(run(site, "stack", "deploy", case), project.install)
     wait_for_text(site, case, project.path, project.text)
     assert execute(site, case, "id -u").strip() == "1000"
+    assert ":x:1000:" in execute(site, case, "cat /etc/passwd")
 
     page = project.folder / project.page
     page.write_text(page.read_text().replace(project.text, f"{project.text} edited"))

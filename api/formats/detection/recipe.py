@@ -106,8 +106,10 @@ def choose_base_image(template: str, version: str, *, needs_tools: bool = False)
 def make_non_root_user_steps(*folders: str) -> list[str]:
     """Return the instructions that switch to a non-root user in /app. That user also owns `folders`."""
     owned = " ".join(("/app", "/home/app", *folders))
+    # libpq and other libraries fail if they cannot look up the user's name.
+    account = "grep -qs :x:1000: /etc/passwd || echo app:x:1000:1000::/home/app:/bin/sh >> /etc/passwd"
     return [
-        f"RUN mkdir -p {owned} && chown {OWNER} {owned}",
+        f"RUN mkdir -p {owned} && chown {OWNER} {owned} && ({account})",
         "ENV HOME=/home/app USER=app",
         f"USER {OWNER}",
         "WORKDIR /app",
