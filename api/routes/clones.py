@@ -25,9 +25,11 @@ from api.routes.stacks import require_visible_stack_apps
 from consensus.authorization.access import Access
 from consensus.commands import CreateClone, RequestRestoreTests
 from consensus.model.clone import Clone
-from consensus.model.namespace import DEFAULT, Name
+from consensus.model.namespace import DEFAULT, Name, strip_namespace
 from consensus.queries.backups.backup_checks import has_testable_backup
 from consensus.queries.backups.stack_backups import explain_suspended_backups
+from consensus.store.state import State
+from consensus.store.tables import list_keys
 
 
 class DataRollbackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -100,6 +102,17 @@ async def roll_back_stack_data(call: Call) -> Response:
     return make_restore_response(call, *await admit_and_commit_restore(call, row, dry_run=body.dry_run))
 
 
+def _reject_leftover_volumes(state: State, target: str) -> None:
+    """Raise Conflict if the namespace has only volumes, which `stack rm` might not find."""
+    volumes = list_keys(state, "volumes", target)
+    if volumes and not any(list_keys(state, table, target) for table in ("apps", "jobs")):
+        names = " ".join(sorted(map(strip_namespace, volumes)))
+        raise Conflict(
+            f"target: namespace {target!r} is in use, because it still has volumes; choose another name, or delete them"
+            f" and their data with `hivemind volume rm {names} -n {target}`"
+        )
+
+
 async def clone_stack(call: Call) -> Response:
     """Clone a stack, with its secrets and data, into an isolated namespace.
 
@@ -112,6 +125,7 @@ async def clone_stack(call: Call) -> Response:
         raise InvalidRequest(f"target: expected a new namespace, got {body.target!r}")
     authorise_restore(call, stack)
     authorise_restore(call, body.target)
+    _reject_leftover_volumes(call.state, body.target)
     clone = Clone(namespace=body.target, source=stack, outbound=body.allow_outbound)
     row = await prepare_clone(call, clone, body.point)
     return make_restore_response(

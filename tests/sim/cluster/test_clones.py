@@ -101,6 +101,9 @@ def test_a_clone_has_the_data_and_stays_a_clone_until_it_is_deleted(shop):
     clone = shop.read("stack", "info", "staging")
     assert (clone["clone_of"], clone["blocks_outbound"]) == ("shop", True)
     assert "is in use" in shop.run("stack", "clone", "staging", "shop", fails=True)
+    shop.run("volume", "create", "old", "-n", "other")
+    assert "`hivemind volume rm old -n other`" in shop.run("stack", "clone", "shop", "other", fails=True)
+    shop.run("volume", "rm", "old", "-n", "other")
 
     assert "stays isolated" in shop.release("2", "staging")
     assert not shop.state.apps["staging/web"].spec.routes
