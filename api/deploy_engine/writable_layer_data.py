@@ -140,7 +140,8 @@ def _warn_of_app_data_loss(
             if _has_writable_layer(state, task):
                 yield f"{start} {reason}. Unless they are in an anonymous volume, they are deleted with its containers"
         elif reason := explain_unfillable_volume(state, app, spec, mount):
-            yield f"{start} {reason}. What it has written outside volumes is saved: see `hivemind volume kept ls`"
+            saved = "What it has written outside volumes is saved: see `hivemind volume kept ls` in about two minutes"
+            yield f"{start} {reason}. {saved}"
         else:
             copied.append(mount.mount_path)
     lost = []

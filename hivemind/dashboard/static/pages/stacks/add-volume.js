@@ -19,7 +19,7 @@ export function AddVolume({ stack, volumes }) {
   const suggested = names.find((one) => !volumes.some((volume) => volume.name === one));
   const name = values.name.trim() || suggested;
   return html`<${Action} needs=${EDIT_SETTINGS} namespace=${stack.name} label="Add a volume" confirm="Add" done=${`Adding ${name}`} opened=${() => reset({ service: main.name, path: "", name: "" })}
-    about="Files in a volume outlast deploys and restarts. The service restarts with it, and files that it has written outside of volumes may be lost."
+    about="Files in a volume outlast deploys and restarts. The service restarts with it, and its files at this path are copied into a new volume if it has one replica. Other files outside volumes are lost."
     command=${["set", service, "-n", stack.name, "-v", `${name}:${path || "PATH"}`]}
     run=${() => patch(settingsPath(stack.name), forService(service, { patch: { volumes: [{ name, mount_path: path }] } }))}>
     ${field("service", "Service", { type: "choice", options: stack.services.map((/** @type {any} */ one) => [one.name, one.name]) })}
