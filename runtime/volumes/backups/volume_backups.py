@@ -265,6 +265,21 @@ class VolumeBackups:
             else:
                 return stored[0]
 
+    async def _reject_replaced_backup(self, schedule: str, name: str) -> None:
+        """Raise ArchiveRefused if `name` is the schedule's last good backup, and no longer has its recorded size.
+
+        Encryption does not bind a backup to its name, so an older backup in its place is otherwise undetectable.
+        """
+        row, parsed = self._state().backup_schedules.get(schedule), parse_backup_name(name)
+        if row is None or row.last_good is None or row.last_good.stored != name or parsed is None or parsed.base:
+            return
+        for each in await self.stored(schedule):
+            if each.name == name and each.size_bytes != row.last_good.size_bytes:
+                raise ArchiveRefused(
+                    f"{name} is damaged or was replaced: it has {each.size_bytes} bytes, but was stored with"
+                    f" {row.last_good.size_bytes}"
+                )
+
     async def _verify_stored_backup(self, schedule: str, name: str) -> None:
         parsed = parse_backup_name(name)
         check = verify_dump_and_get_size if parsed is not None and parsed.dump else verify_archive_checksum
@@ -273,6 +288,7 @@ class VolumeBackups:
                 await trio.to_thread.run_sync(check, cast(IO[bytes], BlockingChunkReader(pieces)))
         except (ArchiveError, ArchiveRefused) as error:
             raise ArchiveRefused(f"{name} is damaged: {error}") from error
+        await self._reject_replaced_backup(schedule, name)
 
     async def _make_source_opener(
         self, spec: BackupSpec, stderr: StderrTail
@@ -317,6 +333,7 @@ class VolumeBackups:
     @asynccontextmanager
     async def read(self, schedule: str, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
         """Stream the decrypted contents of backup `name` for a restore."""
+        await self._reject_replaced_backup(schedule, name)
         async with self._restores.hold_slot(_READ_SLOT_WAIT_S), self._read(schedule, name) as pieces:
             yield pieces
 

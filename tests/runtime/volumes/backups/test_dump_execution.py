@@ -479,6 +479,17 @@ async def test_a_backup_is_verified_and_a_damaged_or_missing_one_is_named(node: 
         await node.backups.verify("s")
 
 
+async def test_a_backup_that_was_replaced_by_one_of_another_size_is_refused(node: Node) -> None:
+    node.schedule()
+    name = await node.make()
+    size = (node.folder / "s" / name).stat().st_size
+    node.feed.accepted(c.TriggerBackup("s"), c.EndBackup("s", 1, stored=name, size_bytes=size + 1))
+    with pytest.raises(ArchiveRefused, match=f"was replaced: it has {size} bytes"):
+        await node.backups.verify("s")
+    with pytest.raises(ArchiveRefused, match="was replaced"):
+        await node.restore(name)
+
+
 async def test_backups_after_the_state_went_back_do_not_push_out_the_newer_ones(node: Node) -> None:
     node.schedule()
     newer = [await node.make() for _ in range(3)][-1]
