@@ -4,6 +4,7 @@ Each blob is stored once per incarnation (one cluster's folder in the repository
 
     layers/sha256-H              a blob of at most PART_BYTES, or one part of a larger blob, compressed
     layers/sha256-H.parts        the digests of a larger blob's parts; written after the parts
+    layers/NAME.size-N           an empty object: NAME was stored with N bytes, so a listing reveals its truncation
     layers/NAME.damaged-N        NAME was found damaged for the Nth time
     layers/NAME.replaced-N       NAME was rewritten after that, or found intact
     images/sha256-H              a whole blob, as version 0.6.0 stores it
@@ -41,7 +42,7 @@ PART_BYTES = 8 << 20
 _MAX_OBJECT_BYTES = 16 << 20
 _PARALLEL_UPLOADS = 3
 _PARTS = ".parts"
-_MARKER = re.compile(r"(?P<name>.+)\.(?P<kind>damaged|replaced)-(?P<number>[0-9]{1,9})")
+_MARKER = re.compile(r"(?P<name>.+)\.(?P<kind>damaged|replaced|size)-(?P<number>[0-9]{1,9})")
 
 
 class Repository(Protocol):
@@ -67,6 +68,7 @@ class BlobFolder:
         self._sizes: dict[str, int] = {}
         self._whole_sizes: dict[str, int] = {}
         self._marks: dict[tuple[str, str], int] = {}
+        self._written_sizes: dict[str, set[int]] = {}
         self._parts: dict[str, list[str]] = {}
 
     @classmethod
@@ -75,8 +77,11 @@ class BlobFolder:
         folder = cls(repository, incarnation)
         folder._sizes, folder._whole_sizes = await folder._layers.list_sizes(), await folder._whole.list_sizes()
         for match in filter(None, map(_MARKER.fullmatch, folder._sizes)):
-            key = match["name"], match["kind"]
-            folder._marks[key] = max(int(match["number"]), folder._marks.get(key, 0))
+            key, number = (match["name"], match["kind"]), int(match["number"])
+            if match["kind"] == "size":
+                folder._written_sizes.setdefault(match["name"], set()).add(number)
+            else:
+                folder._marks[key] = max(number, folder._marks.get(key, 0))
         return folder
 
     def list_digests(self) -> set[str]:
@@ -88,10 +93,13 @@ class BlobFolder:
         return self._marks.get((name, "damaged"), 0) > self._marks.get((name, "replaced"), 0)
 
     def _is_intact(self, name: str) -> bool:
-        return name in self._sizes and not self._is_damaged(name)
+        if not (size := self._sizes.get(name)):
+            return False
+        # Earlier versions recorded no size.
+        return size in self._written_sizes.get(name, [size]) and not self._is_damaged(name)
 
     async def measure(self, digest: str) -> int | None:
-        """Return the stored size of a blob, or None if any of its objects is missing or marked as damaged."""
+        """Return the stored size of a blob, or None if one of its objects is missing, truncated or damaged."""
         with suppress(RepositoryDamaged):
             names = [make_blob_name(each) for each in await self._list_blob_part_digests(digest)]
             if all(map(self._is_intact, names)) and not self._is_damaged(make_blob_name(digest) + _PARTS):
@@ -248,7 +256,10 @@ class BlobFolder:
                 await self._clear_damage_marker(_make_unsplit_marker_name(digest))
 
     async def _put(self, name: str, data: bytes) -> None:
-        self._sizes[name] = await self._layers.put(name, data)
+        size = self._sizes[name] = await self._layers.put(name, data)
+        if size not in (written := self._written_sizes.setdefault(name, set())):
+            written.add(size)
+            await self._layers.create_empty_marker(f"{name}.size-{size}")
         await self._clear_damage_marker(name)
 
     async def _clear_damage_marker(self, name: str) -> None:

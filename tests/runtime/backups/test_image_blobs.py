@@ -58,7 +58,7 @@ async def read(repository, digest):
 
 
 def list_objects(tmp_path):
-    return sorted(tmp_path.glob("repository/clusters/first/layers/*"))
+    return sorted(each for each in tmp_path.glob("repository/clusters/first/layers/*") if ".size-" not in each.name)
 
 
 async def test_blobs_of_any_size_are_stored_once_in_bounded_objects(repository, tmp_path, uploads):
@@ -92,6 +92,19 @@ async def test_the_next_backup_replaces_any_damaged_objects_without_deleting(rep
         await write(repository, LAYER)
         assert await read(repository, digest) == LAYER
         assert await ImageBlobReader(repository).measure(digest) > len(LAYER)
+
+
+@pytest.mark.parametrize("size", [0, 1000, PART])
+async def test_a_truncated_object_is_found_without_reading_it_and_replaced(repository, tmp_path, size):
+    digest = await write(repository, LAYER)
+    for file in (each for each in list_objects(tmp_path) if each.stat().st_size > size):
+        file.write_bytes(file.read_bytes()[:size])
+        (found,) = await ImageBlobReader(repository).list_damaged_objects(digest)
+        assert found.endswith(file.name)
+        await write(repository, LAYER)
+        assert await read(repository, digest) == LAYER
+    await (await BlobFolder.open(repository)).prune(lambda _: False)
+    assert not list(tmp_path.glob("repository/clusters/first/layers/*"))
 
 
 async def test_a_reader_continues_from_another_incarnation_or_the_old_format(repository, tmp_path):
