@@ -9,6 +9,7 @@ from contextlib import suppress
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.architecture import normalize_architecture
@@ -40,6 +41,8 @@ from runtime.backups.clusters.saved_states import Incarnation, SavedState
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import ImageBlobReader
 from runtime.backups.repository.repository import Repository
+from runtime.backups.repository.wal_base_backups import describe_missing_archive
+from runtime.databases.recovery_point_replay import has_wal_archive
 
 History = Sequence[tuple[Incarnation, float]]
 """A cluster and its ancestors, each with the Unix time up to which its backups apply. See
@@ -128,7 +131,7 @@ async def plan_cluster_restore(
             await repository.check_point(chosen)
             changes = warn_of_cross_architecture_restore(chosen, lambda _: [normalize_architecture(platform.machine())])
             warnings += (f"stack {name}: {each}" for each in changes)
-            volumes = make_volume_restores_from_point(chosen, replays_wal=point is None)
+            volumes = await _plan_volumes(repository, chosen, warnings, replays_wal=point is None)
             paths = tuple(each for each in chosen.volumes if each.host_path in wanted)
             if is_later(chosen) or _needs_specs_from_point(state, chosen, volumes, blobs):
                 contents = decode_contents(await repository.read_contents(chosen))
@@ -151,6 +154,19 @@ async def plan_cluster_restore(
     return ClusterRestorePlan(
         saved=saved, image=image, saved_at_s=saved_at_s, stacks=stacks, blobs=blobs, warnings=warnings
     )
+
+
+async def _plan_volumes(
+    repository: Repository, point: RecoveryPoint, warnings: list[str], *, replays_wal: bool
+) -> tuple[VolumeRestore, ...]:
+    """Plan the restore of a point's volumes, and add a warning for each database whose WAL archive is absent."""
+    planned = []
+    for volume in make_volume_restores_from_point(point, replays_wal=replays_wal):
+        is_absent = volume.replays_wal and not await has_wal_archive(repository, point, volume.name)
+        if is_absent:
+            warnings.append(f"stack {point.name}: {describe_missing_archive(point, volume.name)}")
+        planned.append(replace(volume, replays_wal=False) if is_absent else volume)
+    return tuple(planned)
 
 
 def _resolve_restore_time(

@@ -14,6 +14,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from runtime.backups.repository.repository import Repository
+from runtime.backups.repository.wal_base_backups import describe_missing_archive
 from runtime.databases.archive_inventory import ScheduleArchive, format_utc_second
 from runtime.databases.history_selection import TIME_TOLERANCE_S
 from runtime.databases.repository_archive import RepositoryArchive
@@ -63,7 +64,14 @@ async def plan_replay(
     # The tolerance is for other histories. In the volume's own, even a short gap loses commits.
     gaps = await trio.to_thread.run_sync(_list_gaps, source.catalog, entry.line)
     is_cut = any(each.is_final and each.until_ms / 1000 > until_s for each in gaps)
-    return replay, damage + ([gap] if is_cut or newest_s > until_s + TIME_TOLERANCE_S else [])
+    if is_cut or newest_s > until_s + TIME_TOLERANCE_S:
+        return replay, [*damage, gap]
+    return replay, damage + ([] if source.catalog.histories else [describe_missing_archive(point, entry.name)])
+
+
+async def has_wal_archive(repository: Repository, point: RecoveryPoint, volume: str) -> bool:
+    """Return whether the cluster that wrote `point` has archived any WAL of the volume."""
+    return bool(await RepositoryArchive(repository, point.name, volume, [point.incarnation]).measure_object_sizes())
 
 
 async def _find_damage(archive: RepositoryArchive, chain: RestoreChain, intact: set[Entry]) -> tuple[Entry, str] | None:

@@ -19,11 +19,13 @@ from hivemind.recovery.export.volumes import DatabaseDumpPoint, FileArchivePoint
 from hivemind.recovery.export.wal import WAL, BaseBackupWithWalPoint
 from runtime.backups.clusters.cluster_choice import read_cluster_choice
 from runtime.backups.clusters.incarnations import format_time
+from runtime.backups.clusters.saved_states import verify_newest_state
 from runtime.backups.repository.encrypted_store import EncryptedStore
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.manifests import PointListing
 from runtime.backups.repository.object_names import make_base_backup_name
 from runtime.backups.repository.repository import Repository
+from runtime.backups.repository.wal_base_backups import describe_missing_archive
 from runtime.databases.wal_catalog import Catalog, Chunk, parse_damage_marker, parse_entry
 from runtime.volumes.archives import encryption
 from runtime.volumes.archives.archive import DUMP_MARKS
@@ -73,6 +75,20 @@ async def find_points(
             except StoreError as error:
                 problems.append(str(error))
     return points, problems
+
+
+async def check_cluster_state(location: Location, passphrase: PassphraseCandidates) -> str:
+    """Return why a disaster recovery could not read the cluster's state, or "".
+
+    That is the state of the cluster that wrote the newest recovery point. A location without stack backups needs none.
+    """
+    try:
+        repository = await passphrase.unlock_repository(location)
+        if repository is not None and (points := (await repository.list_points()).points):
+            await verify_newest_state(repository, points[0].incarnation)
+    except StoreError as error:
+        return f"`hivemind admin restore` cannot recover the whole cluster: {error}"
+    return ""
 
 
 async def _find_points_in_repository(
@@ -131,7 +147,12 @@ async def _find_stack_wal_points(
     """Find the WAL recovery points and gaps that follow `points`, which must belong to one stack of one cluster."""
     open_folder = partial(repository.open_folder, WAL, points[0].name, incarnation=points[0].incarnation)
     found, gaps = list[BaseBackupWithWalPoint](), list[ArchiveGap]()
-    for volume in await open_folder().list_folders():
+    archived = await open_folder().list_folders()
+    for entry in points[0].volumes:
+        if entry.app and not entry.dump and entry.name not in archived:
+            message = f"stack {points[0].name}: {describe_missing_archive(points[0], entry.name)}"
+            gaps.append(ArchiveGap(message, math.inf, fails_verification=False))
+    for volume in archived:
         bases = [(point, entry) for point in points for entry in point.volumes if entry.name == volume]
         backups = {point.id: StackRecoveryPoint(repository, point).open_volume(entry) for point, entry in bases}
         store, names = open_folder(volume), [make_base_backup_name(*each) for each in bases]

@@ -199,14 +199,15 @@ async def read_incarnations(repository: Repository, *, exact: bool = True) -> tu
     return found, errors
 
 
-async def verify_newest_state(repository: Repository) -> None:
-    """Verify that the state that a disaster recovery would use is readable.
+async def verify_newest_state(repository: Repository, incarnation: str | None = None) -> None:
+    """Verify that the state that a disaster recovery would use is readable, by default for the repository's cluster.
 
     Raises RepositoryDamaged or StoreError.
     """
-    if (found := await read_incarnation(repository, repository.incarnation)) is None:
+    incarnation = incarnation or repository.incarnation
+    if (found := await read_incarnation(repository, incarnation)) is None:
         raise RepositoryDamaged(f"{repository.location} has no cluster state")
-    await read_state(repository, repository.incarnation, found.times_s[0])
+    await read_state(repository, incarnation, found.times_s[0])
 
 
 def select_expired_state_times(times_s: Sequence[float], points_s: Collection[float]) -> list[float]:

@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from consensus.clock_steps import NO_STEPS, ClockJumps
+from consensus.encoding.timestamp import format_utc
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from runtime.backups.repository.errors import ObjectLost
 from runtime.backups.repository.object_names import make_base_backup_name
@@ -23,6 +24,15 @@ WINDOW_S = 7 * 86400.0
 Without this limit, the oldest monthly point would retain all WAL written since then.
 """
 _MIN_BASES = 2
+
+
+def describe_missing_archive(point: RecoveryPoint, volume: str) -> str:
+    """Return the warning for a database's volume that has no archived WAL at all."""
+    return (
+        f"volume {volume}: the repository has no WAL archive of this database, so it lacks all commits after"
+        f" {format_utc(math.floor(point.at_s))}. If the repository is a copy, check that it has the folder"
+        f" clusters/{point.incarnation}/{WAL}"
+    )
 
 
 def list_snapshot_consistent_backups(

@@ -21,12 +21,15 @@ from click.testing import CliRunner
 
 from consensus.model.stack_backup_contents import StackContents, encode_contents
 from hivemind.cli.main import cli
+from hivemind.recovery.cluster_restore_plan import _plan_volumes
 from runtime.backups.repository.object_names import IMAGES, make_blob_name, make_wal_owner_prefix
 from runtime.backups.repository.repository import Repository
+from runtime.databases.recovery_point_replay import plan_replay
 from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Chunk, History
 from runtime.volumes.archives import encryption
 from runtime.volumes.archives.archive import write_archive
 from runtime.volumes.backups.dump_format import DumpPacker
+from tests.support import repositories
 from tests.support.repositories import PASSPHRASE, back_up, make_repository
 
 pytestmark = pytest.mark.slow
@@ -135,7 +138,7 @@ def test_a_newer_point_without_a_manifest_is_named(repository):
     store(repository, 1)
     absent = store(repository, 2)
     next(Path("backups").rglob(f"shop.{absent.id}")).unlink()
-    assert all(absent.id in export(option).stderr for option in ("--verify", "--list"))
+    assert all(absent.id in export("shop", option).stderr for option in ("--verify", "--list"))
 
 
 def test_the_choice_of_a_point(repository):
@@ -175,7 +178,7 @@ def test_images_and_folders_are_exported_and_any_damage_is_found(repository):
         for name in ("web:1", msgspec.convert(contents, StackContents).volumes["cache"].image)
     ]
     store(repository, 1, contents, images=tuple(digests))
-    export("--verify")
+    export("shop", "--verify")
     assert "./load.sh" in export("--to", "out").stderr
     (image,) = json.loads(Path("out/images/manifest.json").read_text())
     assert image["RepoTags"] == [yaml.safe_load(Path("out/compose.yaml").read_text())["services"]["web"]["image"]]
@@ -183,7 +186,7 @@ def test_images_and_folders_are_exported_and_any_damage_is_found(repository):
     assert Path("out/volumes/cache/index.html").read_text() == "hello"
     for path in filter(Path.is_file, [*Path("backups/clusters").rglob("*"), *Path("backups").iterdir()]):
         path.write_bytes((data := path.read_bytes())[:30])
-        assert path.name in export("--verify", status=1).stderr
+        assert path.name in export("shop", "--verify", status=1).stderr
         if "restic" in path.parts and "data" not in path.parts:
             export("--to", path.name)
         else:
@@ -201,7 +204,7 @@ def test_a_damaged_byte_costs_one_file(repository):
     pack = max(Path("backups").glob("*/*/restic/shop/data/*/*"), key=os.path.getsize)
     pack.write_bytes((data := pack.read_bytes())[:15_000] + bytes([data[15_000] ^ 1]) + data[15_001:])
     assert export("--file", "volumes/data/099", "--to", "-").stdout_bytes == files["099"]
-    for options in (["--verify"], ["--to", "out"], ["--file", "volumes/data/001", "--to", "out"]):
+    for options in (["shop", "--verify"], ["--to", "out"], ["--file", "volumes/data/001", "--to", "out"]):
         said = export(*options, status=1).stderr
         assert re.findall("damaged: (.*)", said) == ["volumes/data/001"]
         assert "--salvage" in said
@@ -259,22 +262,36 @@ def test_wal_that_is_missing_before_later_wal_is_reported(repository):
     objects |= {Chunk(history, 1, n, n + 1, at_ms + 1000 * (n + 1)): b"x" for n in range(3)}
     for entry, data in objects.items():
         trio.run(folder.put, entry.name, DumpPacker("zstd").pack(data, is_last=True))
-    assert "incomplete" not in export("--verify").stderr
+    assert "incomplete" not in export("shop", "--verify").stderr
     for entry in list(objects)[:-1]:
         (path := next(Path("backups").rglob(entry.name))).rename("away")
         warning = "the WAL archive of volume data of stack shop is incomplete"
-        assert export("--verify", status=1).stderr.count(warning) == 1
+        assert export("shop", "--verify", status=1).stderr.count(warning) == 1
         assert warning in export().stderr
         assert warning in export("shop", "--list").stderr
-        export("--verify", "--point", point.id)
+        export("shop", "--verify", "--point", point.id)
         Path("away").rename(path)
+
+
+def test_a_copy_without_the_cluster_state_or_the_wal_is_reported(repository, monkeypatch):
+    monkeypatch.setattr(repositories, "VolumeEntry", partial(repositories.VolumeEntry, app="db"))
+    point = store(repository, 1)
+    assert "has no cluster state" in export("--verify", status=1).stderr
+    warning = "has no WAL archive of this database"
+    assert warning in export("shop", "--verify").stderr
+    assert warning in trio.run(plan_replay, repository, point, point.volumes[0])[1][0]
+    warnings = []
+    (volume,) = trio.run(partial(_plan_volumes, repository, point, warnings, replays_wal=True))
+    assert (volume.replays_wal, [warning in each for each in warnings]) == (False, [True])
 
 
 def test_damage_that_affects_only_restic_is_described_as_such(repository):
     point = store(repository, 1)
     for path in Path("backups").glob("*/*/restic/shop/snapshots/*"):
         path.unlink()
-    assert f"restic cannot restore {point.id}: Hivemind can read all files" in export("--verify", status=1).stderr
+    assert (
+        f"restic cannot restore {point.id}: Hivemind can read all files" in export("shop", "--verify", status=1).stderr
+    )
 
 
 def test_a_file_is_extracted_on_windows(repository, monkeypatch):

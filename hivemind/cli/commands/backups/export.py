@@ -96,6 +96,10 @@ def export(
             gaps = dict.fromkeys(gap for each in with_wal for gap in each.wal_gaps)
             for gap in gaps:
                 warn(gap.message)
+            is_whole = verify and name is None and point is None and not isinstance(source, Path)
+            if is_whole and (problem := await point_selection.check_cluster_state(source, passphrase)):
+                print_note(f"hivemind: {problem}")
+                return False
             return is_good and not (verify and (problems or any(gap.fails_verification for gap in gaps)))
         chosen = point_selection.choose_single_point(points, point)
         for gap in chosen.wal_gaps:
