@@ -14,11 +14,11 @@ from msgspec import Struct
 from api.http.errors import InvalidRequest
 from api.resources.name_resolution import FilterNameResolver
 from consensus.authorization.namespace_scope import NamespaceScope
-from consensus.model.event import Event, EventType
+from consensus.model.event import Event, EventId, EventPosition, EventType
 from consensus.model.namespace import strip_namespace
 from consensus.queries.namespace_authorization import NAMED_TABLES, WORKLOADS
 from consensus.replica.event_history import EventGap
-from consensus.replica.event_stream import find_resume_position, format_event_id
+from consensus.replica.event_stream import find_resume_position, format_event_id, is_from_other_epoch
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from consensus.store.tables import TABLES
@@ -147,6 +147,9 @@ class EventFeed:
             self._position = fsm.events.position_before_oldest if remembered else find_resume_position(fsm, since)
         except ValueError as error:
             raise InvalidRequest(f"parameter 'since': {error}") from None
+        # A client at index 0 has seen nothing that could be lost.
+        is_foreign = since is not None and is_from_other_epoch(fsm, since) and EventId.parse(since).position.index
+        self._foreign_id = since if is_foreign else None
         self.live = False
 
     @property
@@ -167,10 +170,15 @@ class EventFeed:
 
         A gap in the history is returned as a single EventItem.
         """
+        if (after := self._foreign_id) is not None:
+            self._foreign_id = None
+            message = "the cluster was restored or recovered, and may have lost changes; read the resources again"
+            return self._skip_and_report_gap(after, self._fsm.events.position_before_oldest, message)
         while True:
             news = self._fsm.events.read_after(self._position)
             if isinstance(news, EventGap):
-                return self._skip_and_report_gap(news)
+                message = "the events between are no longer stored; read the resources again"
+                return self._skip_and_report_gap(format_event_id(self._fsm, news.after), news.until, message)
             if not news:
                 self.live = True
                 return []
@@ -187,17 +195,9 @@ class EventFeed:
     def to_event_item(self, event: Event) -> EventItem:
         return EventItem(event.type.value, event.data, format_event_id(self._fsm, event.position))
 
-    def _skip_and_report_gap(self, gap: EventGap) -> EventItem:
-        self._position = gap.until
-        return EventItem(
-            GAP,
-            {
-                "after": format_event_id(self._fsm, gap.after),
-                "until": format_event_id(self._fsm, gap.until),
-                "message": "the events between are no longer stored; read the resources again",
-            },
-            format_event_id(self._fsm, gap.until),
-        )
+    def _skip_and_report_gap(self, after: str, until: EventPosition, message: str) -> EventItem:
+        self._position = until
+        return EventItem(GAP, {"after": after, "until": self.last_id, "message": message}, self.last_id)
 
 
 async def list_stored_events(

@@ -169,6 +169,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.StepCaRotation: cluster.step_ca_rotation,
     commands.RotateMemberKey: cluster.rotate_member_key,
     commands.RaiseFeatureLevel: cluster.raise_feature_level,
+    commands.StartEpoch: cluster.start_epoch,
     commands.AddNode: node.add,
     commands.StartNode: node.record_daemon_start,
     commands.SetNodeStatus: node.set_status,

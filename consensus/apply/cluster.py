@@ -13,6 +13,7 @@ from consensus.commands import (
     RotateJoinSecret,
     RotateMemberKey,
     RotateTokenKey,
+    StartEpoch,
     StepCaRotation,
 )
 from consensus.log.feature_levels import GUARDED_PLACEMENT, MEASURED_STATES, SAFE_RESTARTS, STACK_INTENT, STACK_STATES
@@ -104,6 +105,13 @@ def step_ca_rotation(draft: Draft, command: StepCaRotation) -> AnyOutcome:
     for _, row in sorted(draft.state.certificates.items()) if command.rotation.is_done else ():
         if row.source == "cluster":
             draft.put(msgspec.structs.replace(row, renewal_asked=True))
+    return Done()
+
+
+def start_epoch(draft: Draft, command: StartEpoch) -> AnyOutcome:
+    if (cluster := draft.state.cluster) is None:
+        return conflict("the cluster is not founded yet")
+    draft.put_cluster(msgspec.structs.replace(cluster, epoch=command.epoch))
     return Done()
 
 

@@ -142,6 +142,7 @@ from consensus.commands.cluster import (
     RotateJoinSecret,
     RotateMemberKey,
     RotateTokenKey,
+    StartEpoch,
     StepCaRotation,
 )
 from consensus.commands.cluster_image import ForgetImages, PushImage, RemoveImageName, ReportImageHolders
@@ -353,6 +354,7 @@ AnyCommand = (
     | RotateTokenKey
     | RotateMemberKey
     | RaiseFeatureLevel
+    | StartEpoch
     | AddNode
     | StartNode
     | SetNodeStatus

@@ -26,6 +26,15 @@ class RaiseFeatureLevel(Command, frozen=True):
     level: int
 
 
+class StartEpoch(Command, frozen=True):
+    """Give the cluster a new epoch after a forced recovery.
+
+    The lost nodes may have used the next log indexes, and therefore the next event IDs, for other events.
+    """
+
+    epoch: str
+
+
 class RotateMemberKey(Command, frozen=True):
     """Re-encrypt the cluster's keys with a new member key: the encryption key that all cluster members share.
 

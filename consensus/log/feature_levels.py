@@ -89,7 +89,7 @@ from consensus.commands.certificate import (
 )
 from consensus.commands.clock import RewindSchedules, RewindTimes, RewindWaits
 from consensus.commands.cloud import CreateCloudMachine, DeleteCloudMachine, ForgetCloudMachine, ReportCloudMachine
-from consensus.commands.cluster import FoundCluster, RotateMemberKey, StepCaRotation
+from consensus.commands.cluster import FoundCluster, RotateMemberKey, StartEpoch, StepCaRotation
 from consensus.commands.cluster_image import ForgetImages, PushImage, RemoveImageName, ReportImageHolders
 from consensus.commands.config_file import CreateConfigFile, DeleteConfigFile, UpdateConfigFile
 from consensus.commands.data_transfer import FinishDataTransfer
@@ -510,6 +510,8 @@ RECORDED_FAILURES = 8
 """From this level on, the state lists the failed backups whose leftover data a prune may delete."""
 DATA_TRANSFERS = 8
 """From this level on, a volume added to a stack's service is filled from the replica being replaced."""
+RECOVERY_EPOCHS = 8
+"""From this level on, a forced recovery starts a new epoch of event IDs."""
 HOST_PATH_MOVES = 8
 """From this level on, a hostpath volume can be assigned to another node if its own node is gone."""
 DATA_HOLDS = 8
@@ -691,6 +693,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     DelayReplica: GROWING_PROTECTION,
     ReportReversion: COMPARED_AGES,
     RewindSchedules: COMPARED_AGES,
+    StartEpoch: RECOVERY_EPOCHS,
     RewindTimes: CORRECTED_TIMES,
     RewindWaits: 8,
     KeepForUndo: UNDO,

@@ -61,7 +61,7 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
     each member, and never in the replicated state.
 
     Attributes:
-        epoch: changes when the cluster is restored from a backup, so that older event IDs can be recognised.
+        epoch: changes when the cluster is restored or recovered, so that older event IDs can be recognised.
         previous_token_key_sealed: the previous token key, which still verifies tokens until
             `previous_token_key_until_s`.
         token_key_since_s: when the current token key was introduced; 0 if it is the cluster's first.

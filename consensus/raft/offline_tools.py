@@ -6,14 +6,14 @@ All functions block. They take the data directory's lock, so that no daemon uses
 from __future__ import annotations
 
 import shutil
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
 import msgspec
 
 from consensus.atomic_files import sync_directory
-from consensus.raft.log_record import NO_OP, Entry
+from consensus.raft.log_record import NO_OP, REGULAR, Entry
 from consensus.raft.vote_file import TermAndVote, create_vote_file, load_vote_file
 
 from .durable_file import replace_durably
@@ -96,12 +96,14 @@ def create_cluster_from_snapshot(
     _open_node_storage(data_dir).close()
 
 
-def make_sole_voter(data_dir: Path) -> DataDirSummary:
+def make_sole_voter(data_dir: Path, commands: Sequence[bytes] = ()) -> DataDirSummary:
     """Force this node to be the only voter, by durably appending a membership entry.
 
     Use this only if the quorum is lost permanently. The cluster keeps all entries in this node's log, even uncommitted
     ones, and loses those that only other nodes had. No other node may ever run again with its old files, because the
     old voters could elect that node as a second leader. Raises the same errors as `inspect`.
+
+    The `commands` for the state machine are appended too, unless the node is the only voter already.
     """
     storage = _open_node_storage(data_dir)
     try:
@@ -113,6 +115,8 @@ def make_sole_voter(data_dir: Path) -> DataDirSummary:
             )
             change = VoterChange("add", identity.node_id, (identity.node_id,))
             journal.setCurrentTerm(term + _RECOVERY_TERM_JUMP, None)
+            for command in commands:
+                journal.add(REGULAR + command, journal.last.index + 1, term + _RECOVERY_TERM_JUMP)
             journal.add(encode_voter_change(change), journal.last.index + 1, term + _RECOVERY_TERM_JUMP)
             flush = journal.begin_flush()
             flush.run()

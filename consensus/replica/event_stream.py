@@ -25,11 +25,13 @@ def find_resume_position(fsm: StateMachine, since: str | None) -> EventPosition:
     """
     if since is None:
         return fsm.events.newest
-    known = EventId.parse(since)
-    cluster = fsm.state.cluster
-    if cluster is None or known.epoch != cluster.epoch:
-        return EventPosition(0, 0)
-    return known.position
+    return EventPosition(0, 0) if is_from_other_epoch(fsm, since) else EventId.parse(since).position
+
+
+def is_from_other_epoch(fsm: StateMachine, event_id: str) -> bool:
+    """Return whether an event id belongs to a different history of the cluster. Raises ValueError if it is no id."""
+    epoch, cluster = EventId.parse(event_id).epoch, fsm.state.cluster
+    return cluster is None or epoch != cluster.epoch
 
 
 async def follow_events(fsm: StateMachine, position: EventPosition) -> AsyncIterator[Event | EventGap]:

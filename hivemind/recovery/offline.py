@@ -5,6 +5,8 @@ All functions block. They work even if some Raft log entries cannot be applied, 
 
 from __future__ import annotations
 
+import secrets
+import time
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
@@ -13,6 +15,9 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus.commands import StartEpoch
+from consensus.log import entry as log_entry
+from consensus.log.feature_levels import RECOVERY_EPOCHS
 from consensus.raft import offline_tools
 from consensus.raft.log_record import REGULAR, Entry
 from consensus.raft.snapshot import Snapshot, SnapshotHeader, write_snapshot
@@ -84,9 +89,16 @@ def recover(data_dir: Path) -> StoppedNodeReport:
     See `consensus.raft.offline_tools.make_sole_voter`. Raises `backup_file.BACKUP_ERRORS`.
     """
     # Replay first, so that nothing is changed if this version cannot read the state.
-    replay(find_raft_dir(data_dir))
-    offline_tools.make_sole_voter(find_raft_dir(data_dir))
+    state = replay(find_raft_dir(data_dir)).state
+    commands = _encode_new_epoch() if state.feature_level >= RECOVERY_EPOCHS else []
+    offline_tools.make_sole_voter(find_raft_dir(data_dir), commands)
     return describe_stopped_node(data_dir)
+
+
+def _encode_new_epoch() -> list[bytes]:
+    epoch = secrets.token_hex(4)
+    command_id, command = log_entry.CommandId(f"recovered-{epoch}", 1), StartEpoch(epoch)
+    return log_entry.encode(log_entry.Entry(id=command_id, time_s=time.time(), command=command, level=RECOVERY_EPOCHS))
 
 
 def renew_certificate(data_dir: Path, now_s: float) -> Identity:

@@ -133,12 +133,16 @@ def test_a_recovery_while_the_other_nodes_went_on(cluster, tmp_path):
     recovered, *others = cluster.nodes
     recovered.sigterm()
     write(cluster, 2, "abandoned")
+    with cluster.client(2) as client:
+        (seen,) = client.get("/api/events?limit=1&consistent=true").json()["data"]["events"]
     for node in others:
         node.sigstop()
     carry_out(cluster, f"hivemind admin recover --yes --from {recovered.data_dir}")
     recovered.start()
     cluster.wait_ready([1])
     write(cluster, 1, "recovered")
+    with cluster.client(1) as client:
+        assert client.get(f"/api/events?since={seen['id']}").json()["data"]["events"][0]["type"] == "gap"
     for node in others:
         node.sigcont()
 

@@ -193,6 +193,13 @@ async def test_a_client_too_far_behind_gets_a_gap_event_and_then_the_kept_events
     assert other_epoch[1:] == received[1:]
 
 
+async def test_an_id_of_another_epoch_gets_a_gap_although_nothing_was_discarded(world: Any) -> None:
+    await world.deploy(replicas=1)
+    gap, *events = await collect(EventFeed(world.fsm, since="e0.999.0", wanted=ALL))
+    assert (gap["type"], gap["data"]["after"], gap["id"]) == ("gap", "e0.999.0", "e1.0.0")
+    assert events == await collect(EventFeed(world.fsm, since="e0.0.0", wanted=ALL))
+
+
 async def test_a_client_that_is_too_slow_is_closed_with_its_own_code(world: Any) -> None:
     """While the client takes one message, more events occur than the event log keeps."""
     world.fsm.events = EventLog(world.fsm.events.freeze(), remembered=5)

@@ -94,6 +94,20 @@ def test_inspect_backup_and_recover_name_the_entry_and_go_on(tmp_path: Path) -> 
     assert raft_files.inspect(node / "raft").voters == ("n1",)
 
 
+def test_a_recovery_starts_a_new_epoch_once_and_keeps_the_state(tmp_path: Path) -> None:
+    node, epochs = (
+        make_node(tmp_path, [*HEALTHY, *logged(3, c.RaiseFeatureLevel(feature_levels.LEVEL))]),
+        [CLUSTER.epoch],
+    )
+    events = replay(node / "raft").events.freeze()
+    for _ in range(2):
+        assert run("recover", "--from", node, "--yes").exit_code == 0
+        fsm = replay(node / "raft")
+        assert (apps_of(fsm), fsm.events.freeze()) == (["before"], events)
+        epochs.append(fsm.state.cluster.epoch)
+    assert epochs[0] != epochs[1] == epochs[2]
+
+
 def test_a_skipped_entry_takes_its_repetitions_and_nothing_else(tmp_path: Path) -> None:
     node = make_node(tmp_path, [*LOG, *deployed(6, "poison-2")])
     before, entries = files_of(node / "raft"), raft_files.read_snapshot_and_entries(node / "raft")[1]
