@@ -78,7 +78,9 @@ def test_a_private_image_returns_only_for_its_stack_also_after_a_failover(tmp_pa
         registry.drop(digest)
         assert "no backup of" not in run("backup", "run")
 
-        (damaged := random.Random(1).choice(sorted(repository.glob("clusters/*/layers/*")))).write_bytes(b"damaged")
+        layers = sorted(each for each in repository.glob("clusters/*/layers/*") if ".size-" not in each.name)
+        # The same size, so that only reading it reveals the damage.
+        (damaged := random.Random(1).choice(layers)).write_bytes(bytes(damaged.stat().st_size))
         assert damaged.name in run("backup", "export", *kept, "shop", "--verify", status=1)
         run("backup", "verify", "shop", status=1)
         run("backup", "run")

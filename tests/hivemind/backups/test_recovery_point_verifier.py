@@ -111,7 +111,7 @@ async def test_a_damaged_image_is_found_and_the_offline_removal_spares_other_blo
     old, new = await store(b"baseold!"), await store(b"basenew!")
     await folder.remove([old], [new])
     files = sorted((tmp_path / "repository").glob("*/*/layers/*"))
-    assert len(files) == 3
+    assert [".size-" in each.name for each in files].count(False) == 3
     point = await back_up(repository, "shop", {}, images=(SavedImage(name="web:1", blobs=(new,)),))
     await (reader := RecoveryPointVerifier(repository, point)).list_and_check_objects(State(cluster=CLUSTER))
     await reader.verify_images_and_wal(reader.sizes)
