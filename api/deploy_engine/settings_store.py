@@ -98,8 +98,10 @@ class SettingsStore:
 
     def _add_legacy_git_variables(self, stored: StackSettings, *, is_newest: bool) -> StackSettings:
         if not stored.has_all_variables and self._import is not None:
-            stored = import_git_variables(stored, self._import.fields, is_newest=is_newest)
-        return replace(stored, has_all_variables=False, git_import=None)
+            fields, former = self._import.fields, {} if is_newest else self._stored.former_secret_variables
+            fields = replace(fields, secret_variables=former | fields.secret_variables)
+            stored = import_git_variables(stored, fields, is_newest=is_newest)
+        return replace(stored, has_all_variables=False, git_import=None, former_secret_variables={})
 
     def read_newest(self) -> StackSettings:
         return self._add_legacy_git_variables(self._stored, is_newest=True)
@@ -122,11 +124,18 @@ class SettingsStore:
 
     def encode(self, settings: StackSettings) -> bytes:
         """Encode `settings` as the next version, in the format for the cluster's feature level."""
-        settings = replace(settings, first_git_variables=self._stored.first_git_variables)
+        former = self._stored.former_secret_variables
+        settings = replace(
+            settings, first_git_variables=self._stored.first_git_variables, former_secret_variables=former
+        )
         if self._state.feature_level >= ONE_VARIABLE_STORE:
             return encode_settings(replace(settings, has_all_variables=True, git_import=self._import))
         variables = {name: each for name, each in settings.variables.items() if not each.secret}
-        return encode_settings(replace(settings, variables=variables, variables_secret=None))
+        named = {} if self._import is None else self._import.fields.secret_variables
+        removed = {name: each for name, each in named.items() if name not in settings.git_variables.secret_variables}
+        return encode_settings(
+            replace(settings, variables=variables, variables_secret=None, former_secret_variables=removed | former)
+        )
 
     def encode_if_changed(self, settings: StackSettings) -> bytes | None:
         """Encode `settings` as the next stored version, or return None if they are unchanged.

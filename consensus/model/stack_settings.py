@@ -162,6 +162,8 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
             import its deploys.
         first_git_variables: a git stack's variables at the time it first got settings. Earlier deploys refer to no
             settings version.
+        former_secret_variables: the references to secrets that were removed from a git stack's pipeline during a
+            rolling upgrade. The versions in the 0.7.0 format need them.
         retained_images: the images of removed databases, which their data may need again.
         build: the build settings for a project without a compose file. Builds read them, but renders do not.
     """
@@ -175,6 +177,7 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     services: dict[str, ServiceSettings] = {}
     hidden: dict[str, OverriddenFileValues] = {}
     first_git_variables: dict[str, str] = {}
+    former_secret_variables: dict[str, str] = {}
     retained_images: dict[str, str] = {}
     build: StackBuild = _NO_BUILD
 

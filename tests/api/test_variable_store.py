@@ -116,7 +116,7 @@ async def test_a_new_value_keeps_a_variable_secret_and_earlier_settings_stay_who
         earlier = open_store(world).read(0 if before.row is None else before.row.version)
         assert earlier.git_variables == before.read_newest().git_variables
     else:
-        assert read_raw(world).keys() <= {"variables", "first_git_variables"}
+        assert read_raw(world).keys() <= {"variables", "first_git_variables", "former_secret_variables"}
         assert read_raw(world)["variables"]["KEY"].keys() <= {"value", "is_secret"}
 
 
@@ -318,3 +318,18 @@ async def test_a_value_that_an_earlier_run_has_stored_with_the_files_stays_hidde
     state = world.fsm.state
     assert find_target_spec(state, state.apps["shop/web"]).env == {"KEY": REFERENCE, "OTHER": "set"}
     assert value not in str([await admin.get(SETTINGS), await admin.get("/stacks/shop/file")])
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+async def test_earlier_settings_keep_a_reference_that_was_replaced_during_the_upgrade(is_upgraded):
+    world, admin = await start("named", 7)
+    await must(admin, "PATCH", SETTINGS, {"variables": {"OTHER": {"value": "x" * 9, "secret": True}}})
+    version = open_store(world).row.version
+    await must(admin, "PATCH", SETTINGS, {"variables": {"KEY": {"value": "replaced", "secret": True}}})
+    if is_upgraded:
+        await upgrade(world)
+    await must(admin, "PATCH", SETTINGS, {"variables": {"KEY": None}})
+    store = open_store(world)
+    assert "KEY" not in store.read_newest().variables
+    for earlier in (store.read(version), store.read(0), store.read_from_backup(None)):
+        assert earlier.variables["KEY"].secret == "one"
