@@ -107,20 +107,33 @@ def omit_folders_adopted_by_node(project: Project, response: Mapping[str, Any]) 
     return replace(project, folders={name: each for name, each in project.folders.items() if name not in copied})
 
 
-def reject_copies_of_shared_folders(connection: Connection, folders: Sequence[Path]) -> None:
-    """Raise DeployError if one of the local `folders` overlaps with a folder that an adopted stack uses in place.
+def check_copies_of_shared_folders(connection: Connection, project: Project, report: Report) -> None:
+    """Check whether the deploy copies a folder that overlaps with one that an adopted stack uses in place.
 
-    A copy would split the data: neither stack would see what the other one writes. Also raises ClientError.
+    A new volume would split the data, and raises DeployError. A folder that becomes config files only gets a warning,
+    because each deploy copies it again. Also raises ClientError.
     """
     from api.views.stack import FOLDER_LABEL
 
+    if project.adoption is not None or not (project.folders or project.embedded_folders):
+        return
     volumes = fetch_all_rows(connection.with_namespace(None), "/volumes", "volumes")
-    for volume in (each for each in volumes if each["type"] == "hostpath" and FOLDER_LABEL in each["labels"]):
-        shared = Path(volume["path"]).resolve()
-        for path in (each.resolve() for each in folders):
-            if path.is_relative_to(shared) or shared.is_relative_to(path):
-                raise DeployError(
-                    f"{path} would be copied to a new volume, but stack {volume['namespace']} uses {volume['path']} in"
-                    f" place, on node {volume['node_id']}. To share the files, write the absolute path in the mount."
-                    " Nothing was deployed"
+    in_place = [each for each in volumes if each["type"] == "hostpath" and FOLDER_LABEL in each["labels"]]
+    own = {each["name"] for each in volumes if each["namespace"] == project.name}
+
+    def describe_overlap(folder: Path) -> str:
+        path = folder.resolve()
+        for volume in in_place:
+            if path.is_relative_to(shared := Path(volume["path"]).resolve()) or shared.is_relative_to(path):
+                return (
+                    f"stack {volume['namespace']} uses {volume['path']} in place, on node {volume['node_id']}. To share"
+                    " the files, write the absolute path in the mount"
                 )
+        return ""
+
+    for name, each in project.folders.items():
+        if name not in own and (overlap := describe_overlap(each.path)):
+            raise DeployError(f"{each.path} would be copied to a new volume, but {overlap}. Nothing was deployed")
+    for path in sorted(project.embedded_folders):
+        if overlap := describe_overlap(path):
+            report(DeployWarning(f"{path} is copied, so its mount shows no later changes, but {overlap}"))

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from hivemind.client.address import path_part
 from hivemind.deploying.compose_adoption import (
     add_folders_to_adoption,
+    check_copies_of_shared_folders,
     omit_folders_adopted_by_node,
-    reject_copies_of_shared_folders,
     report_adoption_plan,
 )
 from hivemind.deploying.connection import Connection
@@ -61,6 +61,7 @@ def deploy_project(
         return submit_deploy(project.name, send, mode).response
 
     project = add_folders_to_adoption(project)
+    check_copies_of_shared_folders(connection, project, report)
     own, services = connection.with_namespace(project.name), project.document["services"]
     with ExitStack() as clones:
         builds = [] if build is False else list_builds(whole or project, clones, report, services, build_args)
@@ -116,6 +117,7 @@ def dry_run_project(
     )
 
     own, project = connection.with_namespace(project.name), add_folders_to_adoption(project)
+    check_copies_of_shared_folders(connection, project, report)
     with ExitStack() as clones:
         builds = [] if build is False else list_builds(project, clones, report)
         pending = list(find_outdated_builds(own, builds, again=bool(build)))
@@ -152,8 +154,6 @@ def sync_folders_to_volumes(
     # The cluster does not manage the files in other types of volume.
     others = {volume["name"] for volume in volumes if volume["type"] not in ("local", "folder")}
     project = replace(project, folders={name: each for name, each in project.folders.items() if name not in others})
-    if project.adoption is None and (new := [each.path for name, each in project.folders.items() if name not in homes]):
-        reject_copies_of_shared_folders(connection, new)
     edits = connection.run(
         lambda client: folder_sync.compare_folders_with_volumes(client, project, homes, choices, report)
     )

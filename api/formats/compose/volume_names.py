@@ -45,7 +45,11 @@ def resolve_cluster_volume_names(
             is_taken = _find_volume(state, stack, own) is not None or own in labelled.values()
             labelled[name] = found or (f"{own}-{hashlib.sha256(name.encode()).hexdigest()[:8]}" if is_taken else own)
             if found is None and (mounted := next(_list_volumes_at_same_path(state, project, stack, key), None)):
-                notes.append(DeployNote(f"volumes.{key}", _explain_replacement(state, stack, labelled[name], *mounted)))
+                service, old = mounted
+                text = f"is the new, empty volume {labelled[name]}; volume {old}, which {service} has there now, stays"
+                # A new folder's volume is not empty; see `warn_of_replaced_folders`.
+                if (volume := _find_volume(state, stack, old)) is None or FOLDER_LABEL not in volume.labels:
+                    notes.append(DeployNote(f"volumes.{key}", text))
         keys[key] = labelled[name]
     volumes = {key: each for key, each in project.volumes.items() if key not in keys}
     for key, declared in named.items():
@@ -57,17 +61,6 @@ def resolve_cluster_volume_names(
         volumes.setdefault(keys[key], replace(declared, labels={**declared.labels, COMPOSE_NAME_LABEL: declared.name}))
     services = {name: _rename_mounted_volumes(service, keys) for name, service in project.services.items()}
     return replace(project, volumes=volumes, services=services), notes
-
-
-def _explain_replacement(state: State, stack: str, new: str, service: str, old: str) -> str:
-    """Return the warning for a new volume that is mounted where `service` has the volume `old` now."""
-    volume = _find_volume(state, stack, old)
-    if volume is None or FOLDER_LABEL not in volume.labels:
-        return f"is the new, empty volume {new}; volume {old}, which {service} has there now, stays"
-    return (
-        f"is the new volume {new}, which lacks everything that {service} has written there. That is not in the local"
-        f" folder, but in volume {old}, which stays. To use it again, restore the folder's name, and deploy"
-    )
 
 
 def _has_default_compose_name(declared: ComposeVolume, key: str, stack: str) -> bool:

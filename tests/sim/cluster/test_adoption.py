@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import shutil
 import socket
 import sqlite3
 from contextlib import closing
@@ -137,11 +138,27 @@ def test_later_deploys_copy_code_and_leave_data_alone(project):
     found = {each.name: each.read_text() for each in project.locate_new("web", "/site").iterdir()}
     assert found == {"index.php": "edited", "visits.log": "production"}
 
-    for name, warns in (("public", True), ("site", False)):
-        next(each for each in project.folder.iterdir() if each.is_dir()).rename(project.folder / name)
-        project.services["web"]["volumes"] = [f"./{name}:/site"]
-        assert ("lacks everything that web has written there" in run(project, "deploy")) == warns
-    assert (project.locate_new("web", "/site") / "visits.log").read_text() == "production"
+
+@pytest.mark.parametrize("edit", ["renamed", "after-failure", "host-path", "with-service", "read-only"])
+def test_a_deploy_that_replaces_a_written_folder_warns_and_the_old_mount_brings_it_back(project, tmp_path, edit):
+    project.add_service("web", SLEEP, ["./data/db:/db", "./data/files:/files", "./data:/all"])
+    (project.folder / "data/files/old").write_text("old")
+    run(project, "deploy", "--adopt")
+    (project.locate_new("web", "/files") / "new").write_text("production")
+    original, warning = project.services.pop("web"), "what it has written to /files is not in your local folder"
+    shutil.copytree(project.folder / "data/files", moved := (tmp_path if edit == "host-path" else project.folder) / "b")
+    source = {"host-path": f"{moved}:/files", "read-only": "./data/files:/files:ro"}.get(edit, "./b:/files")
+    name, edited = "front" if edit == "with-service" else "web", original | {"volumes": ["./data/db:/db", source]}
+    if edit == "after-failure":
+        project.services[name] = edited | {"command": ["false"]}
+        assert warning in run(project, "deploy", code=1)
+    project.services[name] = edited
+    assert run(project, "deploy", "--prune").count(warning) == 1
+    project.services.clear()
+    project.services["web"] = original
+    run(project, "deploy", "--prune")
+    assert (project.locate_new("web", "/files") / "new").read_text() == "production"
+    assert "not in your local folder" not in run(project, "deploy", "--force-recreate")
 
 
 def test_an_adopted_database_counts_as_written_although_the_stack_has_not_touched_it(project):
@@ -329,11 +346,12 @@ def test_a_shared_folder_stays_shared_after_later_deploys(project, tmp_path):
         assert list_sources(each)[target] == str(folder)
     assert (list_sources(project)["/new"], list_sources(reader)["/index.json"]) == (str(folder / "new"), str(file))
     (folder / "old").mkdir()
-    (folder / "old/film").write_bytes(b"\0")
+    (folder / "old/film").write_text("small enough for a config file")
     newcomer = make_neighbour(project, "newcomer")
-    for source in ("../downloads/old", "../downloads", ".."):
-        newcomer.services["web"] = project.services["web"] | {"volumes": [f"{source}:/files"]}
-        assert "write the absolute path" in run(newcomer, "deploy", code=1), source
+    for mount in ("../downloads/old:/a", "../downloads:/a", "..:/a", "../downloads/old:/a:ro"):
+        newcomer.services["web"] = project.services["web"] | {"volumes": [mount]}
+        assert "write the absolute path" in run(newcomer, "deploy", code=int(not mount.endswith(":ro"))), mount
+    call(project, "stack", "rm", newcomer.name)
     call(project, "stack", "rm", reader.name, "--volumes")
     assert (folder / "new/film").exists()
 

@@ -76,6 +76,7 @@ class Project(Struct, frozen=True, kw_only=True):
         beside: paths outside the project's folder that the files refer to by relative path.
         folders: the volumes that represent files of the project, keyed by name.
         embedded: the local files whose contents became configs, plus the empty files and directories among them.
+        embedded_folders: the mounted folders whose files became configs.
         inactive: the services whose profiles are not enabled, each with the container paths that it mounts as writable.
         files: all compose files, including those that are included or extended.
         interpolated: the location and original text of each value that uses variables.
@@ -96,6 +97,7 @@ class Project(Struct, frozen=True, kw_only=True):
     beside: frozenset[Path] = frozenset()
     folders: Mapping[str, FolderBackedVolume] = {}
     embedded: frozenset[Path] = frozenset()
+    embedded_folders: frozenset[Path] = frozenset()
     inactive: Mapping[str, list[str]] = {}
     files: frozenset[Path] = frozenset()
     interpolated: frozenset[tuple[str, str]] = frozenset()

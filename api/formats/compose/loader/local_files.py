@@ -86,6 +86,7 @@ class _FileEmbedder:
         in_place: Collection[str],
     ) -> None:
         self._in_place = in_place
+        self._embedded_folders: set[Path] = set()
         self._project = project
         self._folder = folder
         self._layout = layout
@@ -118,6 +119,7 @@ class _FileEmbedder:
             warnings=(*self._project.warnings, *dict.fromkeys(self._warnings)),
             folders=self._folders,
             embedded=frozenset(self._embedded),
+            embedded_folders=frozenset(self._embedded_folders),
         )
 
     def _embed_secret_or_config(self, place: str, item: Mapping[str, Any]) -> dict[str, Any]:
@@ -164,6 +166,7 @@ class _FileEmbedder:
             else:
                 target = normalize_path(mount["target"])
                 files, empty = self._list_files_and_empty_entries(source, target, targets)
+                self._embedded_folders.add(source)
                 configs += [
                     self._embed_file_as_config(place, source / file, f"{target}/{file}", service) for file in files
                 ]
