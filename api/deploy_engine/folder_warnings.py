@@ -26,7 +26,9 @@ def warn_of_replaced_folders(state: State, stack: str, planned: Sequence[Planned
     changes = [each for each in planned if each.kind == "app" and each.operation is not None]
     coming = [spec for each in changes if isinstance(spec := each.after or each.spec, WorkloadSpec)]
     mounts = [mount for spec in coming for mount in spec.volumes]
-    targets = {each.mount_path for spec in coming for each in (*spec.volumes, *spec.binds, *spec.data_directories)}
+    targets = {each.mount_path for each in mounts}
+    targets.update(each.mount_path for spec in coming for each in spec.binds)
+    targets.update(each.mount_path for spec in coming for each in spec.data_directories)
     for app in filter(None, (find_row_by_name(state, "apps", stack, each.name) for each in changes)):
         for mount in app.spec.volumes:
             volume = state.volumes.get(mount.name)

@@ -19,6 +19,7 @@ from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
     from hivemind.recovery.export.exportable_point import ExportablePoint
+    from hivemind.recovery.export.unlocking import PassphraseCandidates
     from runtime.volumes.backups.location import Location
 
 _COLUMNS = {"NAME": "name", "KIND": "kind", "TIME": "time", "BYTES": "bytes", "ENCRYPTED": "encrypted"}
@@ -96,10 +97,8 @@ def export(
             gaps = dict.fromkeys(gap for each in with_wal for gap in each.wal_gaps)
             for gap in gaps:
                 warn(gap.message)
-            is_whole = verify and name is None and point is None and not isinstance(source, Path)
-            if is_whole and (problem := await point_selection.check_cluster_state(source, passphrase)):
-                print_note(f"hivemind: {problem}")
-                return False
+            if verify and name is None and point is None and not isinstance(source, Path):
+                is_good &= await _verify_cluster_state(source, passphrase)
             return is_good and not (verify and (problems or any(gap.fails_verification for gap in gaps)))
         chosen = point_selection.choose_single_point(points, point)
         for gap in chosen.wal_gaps:
@@ -130,6 +129,14 @@ def export(
                 sys.exit(ExitCode.GENERAL)
         except ExportError as error:
             raise click.ClickException(str(error)) from error
+
+
+async def _verify_cluster_state(location: Location, passphrase: PassphraseCandidates) -> bool:
+    from hivemind.recovery.export.point_selection import check_cluster_state
+
+    if problem := await check_cluster_state(location, passphrase):
+        print_note(f"hivemind: {problem}")
+    return not problem
 
 
 async def _warn_of_missing_recovery_points(point: ExportablePoint, limit_s: float) -> None:
