@@ -95,6 +95,7 @@ async def plan_cluster_restore(
     """
     ids, listing = await repository.list_incarnations(), await repository.list_points()
     found = [one for each in ids if (one := await saved_states.read_incarnation(repository, each))]
+    with_state = {each.lineage.id for each in found}
     if cluster is None and not listing.damaged:
         found = drop_clusters_without_backups(found, {each.incarnation for each in listing.points})
     history = list_cluster_and_ancestors(found, choose_cluster(found, cluster))
@@ -109,6 +110,7 @@ async def plan_cluster_restore(
     warnings: list[str] = []
     if cluster is None and (others := sorted({each.lineage.id for each in found} - {history[0][0].lineage.id})):
         warnings.append(f"restoring cluster {history[0][0].lineage.id}; --cluster can select {', '.join(others)}")
+    warnings += _warn_of_clusters_without_state(listing.points, with_state, points)
     saved_at_s, saved, image = await _read_newest_state(repository, *history[0], warnings)
     state, blobs, stacks = image.state, frozenset(await ImageBlobReader(repository).list_digests()), []
 
@@ -154,6 +156,20 @@ async def plan_cluster_restore(
     return ClusterRestorePlan(
         saved=saved, image=image, saved_at_s=saved_at_s, stacks=stacks, blobs=blobs, warnings=warnings
     )
+
+
+def _warn_of_clusters_without_state(
+    newest_first: Sequence[RecoveryPoint], with_state: Collection[str], usable: Sequence[RecoveryPoint]
+) -> list[str]:
+    """Return a warning for each cluster that has newer points than the `usable` ones, but no saved state."""
+    usable_s = max((each.at_s for each in usable), default=-math.inf)
+    newest_s = {each.incarnation: each.at_s for each in reversed(newest_first) if each.incarnation not in with_state}
+    return [
+        f"cluster {name} has newer recovery points, until {format_time(at_s)}, which are not restored, because its"
+        f" folder clusters/{name}/state is missing. If the repository is an unfinished copy, finish copying it"
+        for name, at_s in newest_s.items()
+        if at_s > usable_s
+    ]
 
 
 async def _plan_volumes(

@@ -19,7 +19,6 @@ from hivemind.recovery.export.volumes import DatabaseDumpPoint, FileArchivePoint
 from hivemind.recovery.export.wal import WAL, BaseBackupWithWalPoint
 from runtime.backups.clusters.cluster_choice import read_cluster_choice
 from runtime.backups.clusters.incarnations import format_time
-from runtime.backups.clusters.saved_states import verify_newest_state
 from runtime.backups.repository.encrypted_store import EncryptedStore
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.manifests import PointListing
@@ -77,20 +76,6 @@ async def find_points(
     return points, problems
 
 
-async def check_cluster_state(location: Location, passphrase: PassphraseCandidates) -> str:
-    """Return why a disaster recovery could not read the cluster's state, or "".
-
-    That is the state of the cluster that wrote the newest recovery point. A location without stack backups needs none.
-    """
-    try:
-        repository = await passphrase.unlock_repository(location)
-        if repository is not None and (points := (await repository.list_points()).points):
-            await verify_newest_state(repository, points[0].incarnation)
-    except StoreError as error:
-        return f"`hivemind admin restore` cannot recover the whole cluster: {error}"
-    return ""
-
-
 async def _find_points_in_repository(
     repository: Repository, listing: PointListing, passphrase: PassphraseCandidates
 ) -> list[ExportablePoint]:
@@ -109,11 +94,19 @@ async def _find_points_in_repository(
             found.append(made := StackRecoveryPoint(repository, point))
             made.doubt, made.is_automatic = doubt, point.complete and point.id in meant_ids
             made.describe_alternatives = partial(choice.describe_diverging_clusters, point, points)
-            made.warn_of_absent = partial(repository.warn_of_absent, stack, point.incarnation, point.id)
+            made.warn_of_absent = partial(_warn_of_absent_points, repository, point)
             made.newer_commits = _describe_newer_wal_commits(point, wal[point.incarnation])
             made.wal_gaps = gaps[point.incarnation]
         found += (each for of_cluster in wal.values() for each in of_cluster)
     return found
+
+
+async def _warn_of_absent_points(repository: Repository, point: RecoveryPoint, until_s: float) -> list[str]:
+    """Return warnings about later points without a manifest, also of a cluster that was restored from `point`'s."""
+    warnings = []
+    for incarnation in await repository.list_incarnations():
+        warnings += await repository.warn_of_absent(point.name, incarnation, point.id, until_s)
+    return warnings
 
 
 def _describe_newer_wal_commits(point: RecoveryPoint, wal: Sequence[BaseBackupWithWalPoint]) -> str:

@@ -294,6 +294,25 @@ def test_a_damaged_object_stops_only_what_needs_it(site):
     assert site.starts == [("shop 1", ["first", "second"])]
 
 
+def test_a_copy_that_lacks_any_folder_of_the_newest_cluster_fails_verification(site):
+    site.lose()
+    site.restore()
+    site.write("second")
+    site.run("backup", "run")
+    site.lose()
+    clusters, verify = site.folder / "repository/clusters", ("export", *site.kept, "--verify")
+    newest = max(clusters.glob("*/points/*"), key=lambda each: each.name).parents[1]
+    run_offline(*verify)
+    for folder in sorted(newest.iterdir()):
+        folder.rename(site.folder / "away")
+        run_offline(*verify, fails=True)
+        if folder.name == "state":
+            assert f"cluster {newest.name} has newer recovery points" in site.prepare(site.add_server())
+        if folder.name == "points":
+            assert "its manifest is missing" in run_offline("export", *site.kept, "shop", "--list")
+        (site.folder / "away").rename(folder)
+
+
 def test_a_damaged_newest_point_is_recorded_and_the_advice_restores_an_older_one(site):
     older = set(site.folder.glob("repository/*/*/restic/shop/data/*/*"))
     site.write("second")

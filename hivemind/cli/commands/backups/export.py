@@ -132,9 +132,9 @@ def export(
 
 
 async def _verify_cluster_state(location: Location, passphrase: PassphraseCandidates) -> bool:
-    from hivemind.recovery.export.point_selection import check_cluster_state
+    from hivemind.recovery.export.cluster_check import check_disaster_recovery
 
-    if problem := await check_cluster_state(location, passphrase):
+    if problem := await check_disaster_recovery(location, passphrase):
         print_note(f"hivemind: {problem}")
     return not problem
 
