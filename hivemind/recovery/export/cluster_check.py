@@ -21,7 +21,7 @@ async def check_disaster_recovery(location: Location, passphrase: PassphraseCand
         problem = "" if repository is None else await _find_missing_part(repository)
     except StoreError as error:
         problem = str(error)
-    return problem and f"`hivemind admin restore` cannot recover the whole cluster: {problem}"
+    return problem and f"a disaster recovery would be incomplete: {problem}"
 
 
 async def _find_missing_part(repository: Repository) -> str:
