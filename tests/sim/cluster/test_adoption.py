@@ -352,6 +352,9 @@ def test_a_shared_folder_stays_shared_after_later_deploys(project, tmp_path):
         newcomer.services["web"] = project.services["web"] | {"volumes": [mount]}
         assert "write the absolute path" in run(newcomer, "deploy", code=int(not mount.endswith(":ro"))), mount
     call(project, "stack", "rm", newcomer.name)
+    shutil.copytree(folder, tmp_path / "moved")
+    reader.services["web"]["volumes"] = ["../moved:/media:ro"]
+    assert "is no longer shared" in run(reader, "deploy")
     call(project, "stack", "rm", reader.name, "--volumes")
     assert (folder / "new/film").exists()
 
