@@ -9,17 +9,24 @@ from msgspec.structs import replace
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, PermissionDenied
 from consensus.model.backup_selection import (
+    is_within,
     list_exclusion_patterns,
     make_exclusion_filter,
     paths_overlap,
     split_node_and_path,
 )
 from consensus.model.mounts import normalize_path
+from consensus.model.namespace import strip_namespace
 from consensus.model.path_patterns import PatternError
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.restore import PathRestore, VolumeRestore
 from consensus.model.stack_backup_contents import StackContents
-from consensus.queries.backups.host_path_backups import NoHolder, find_host_path_node, map_host_paths_to_nodes
+from consensus.queries.backups.host_path_backups import (
+    NoHolder,
+    find_host_path_node,
+    list_stranded_host_volumes,
+    map_host_paths_to_nodes,
+)
 from consensus.queries.backups.restores import find_volume, has_data
 from consensus.queries.backups.stack_backups import get_stack_backup_state, list_exclude_patterns
 from consensus.store import secondary_indexes
@@ -62,6 +69,24 @@ def plan_host_path_restores(
             )
         )
     return tuple(planned)
+
+
+def reject_stranded_host_volumes(
+    state: State, point: RecoveryPoint, contents: StackContents, paths: Sequence[PathRestore]
+) -> None:
+    """Raise Conflict if a restored app could never start, because it mounts a directory of a removed node."""
+    mounted = {mount.name for spec in contents.apps.values() for mount in spec.all_volume_mounts}
+    for volume, node_id in list_stranded_host_volumes(state, point.name, paths):
+        name, path = strip_namespace(volume.name), normalize_path(volume.path or "")
+        if node_id or name not in map(strip_namespace, mounted):
+            continue
+        remedy = (
+            "restore or copy the files to that path on another node, run"
+            f" `hivemind volume move {name} NODE -n {point.name}`, and restore again"
+        )
+        if saved := [each.host_path for each in point.volumes if each.host_path and is_within(path, each.host_path)]:
+            remedy = f"add `--host-path NODE:{saved[0]}` to restore it on another node"
+        raise Conflict(f"volume {name} is the directory {path} on node {volume.node_id}, which was removed: {remedy}")
 
 
 def keep_excluded(state: State, point: RecoveryPoint, volumes: Sequence[VolumeRestore]) -> tuple[VolumeRestore, ...]:

@@ -145,6 +145,7 @@ async def restore_stack(call: Call) -> Response:
         return make_restore_response(call, *await submission.admit_and_commit_restore(call, row, dry_run=body.dry_run))
     if body.point is None and found.doubt:
         raise Conflict(f"point: expected a recovery point, because {found.doubt}")
+    host_paths.reject_stranded_host_volumes(call.state, found.point, found.contents, paths)
     if body.images or body.pull:
         found = await replace_images(call, found, body.images, pull=body.pull)
     volumes = submission.enable_wal_replay_for_lost_data(call.state, found) if body.point is None else found.volumes

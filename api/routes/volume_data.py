@@ -535,8 +535,8 @@ async def _reassign_host_path(call: Call, volume: Volume, source: str, node_id: 
         raise Conflict(explain_immovable_host_path(volume))
     if not await call.deps.nodes.call(node_id, FIND_PATHS, [path]):
         raise Conflict(
-            f"node: {path} does not exist on node {node_id}: put the files there first, for example with"
-            f" `hivemind backup restore {volume.namespace} --host-path {node_id}:{path} --only-host-paths`"
+            f"node: {path} does not exist on node {node_id}: put the files there first. If a stack backs them up,"
+            f" `hivemind backup restore STACK --host-path {node_id}:{path}` restores them with that stack"
         )
     await call.propose(BindVolume(volume.name, source, node_id))
     message = f"Volume now uses {path} on {node_id}; nothing was copied from {source}"

@@ -37,6 +37,7 @@ from consensus.model.volume import ServerAccess
 from consensus.model.volume_copies import Undo, copy_id
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
 from consensus.queries.backups import restores
+from consensus.queries.backups.host_path_backups import list_stranded_host_volumes
 from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed
 from consensus.store.state import State
@@ -93,6 +94,7 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
         return conflict(problem)
     for task in restores.list_tasks_to_stop(draft.state, row):
         delete_task_record(draft, task, recreate=False)
+    bind_restored_host_volumes(draft, row)
     volumes = tuple(_swap_in_restored_volume_data(draft, row, each) for each in row.volumes)
     if row.contents is not None:
         _restore_state_not_in_specs(draft, row.contents.objects)
@@ -128,6 +130,13 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
         stack_rendering.install_rendered_specs_directly(draft, row.stack, rendering)
         stack_state.record_restore_as_current_deploy(draft, swapped, row.contents.objects.deploy)
     return Done()
+
+
+def bind_restored_host_volumes(draft: Draft, row: Restore) -> None:
+    """Assign each hostpath volume of a removed node to the node on which its directory is restored."""
+    for volume, node_id in list_stranded_host_volumes(draft.state, row.stack, row.paths):
+        if node_id:
+            draft.put(replace(volume, node_id=node_id))
 
 
 def _record_cloned_objects(draft: Draft, namespace: str) -> None:

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Sequence
 
+from consensus.log.feature_levels import HOST_PATH_MOVES
 from consensus.model.backup_policy import StackBackup
-from consensus.model.backup_selection import split_node_and_path
+from consensus.model.backup_selection import is_within, split_node_and_path
 from consensus.model.mounts import normalize_path
 from consensus.model.node import strip_id_suffix
+from consensus.model.restore import PathRestore
+from consensus.model.volume import Volume
 from consensus.queries.backups.restores import list_workloads
 from consensus.queries.security.owner_authorization import may_change_nodes
 from consensus.queries.volumes.copy_records import is_member, is_node_lost_or_removed
@@ -32,6 +36,18 @@ def map_host_paths_to_nodes(state: State, stack: str) -> dict[str, set[str]]:
         for path in spec.host_paths:
             nodes[normalize_path(path)].update(each.node_id for each in state.list_app_tasks(spec.name) if each.node_id)
     return dict(nodes)
+
+
+def list_stranded_host_volumes(state: State, stack: str, paths: Sequence[PathRestore]) -> list[tuple[Volume, str]]:
+    """Return the stack's hostpath volumes on removed nodes, each with the node where `paths` restore it, or ""."""
+    if state.feature_level < HOST_PATH_MOVES:
+        return []
+    volumes = (state.volumes[key] for key in sorted(list_keys(state, "volumes", stack)))
+    return [
+        (volume, next((each.node_id for each in paths if is_within(normalize_path(volume.path), each.path)), ""))
+        for volume in volumes
+        if volume.type == "hostpath" and volume.path and volume.node_id and not is_member(state, volume.node_id)
+    ]
 
 
 def find_host_path_node(state: State, stack: str, choice: str, last: str = "") -> str:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from consensus.apply import volume_group
 from consensus.apply.draft import Draft
 from consensus.apply.name_resolution import to_user_facing_spec
+from consensus.apply.restore_swap import bind_restored_host_volumes
 from consensus.log.entry import CommandId
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup_selection import is_within
@@ -214,6 +215,7 @@ def _make_post_restore_draft(
     for name, volume in wanted.volumes.items():
         if find_volume(state, stack, name) is None:
             draft.put(replace(volume, name=find_volume_key(state, stack, name), node_id=None))
+    bind_restored_host_volumes(draft, row)
     for group, node_id in nodes.items():
         _bind_volumes_in_draft(draft, stack, group, node_id)
     mounted = {path for spec in wanted.workloads for path in spec.host_paths} if row.paths else ()

@@ -266,7 +266,7 @@ def test_an_empty_server_gets_a_host_path_on_request(simulate, tmp_path, monkeyp
     assert [each["pinned"] for each in json.loads(site.run("backup", "ls", "-o", "json"))][-1]
 
 
-@pytest.mark.parametrize("is_removed", [True, pytest.param(False, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("is_removed", [True, False])
 def test_a_hostpath_volume_of_a_lost_node_moves_to_its_restored_directory(simulate, tmp_path, is_removed):
     shop = Media(cluster := simulate(nodes=3), tmp_path)
     wait_all_voting(cluster)
@@ -274,8 +274,9 @@ def test_a_hostpath_volume_of_a_lost_node_moves_to_its_restored_directory(simula
     move = ("volume", "move", "media", new, "-n", "shop")
     shop.run("volume", "create", "media", "--type", "hostpath", "--path", shop.path, "--node", old, "-n", "shop")
     web = {"image": "busybox:local", "pull_policy": "never", "command": ["sleep", "99999"], "volumes": ["media:/media"]}
+    web["volumes"] += ["thumbnails:/thumbnails"] * is_removed
     (file := tmp_path / "compose.yaml").write_text(
-        json.dumps({"services": {"web": web}, "volumes": {"media": {"external": True}}})
+        json.dumps({"services": {"web": web}, "volumes": {"media": {"external": True}, "thumbnails": {}}})
     )
     shop.run("stack", "deploy", "-f", file, "shop")
     shop.run("backup", "set", "shop", "--include", shop.path)
@@ -289,11 +290,15 @@ def test_a_hostpath_volume_of_a_lost_node_moves_to_its_restored_directory(simula
         shop.run("node", "rm", old, "--force")
     advice = "`hivemind volume move media NODE -n shop`"
     wait_until(lambda: advice in shop.run("alert", "ls", "-o", "json"), 600, "the advice", poll_s=10)
-    assert f"--host-path {new}:{shop.path} --only-host-paths" in shop.run(*move, fails=True)
+    assert f"--host-path {new}:{shop.path}`" in shop.run(*move, fails=True)
     assert "--host-path NODE:" in shop.restore("--host-path", shop.path, fails=True)
-    shop.restore("--host-path", f"{new}:{shop.path}", "--detach")
-    wait_until(shop.path.exists, 300, "the restored directory", poll_s=5)
-    assert "nothing was copied" in shop.run(*move)
+    if is_removed:
+        assert f"add `--host-path NODE:{shop.path}`" in shop.restore(fails=True)
+        shop.restore("--host-path", f"{new}:{shop.path}")
+    else:
+        shop.restore("--host-path", f"{new}:{shop.path}", "--detach")
+        wait_until(shop.path.exists, 300, "the restored directory", poll_s=5)
+        assert "nothing was copied" in shop.run(*move)
 
     def list_nodes():
         return [each["node_id"] for each in shop.read("container", "ls", "-n", "shop") if each["status"] == "running"]
