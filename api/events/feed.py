@@ -155,6 +155,9 @@ class EventFeed:
     @property
     def last_id(self) -> str:
         """The id of the newest event that was sent to this client or filtered out."""
+        if self._foreign_id is not None:
+            # Until the gap is sent, resuming must yield it again. The client's own text could break an SSE line.
+            return str(EventId("earlier", EventId.parse(self._foreign_id).position))
         return format_event_id(self._fsm, self._position)
 
     def take_client_events(self) -> list[EventItem]:

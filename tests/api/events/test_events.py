@@ -196,6 +196,8 @@ async def test_a_client_too_far_behind_gets_a_gap_event_and_then_the_kept_events
 async def test_an_id_of_another_epoch_gets_a_gap_although_nothing_was_discarded(world: Any) -> None:
     await world.deploy(replicas=1)
     gap, *events = await collect(EventFeed(world.fsm, since="e0.999.0", wanted=ALL))
+    interrupted = EventFeed(world.fsm, since="e0.999.0", wanted=ALL).last_id
+    assert (await collect(EventFeed(world.fsm, since=interrupted, wanted=ALL)))[0]["type"] == "gap"
     assert (gap["type"], gap["data"]["after"], gap["id"]) == ("gap", "e0.999.0", "e1.0.0")
     assert events == await collect(EventFeed(world.fsm, since="e0.0.0", wanted=ALL))
 
