@@ -6,7 +6,6 @@ All functions block. They work even if some Raft log entries cannot be applied, 
 from __future__ import annotations
 
 import secrets
-import time
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
@@ -15,6 +14,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus import clock
 from consensus.commands import StartEpoch
 from consensus.log import entry as log_entry
 from consensus.log.feature_levels import RECOVERY_EPOCHS
@@ -98,7 +98,9 @@ def recover(data_dir: Path) -> StoppedNodeReport:
 def _encode_new_epoch() -> list[bytes]:
     epoch = secrets.token_hex(4)
     command_id, command = log_entry.CommandId(f"recovered-{epoch}", 1), StartEpoch(epoch)
-    return log_entry.encode(log_entry.Entry(id=command_id, time_s=time.time(), command=command, level=RECOVERY_EPOCHS))
+    return log_entry.encode(
+        log_entry.Entry(id=command_id, time_s=clock.now_s(), command=command, level=RECOVERY_EPOCHS)
+    )
 
 
 def renew_certificate(data_dir: Path, now_s: float) -> Identity:
