@@ -27,8 +27,11 @@ async def check_disaster_recovery(location: Location, passphrase: PassphraseCand
 async def _find_missing_part(repository: Repository) -> str:
     if not (points := (await repository.list_points()).points):
         return ""
-    await verify_newest_state(repository, points[0].incarnation)
-    for cluster in list_current_clusters((await read_incarnations(repository))[0]):
+    current = list_current_clusters((await read_incarnations(repository))[0])
+    # The loop reads the states of the current clusters.
+    if all(each.lineage.id != points[0].incarnation for each in current):
+        await verify_newest_state(repository, points[0].incarnation)
+    for cluster in current:
         lineage = cluster.lineage
         state = (await read_state(repository, lineage.id, cluster.times_s[0]))[1].state
         present = {each.name for each in points if each.incarnation == lineage.id}
