@@ -96,11 +96,13 @@ def test_domain_secret_and_commit_survive_pushes_a_failed_migration_and_the_loss
         restore_on_empty_host(platform, [guestbook], *kept)
         guestbook.check_data()
         guestbook.run_journey()
-        # The git server is off, which shows after three polls. A failed service or deploy would take precedence.
-        wait_until(
-            lambda: platform.get(f"/stacks/{STACK}")["summary"]["status"] == "unreadable", WAIT_S, "the polls", poll_s=1
-        )
-        assert joe.read("stack", "info", STACK)["source"]["commit_hash"] == good
+        # The git server is off, which shows after three polls.
+        wait_until(lambda: platform.get(f"/stacks/{STACK}")["source"]["poll_error"], WAIT_S, "the polls", poll_s=1)
+        stack = joe.read("stack", "info", STACK)
+        # The cluster state is saved in batches, so it may be older than the failure. If not, the failure is still shown.
+        has_failed = stack["source"]["last_run"]["status"] == "failed"
+        assert stack["summary"]["status"] == ("deploy_failed" if has_failed else "unreadable")
+        assert (stack["status"], stack["source"]["commit_hash"]) == ("running", good)
         assert platform.list_running_releases() == {2}
         assert key in joe.run("exec", f"{STACK}/web", "--", "sh", "-c", "echo $SECRET_KEY")
         assert key not in json.dumps(joe.read("env", "ls", "--stack", STACK))
