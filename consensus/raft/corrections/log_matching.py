@@ -38,6 +38,9 @@ class AppendEntriesReceiver(SyncObjBase):
         log = self.journal
         previous, previous_term = message["prevLogIdx"], message["prevLogTerm"]
         entries = [Entry(*entry) for entry in message["entries"]]
+        if self._contradicts_committed_entries(previous, previous_term):
+            self._report_divergence(node, max(previous, log.first.index))
+            return
         if previous < log.first.index:
             # Compaction removed that entry. The log's first entry is committed, so the leader has the same one.
             previous, previous_term = log.first.index, log.first.term
@@ -68,6 +71,13 @@ class AppendEntriesReceiver(SyncObjBase):
         message["commit_index"] = min(message["commit_index"], entries[-1].index)
         self.pass_to_pysyncobj(node, message)
 
+    def _contradicts_committed_entries(self, index: int, term: int) -> bool:
+        """Return whether a log with an entry of `term` at `index` cannot contain this node's committed entries."""
+        first = self.journal.first
+        if index < first.index:
+            return term > first.term  # Terms never decrease along a log.
+        return index <= self.raftCommitIndex and self.journal.entry_at(index).term != term
+
     def _report_divergence(self, node: Node, index: int) -> None:
         """Report to the leader that the two logs have diverged at entry `index`.
 
@@ -76,7 +86,8 @@ class AppendEntriesReceiver(SyncObjBase):
         if self._has_objected:
             raise LogDiverged(node.id, index, self.snapshots.path.parent)
         self._has_objected = True
-        answer = {"type": "next_node_idx", "next_node_idx": index, "reset": True, "success": False, "objects": True}
+        # Without a reset, the leader repeats its append. It could otherwise send a snapshot, which hides the conflict.
+        answer = {"type": "next_node_idx", "next_node_idx": index, "reset": False, "success": False, "objects": True}
         self.transport.send(node, answer | {"exchange": self._answered_exchange})
 
     def _find_retry_index(self, previous: int) -> int:

@@ -94,3 +94,19 @@ def test_a_message_with_only_the_commit_index_is_not_answered(bench):
     assert not bench.take("next_node_idx")
     bench.receive("b", "append_entries", **fields)
     assert bench.take("next_node_idx")
+
+
+@pytest.mark.parametrize("first", [1, 5], ids=["whole log", "compacted"])
+@pytest.mark.parametrize("previous", [3, 5, 6])
+def test_another_term_at_a_committed_entry_is_an_error(bench, previous, first):
+    """A recovered leader may have compacted the entry at which the histories part, so that it never sends that one."""
+    bench.append("b", 1, (1, 0), ENTRIES, commit=6)
+    bench.flush()
+    bench.storage.journal.deleteEntriesTo(first - 1)
+    bench.take("next_node_idx")
+    bench.append("c", 1001, (previous, 1001), [])
+    ((_, response),) = bench.take("next_node_idx")
+    # After a reset, the leader would send its snapshot, and then count this node as caught up.
+    assert (response["objects"], response["success"], response["reset"]) == (True, False, False)
+    with pytest.raises(RaftError, match="another history"):
+        bench.append("c", 1001, (previous, 1001), [])
