@@ -19,6 +19,7 @@ from api.admission.data_placement import check_volume_placement
 from api.admission.host_access.admission import authorise_command_host_access
 from api.admission.host_access.privileged_containers import RequestAuthor
 from api.admission.pipeline_run_limits import admit_commit, authorise_run_network_policy, authorise_stack_variables
+from api.admission.revocation_warnings import list_revocation_warnings
 from api.admission.secret_references import check_secret_references
 from api.auth.audit_journal import AuditJournal
 from api.auth.authenticator import Authenticator
@@ -447,6 +448,7 @@ class Call:
         authorise_command_host_access(self.state, self.author, command)
         check_volume_placement(self.state, command)
         self.warnings += risky_value_warnings.list_setting_warnings(command)
+        self.warnings += list_revocation_warnings(self.state, command)
         authorise_run_network_policy(self.state, self.identity, command)
         admit_commit(self.state, self.author, command)
         authorise_stack_variables(self.state, self.author, command, self.now_s)

@@ -17,6 +17,7 @@ from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.model.event import Event, EventId, EventPosition, EventType
 from consensus.model.namespace import strip_namespace
 from consensus.queries.namespace_authorization import NAMED_TABLES, WORKLOADS
+from consensus.queries.namespace_history import find_history_start
 from consensus.replica.event_history import EventGap
 from consensus.replica.event_stream import find_resume_position, format_event_id, is_from_other_epoch
 from consensus.replica.state_machine import StateMachine
@@ -186,9 +187,12 @@ class EventFeed:
                 self.live = True
                 return []
             self._position = news[-1].position
-            wanted = [event for event in news if self._wanted.matches(event)]
+            wanted = [event for event in news if self._wanted.matches(event) and self._may_read(event)]
             if wanted:
                 return wanted
+
+    def _may_read(self, event: Event) -> bool:
+        return event.position.index >= find_history_start(self._fsm.state, self._wanted.reach, event.namespace).index
 
     async def wait_for_new_events(self) -> None:
         """Wait until the node applies another log entry. Call this after `ready` returned nothing. Safe to cancel."""

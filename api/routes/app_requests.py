@@ -14,6 +14,7 @@ from api.resources.subject import RouteTargetRow
 from consensus.authorization.access import Access
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import strip_namespace
+from consensus.queries.namespace_history import find_history_start
 from runtime.proxy.access_log import READ_REQUESTS
 from runtime.proxy.access_log_types import HandledRequest, RequestQuery
 
@@ -62,11 +63,12 @@ async def get_app_requests(call: Call) -> Response:
     app = call.state.apps.get(name)
     if app is None:
         raise NotFound(f"there is no app {name!r}")
+    start = find_history_start(call.state, call.reach, app.spec.namespace)
     query = RequestQuery(
         namespace=app.spec.namespace,
         app=strip_namespace(name),
         limit=call.query.integer("limit", least=1, most=MAX_LIMIT) or DEFAULT_LIMIT,
-        since_s=call.query.time_s("since") or 0.0,
+        since_s=max(call.query.time_s("since") or 0.0, start.at_s),
         status=_parse_status_filter(call),
     )
     answers, problems = await call_service_on_nodes(

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
+from collections.abc import Iterable, Iterator
 from typing import get_args
 
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from api.containers.fan_out import NodeProblem, call_service_on_nodes
 from api.containers.usage_sums import UsageSum, sum_usage
@@ -19,8 +21,9 @@ from consensus.model.app import App
 from consensus.model.job import Job
 from consensus.model.namespace import split
 from consensus.model.sizes_and_durations import duration_s
+from consensus.queries.namespace_history import find_history_start
 from runtime.usage_history.sampler import READ_USAGE
-from runtime.usage_history.usage import Grouping, UsageQuery
+from runtime.usage_history.usage import Grouping, Usage, UsageQuery, UsageSeries
 
 MIN_STEP_S = 15
 RETENTION_S = 6 * 3600
@@ -52,16 +55,29 @@ async def get_history(call: Call) -> Response:
     if query.by == "node":
         call.identity.authorise(_READ_NODES_PERMISSION)
     answers, problems = await call_service_on_nodes(call.state, call.deps.nodes, node_id, READ_USAGE, query)
+    start_s = int(query.since_s // query.step_s) * query.step_s
     if query.by != "node":
-        answers = {
-            each: [row for row in rows if call.reach.holds(row.namespace or None)] for each, rows in answers.items()
-        }
+        answers = {each: list(_select_readable(call, rows, start_s, query.step_s)) for each, rows in answers.items()}
     if query.app and not any(answers.values()) and not problems and _find_app_or_job(call, query.app) is None:
         raise NotFound(f"there is no app or job {query.app!r}, and there was none in the last hours")
-    start_s = int(query.since_s // query.step_s) * query.step_s
     return Response(
         History(start=format_utc(start_s), step_s=query.step_s, series=sum_usage(answers), problems=problems)
     )
+
+
+def _select_readable(call: Call, rows: Iterable[UsageSeries], start_s: int, step_s: int) -> Iterator[UsageSeries]:
+    """Yield the series of the user's namespaces, without the intervals that began under a previous tenant."""
+    for row in (each for each in rows if call.reach.holds(each.namespace or None)):
+        hidden = math.ceil((find_history_start(call.state, call.reach, row.namespace).at_s - start_s) / step_s)
+        if hidden <= 0:
+            yield row
+            continue
+        metrics = {
+            name: [None if number < hidden else value for number, value in enumerate(values)]
+            for name, values in structs.asdict(row.usage).items()
+        }
+        if any(value is not None for values in metrics.values() for value in values):
+            yield structs.replace(row, usage=Usage(**metrics))
 
 
 def _parse_usage_query(call: Call) -> UsageQuery:

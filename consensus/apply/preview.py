@@ -169,7 +169,7 @@ def _create_preview(draft: Draft, row: Preview) -> AnyOutcome:
         created_at_s=now_s,
         updated_at_s=now_s,
     )
-    draft.put_tenant(own)
+    draft.put_tenant(tenant.with_history_starts(draft, own))
     tenant.emit_tenant_event(draft, EventType.TENANT_CREATED, own)
     row = replace(row, status="active", message="", has_namespace=True, since_s=now_s, retry_at_s=0.0)
     draft.put(row)

@@ -25,14 +25,14 @@ from consensus.commands import (
     SuspendTenant,
     UpdateTenant,
 )
-from consensus.log.feature_levels import BOUND_CREDENTIALS, CONFINED_WORKLOADS
+from consensus.log.feature_levels import BOUND_CREDENTIALS, CONFINED_WORKLOADS, HISTORY_STARTS
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.event import EventType
 from consensus.model.host_access import host_access
 from consensus.model.job import Job
 from consensus.model.job_run import JobRunStatus
-from consensus.model.tenant import Quotas, Tenant, describe_exceeded_quotas
+from consensus.model.tenant import HistoryStart, Quotas, Tenant, describe_exceeded_quotas
 from consensus.model.user import User
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
@@ -51,7 +51,7 @@ def create(draft: Draft, command: CreateTenant) -> AnyOutcome:
     refusal = _check_user_exists(draft, "owner_id", tenant.owner_id) or _check_namespaces_free(draft, tenant.namespaces)
     if refusal is not None:
         return refusal
-    draft.put_tenant(tenant)
+    draft.put_tenant(with_history_starts(draft, tenant))
     emit_tenant_event(draft, EventType.TENANT_CREATED, tenant)
     return _check_isolation_level_feasible(draft, tenant) or Done()
 
@@ -194,8 +194,26 @@ def _update_tenant_fields(draft: Draft, tenant: Tenant, **changes: Any) -> None:
             # Its replicas may have to stop or move, and their network isolation may change.
             draft.touched_apps.update(list_keys(draft.state, "apps", *tenant.namespaces, *changed.namespaces))
         changed = replace(changed, updated_at_s=draft.time_s)
-        draft.put_tenant(changed)
+        draft.put_tenant(with_history_starts(draft, changed))
         emit_tenant_event(draft, EventType.TENANT_UPDATED, changed)
+
+
+def with_history_starts(draft: Draft, tenant: Tenant) -> Tenant:
+    """Return `tenant` with a history start for each empty namespace that it gains.
+
+    A namespace with contents keeps its history, because it is handed over on purpose.
+    """
+    if draft.state.feature_level < HISTORY_STARTS:
+        return tenant
+    starts = {}
+    for name in tenant.namespaces:
+        previous = draft.before.find_tenant(name)
+        is_gained = draft.state.tenant_by_namespace.get(name) != tenant.id
+        if is_gained and not contents(draft.state, [name]):
+            starts[name] = HistoryStart(index=draft.index, at_s=draft.time_s)
+        elif (holder := previous if is_gained else tenant) is not None and name in holder.history_starts:
+            starts[name] = holder.history_starts[name]
+    return replace(tenant, history_starts=starts)
 
 
 def emit_tenant_event(draft: Draft, event_type: EventType, tenant: Tenant) -> None:

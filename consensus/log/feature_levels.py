@@ -512,6 +512,8 @@ DATA_TRANSFERS = 8
 """From this level on, a volume added to a stack's service is filled from the replica being replaced."""
 RECOVERY_EPOCHS = 8
 """From this level on, a forced recovery starts a new epoch of event IDs."""
+HISTORY_STARTS = 8
+"""From this level on, a tenant that receives an empty namespace cannot read its earlier logs, events and metrics."""
 HOST_PATH_MOVES = 8
 """From this level on, a hostpath volume can be assigned to another node if its own node is gone."""
 DATA_HOLDS = 8
@@ -990,6 +992,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Once, "context"): STORED_RESPONSES,
     (AuditNote, "objects"): OWNERS,
     (Tenant, "payer"): OWNERS,
+    (Tenant, "history_starts"): HISTORY_STARTS,
     **{(AlertReceiver, name): 5 for name in ("discord", "telegram", "ntfy", "heartbeat")},
     (Cluster, "ca_rotation"): 5,
 }

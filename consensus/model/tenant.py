@@ -98,6 +98,13 @@ class Defaults(Struct, frozen=True, forbid_unknown_fields=True):
         yield from catch_parse_problems("volume_size", memory_bytes, self.volume_size)
 
 
+class HistoryStart(Struct, frozen=True, kw_only=True):
+    """The index and time of the log entry with which a tenant received an empty namespace."""
+
+    index: int
+    at_s: float
+
+
 class Tenant(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A tenant's stored state.
 
@@ -109,6 +116,8 @@ class Tenant(Struct, frozen=True, kw_only=True, omit_defaults=True):
         suspended: if true, the tenant's containers are stopped and nothing new may be created.
         payer: the id of another tenant whose quotas this tenant's usage also counts against, or "". Only the tenants of
             previews have one.
+        history_starts: where the tenant's own history begins, by namespace. Earlier logs, events and metrics are those
+            of the name's previous users.
     """
 
     id: Name
@@ -123,6 +132,7 @@ class Tenant(Struct, frozen=True, kw_only=True, omit_defaults=True):
     labels: dict[str, str] = field(default_factory=dict)
     suspended: bool = False
     payer: str = ""
+    history_starts: dict[str, HistoryStart] = field(default_factory=dict)
     created_at_s: float
     updated_at_s: float
 

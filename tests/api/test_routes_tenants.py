@@ -5,6 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
+
+from consensus import commands
+from consensus.model.node import NodeStatus
+from runtime.logs.removed_container import FormerContainer
 
 FINANCE = {
     "name": "Finance",
@@ -115,3 +120,49 @@ async def test_the_largest_quota_limits_nothing(admin: Any, owner: Any) -> None:
     assert (await admin.send("PUT", "/tenants/finance/quotas", {"cpu_limit": 1e308}))[0] == 200
     body = {"name": "db", "image": "x", "namespace": "finance", "resources": {"cpu": 1}}
     assert (await owner.send("POST", "/deploy", body))[0] == 201
+
+
+async def test_a_reused_namespace_does_not_show_its_earlier_history(world: Any, admin: Any, owner: Any) -> None:
+    """Logs, events, requests and metrics are retained by the namespace's name."""
+    (old,) = await world.deploy("db", namespace="shop", replicas=1)
+    task = world.fsm.state.tasks[old]
+    task = replace(task, app="db", created_at_s=task.created_at_s - 1)
+    world.containers.removed["node-1"] = [FormerContainer(task=task, namespace="shop")]
+    await world.propose(commands.DeleteApp("shop/db"))
+    await world.propose(commands.ReportTasks("node-1", [], [old]))
+    assert (await admin.send("POST", "/tenants/finance/namespaces", {"namespace": "shop"}))[0] == 200
+    (new,) = await world.deploy("db", namespace="shop", replicas=1)
+
+    for client, is_shown in ((owner, False), (admin, True)):
+        assert (await client.send("GET", f"/containers/{old}/logs"))[0] == (200 if is_shown else 404)
+        assert (old in (await client.get("/apps/db/logs?previous=true&namespace=shop"))["logs"]) is is_shown
+        events = str(await client.get("/events"))
+        assert (old in events, new in events) == (is_shown, True)
+        assert bool((await client.get("/history?by=app"))["series"]) is is_shown
+        await client.get("/apps/db/requests?namespace=shop")
+        assert (world.requests.asked[-1].since_s == 0) is is_shown
+
+
+async def test_a_namespace_with_contents_is_handed_over_with_its_history(world: Any, admin: Any, owner: Any) -> None:
+    (task,) = await world.deploy("db", namespace="shop", replicas=1)
+    assert (await admin.send("POST", "/tenants/finance/namespaces", {"namespace": "shop"}))[0] == 200
+    assert task in str(await owner.get("/events"))
+
+    start = world.fsm.state.tenants["finance"].history_starts["finance"]
+    await world.deploy("api", namespace="finance")
+    assert (await admin.send("POST", "/tenants", {"name": "sales"}))[0] == 201
+    assert (await admin.send("POST", "/tenants/sales/namespaces", {"namespace": "finance", "move": True}))[0] == 200
+    assert world.fsm.state.tenants["sales"].history_starts["finance"] == start
+    assert world.fsm.state.tenants["finance"].history_starts == {}
+
+
+async def test_revoking_access_warns_of_lost_nodes(world: Any, admin: Any, owner: Any) -> None:
+    async def add_and_remove_member():
+        joe = {"username": "joe", "password": "joe-password", "role": "viewer"}
+        assert (await owner.send("POST", "/tenants/finance/members", joe))[0] == 200
+        return (await owner.send("DELETE", "/tenants/finance/members/joe"))[1].get("warnings", [])
+
+    assert await add_and_remove_member() == []
+    await world.propose(commands.SetNodeStatus("node-1", NodeStatus.READY, NodeStatus.LOST))
+    (warning,) = await add_and_remove_member()
+    assert warning.startswith("this change has not reached 1 lost node. ")
