@@ -124,7 +124,7 @@ def list_changed_settings(old: StackSettings, new: StackSettings) -> Iterator[Un
 
 
 def list_changed_variables(old: StackSettings, new: StackSettings) -> Iterator[str]:
-    yield from _list_changed_names(old.variables, new.variables)
+    yield from _list_changed_names(old.all_variables, new.all_variables)
     for service in sorted({*old.services, *new.services}):
         names = _list_changed_names(old.get_service(service).variables, new.get_service(service).variables)
         yield from (f"{name} of {service}" for name in names)

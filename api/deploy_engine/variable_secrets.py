@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 from msgspec.structs import replace
 
 from api.deploy_engine.secret_rows import find_secret
@@ -9,6 +11,7 @@ from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.loader.errors import ComposeError
 from consensus.model.expansion_limits import TooLarge
 from consensus.model.secret import Secret
+from consensus.model.secret_and_config_versions import make_version_row_key
 from consensus.model.stack_settings import StackSettings
 from consensus.queries.apps.unresolved_secret_references import OpenSecret
 from consensus.store.state import State
@@ -20,12 +23,27 @@ def find_referenced_secrets(state: State, namespace: str, settings: StackSetting
     return [row for name in dict.fromkeys(names) if name and (row := find_secret(state, namespace, name))]
 
 
+def list_versions_until(state: State, row: Secret, at_s: float) -> list[int]:
+    """Return the stored versions of a secret that existed at the time `at_s`, the newest first."""
+    versions = sorted(row.versions, reverse=True)
+    return [
+        each for each in versions if state.secret_versions[make_version_row_key(row.name, each)].created_at_s <= at_s
+    ]
+
+
 def resolve_secret_variables(
-    state: State, open_secret: OpenSecret, namespace: str, settings: StackSettings, age: int = 0
+    state: State,
+    open_secret: OpenSecret,
+    namespace: str,
+    settings: StackSettings,
+    age: int = 0,
+    *,
+    at_s: float = math.inf,
 ) -> StackSettings:
     """Return `settings` with the values of the referenced secrets filled in. Raises `SecretUnavailable`.
 
-    `age` is the number of versions to go back in each secret, limited to the versions that it has.
+    `age` is the number of versions to go back in each secret, limited to the versions that it has. With `at_s`, it
+    counts from the version that was current at that time, if that one is still stored.
     """
     unreadable: dict[str, str] = {}
 
@@ -33,7 +51,7 @@ def resolve_secret_variables(
         if (row := find_secret(state, namespace, name)) is None:
             unreadable[field] = f"there is no secret {name!r} in namespace {namespace!r}"
             return ""
-        versions = sorted(row.versions, reverse=True)
+        versions = list_versions_until(state, row, at_s) or list_versions_until(state, row, math.inf)
         try:
             text = open_secret(state, row.name, versions[min(age, len(versions) - 1)]).decode("utf-8-sig")
         except UnicodeDecodeError:

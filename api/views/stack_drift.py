@@ -15,7 +15,6 @@ from consensus.apply.content_drift import map_manual_edits_by_service
 from consensus.apply.manual_changes import map_manual_changes
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import PipelineRunStatus
-from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.stack_rendering import Unapplied
 from consensus.queries.backups.restores import list_restores
 from consensus.queries.network.unserved_domains import (
@@ -29,7 +28,7 @@ from consensus.queries.stacks.git_stacks import (
     list_runs_newest_first,
     map_rotated_secrets,
 )
-from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys
+from consensus.queries.stacks.stack_deploys import find_deploy_that_read_secrets, find_row_by_name, list_deploys
 from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.queries.volumes.data_holds import explain_data_hold, is_held
@@ -142,8 +141,7 @@ def _describe_undeployed_commit(state: State, pipeline: Pipeline) -> Iterator[St
 def _find_secrets_read_at_s(state: State, pipeline: Pipeline) -> float:
     """Return when the secrets that the stack's variables refer to were last read for the running version.
 
-    Returns infinity if nothing runs. A deploy that changes only settings rereads a secret only if the stack's stored
-    definition still refers to it. A rollback uses the values that its target deploy read.
+    Returns infinity if nothing runs.
     """
     stack, deployed = pipeline.namespace, pipeline.deployed
     if (current := find_current_deploy(state, stack)) is None or deployed is None:
@@ -152,15 +150,9 @@ def _find_secrets_read_at_s(state: State, pipeline: Pipeline) -> float:
     # The deploy of the last run may have been pruned.
     run = next((each for each in list_runs_newest_first(state, pipeline) if each.has_deployed), None)
     at_s = next((row.created_at_s for row in rows if run and row.source.run_id == run.id), deployed.at_s)
-    target, rendering = current.number, find_rendering(state, stack)
-    follows = rendering is not None and not rendering.source.frozen
-    for row in reversed(rows):
-        if row.number > target or (row.source.settings and not follows) or row.status is StackDeployStatus.ROLLED_BACK:
-            continue
-        if not row.source.restores:
-            at_s = at_s if target == current.number and not row.source.settings else row.created_at_s
-            break
-        target = row.source.restores
+    reader, target = find_deploy_that_read_secrets(rows, current.number, find_rendering(state, stack))
+    if reader is not None and (target != current.number or reader.source.settings):
+        at_s = reader.created_at_s
     # A restore writes the secrets together with the services that use them.
     return max([at_s, *(row.swapped_at_s or 0.0 for row in list_restores(state, stack))])
 

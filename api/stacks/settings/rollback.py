@@ -30,7 +30,9 @@ from api.deploy_engine.settings_store import (
     load_settings_for_next_deploy,
     load_settings_version,
     plan_settings_update,
+    translate_secret_unavailable,
 )
+from api.deploy_engine.variable_secrets import find_referenced_secrets, list_versions_until, resolve_secret_variables
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.stored.legacy_stack_import import import_legacy_rollback_target
@@ -41,13 +43,19 @@ from api.specs.secret_comparison import secret_has_value
 from api.views.stack import find_stack_files_secret
 from consensus.apply.manual_changes import list_changed_fields
 from consensus.log.feature_levels import STACK_SETTINGS, STORED_SOURCES
+from consensus.model.namespace import strip_namespace
 from consensus.model.spec_merge import make_route_key, merge_three_way
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_rendering import Rendering, Unapplied
 from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings, Variable
 from consensus.queries.security.version_authors import find_author_permission_level
-from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_newest_settings_version
+from consensus.queries.stacks.stack_deploys import (
+    find_deploy_that_read_secrets,
+    find_newest_deploy,
+    find_newest_settings_version,
+    list_deploys,
+)
 from consensus.store.state import State
 
 _NOT_STORED_WARNING = "the earlier settings are no longer stored, so today's are kept"
@@ -86,6 +94,7 @@ async def plan_settings_rollback(
         return RestoredSettings(objects)
     if (earlier := await _load_rollback_target_settings(call, stack, objects)) is None:
         return RestoredSettings(objects, warnings=[_NOT_STORED_WARNING])
+    earlier, unrestored = (earlier, []) if row is None else _with_secret_values_of_deploy(call, earlier, row)
     today = with_images_matching_data(call.state, stack, load_own_settings(call, stack))
     limit_permissions_to_settings_author(call, stack, earlier, objects.settings_version)
     limit_permissions_to_settings_author(call, stack, today)
@@ -120,12 +129,35 @@ async def plan_settings_rollback(
     changed = ", ".join(list_changed_variables(today, settings))
     sized = {name for each in (today, settings) for name, own in each.services.items() if own.replicas is not None}
     warnings = [f"the rollback changes these variables: {changed}"] * bool(changed)
+    warnings += (
+        f"secret {name} no longer has its version from that deploy, so its variables may get its current value"
+        for name in unrestored
+    )
     warnings += map(str, rendered.unused)
     operations, secrets = (
         plan_settings_update(call, stack, settings),
         _list_secrets_to_reset(call, stack, objects, settings),
     )
     return RestoredSettings(objects, operations, warnings, frozenset(sized), settings, secrets, kept)
+
+
+def _with_secret_values_of_deploy(
+    call: Call, settings: StackSettings, row: StackDeploy
+) -> tuple[StackSettings, list[str]]:
+    """Return `settings` with the values that their referenced secrets had for the deploy `row`. Raises ApiError.
+
+    Also returns the names of the secrets whose version from that time is no longer stored.
+    """
+    state, stack = call.state, row.stack
+    reader, _ = find_deploy_that_read_secrets(list_deploys(state, stack), row.number, row.objects.rendering)
+    at_s = (reader or row).created_at_s
+    unrestored = [
+        strip_namespace(each.name)
+        for each in find_referenced_secrets(state, stack, settings)
+        if not list_versions_until(state, each, at_s)
+    ]
+    with translate_secret_unavailable():
+        return resolve_secret_variables(state, call.deps.secret_values.open, stack, settings, at_s=at_s), unrestored
 
 
 async def plan_exact_settings_restore(call: Call, stack: str, objects: ReplacedObjects) -> RestoredSettings:

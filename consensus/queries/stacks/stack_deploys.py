@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from consensus.log.feature_levels import STACK_SETTINGS
@@ -11,7 +11,8 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
-from consensus.model.stack_deploy import StackDeploy
+from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
+from consensus.model.stack_rendering import Rendering
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.task import Task
 from consensus.queries.apps.dependencies import is_completion_awaited
@@ -101,3 +102,21 @@ def is_broken(state: State, app: App) -> bool:
 def is_migration(state: State, app: App) -> bool:
     """Return whether the app is a data migration: a one-shot whose completion other apps wait for."""
     return app.spec.restart.policy != "always" and is_completion_awaited(state, app)
+
+
+def find_deploy_that_read_secrets(
+    rows: Sequence[StackDeploy], number: int, rendering: Rendering | None
+) -> tuple[StackDeploy | None, int]:
+    """Return the deploy that read the secret variables of deploy `number`, and the number that rollbacks led to.
+
+    A deploy that changes only settings rereads a secret only if the stack's stored definition, in `rendering`, still
+    refers to it. A rollback uses the values that its target read. The deploy is None if it has been pruned.
+    """
+    follows = rendering is not None and not rendering.source.frozen
+    for row in reversed(rows):
+        if row.number > number or (row.source.settings and not follows) or row.status is StackDeployStatus.ROLLED_BACK:
+            continue
+        if not row.source.restores:
+            return row, number
+        number = row.source.restores
+    return None, number

@@ -205,3 +205,26 @@ def test_new_values_of_the_named_secrets_arrive_and_a_detached_stack_keeps_them(
     shop.run("stack", "detach", shop.name)
     shop.env("set", "OTHER=detached")
     assert (shop.read("OTHER"), shop.read_values()) == (["detached"], values)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("is_overridden", [False, True], ids=["rotated", "rotated and overridden"])
+@pytest.mark.parametrize("command", ["rollback", "stack rollback --exact"])
+def test_a_rollback_restores_the_values_that_the_named_secrets_had(shop, is_overridden, command):
+    def deploy_secrets(named, shared):
+        for name, value in (("named", named), ("shared", shared)):
+            shop.run("secret", "update", name, "-", "-n", shop.name, stdin=value)
+        shop.trigger()
+        shop.wait_for_run()
+
+    # A short value is rendered as text, not as a reference.
+    deploy_secrets("old-named", "SHARED=old-shared\nOTHER=123")
+    deploy_secrets("new-named", "SHARED=new-shared\nOTHER=456")
+    if is_overridden:
+        shop.env("set", "NAMED=newest-named", "SHARED=newest-shared")
+    for target in (2, 4 + is_overridden):  # The second target is the first rollback.
+        shop.run(*command.split(), shop.name, "--to", str(target))
+        assert (shop.read_values(), shop.read("OTHER")) == (OLD, ["123"])
+        assert "named" in str(shop.request("GET", f"/stacks/{shop.name}")["unapplied"])
+        deploy_secrets("new-named", "SHARED=new-shared\nOTHER=456")
+        assert shop.read("NAMED", "OTHER") == ["new-named", "456"]
