@@ -17,7 +17,7 @@ from api.resources.route import Route
 from api.resources.subject import RouteTargetRow
 from api.routes.volume_copies import Copies, FailoverMode, VolumeChanged, parse_replication_policy
 from api.specs.replication_warnings import warn_of_replication_policy, warn_of_unenforced_size
-from api.views.volume import VolumeItem, make_volume_item
+from api.views.volume import VolumeItem, list_idle_users, make_volume_item
 from api.views.volume_replication import make_replication_view
 from consensus.authorization.access import Access
 from consensus.commands import CreateVolume, DeleteVolume
@@ -155,7 +155,10 @@ async def delete_by_path(call: Call) -> Response:
 async def _delete(call: Call, name: str, *, force: bool) -> Response:
     volume, message = call.state.volumes.get(name), "Volume deleted successfully"
     note = "" if volume is None else describe_unreachable_data(call.state, volume)
+    users = [] if force else list_idle_users(call.state, name)
     await call.propose(DeleteVolume(name=name, force=force), about=("volumes", name))
+    if users:
+        call.warnings.append(f"{', '.join(users[:5])} still mounted the volume, and will start without its data")
     return Response(Message(name=strip_namespace(name), message=f"{message}. {note}" if note else message))
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from functools import cache
 
 from msgspec import Struct
@@ -33,6 +33,7 @@ from consensus.queries.volumes.copy_records import (
     is_node_lost_or_removed,
 )
 from consensus.queries.volumes.volume_groups import find_mounting_workloads, find_replication_policy, is_in_pool
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 
@@ -58,6 +59,7 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         used_by: the containers that mount it, excluding finished job containers.
+        reserved_by: the apps and jobs that mount it but have no container in `used_by`, such as a stopped app.
         mount_options: the mount options, with any password replaced by ``<hidden>``.
         status: the status of a local volume's data: `empty` before it has any, `present`, `missing` if its node cannot
             find it, `unreachable` while its node is offline, or `unknown` if its node has not reported it. Null for
@@ -86,6 +88,7 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
     labels: dict[str, str]
     created_at: str
     used_by: list[str]
+    reserved_by: list[str] = []
     node_id: str | None
     path: str | None
     server: str | None
@@ -129,6 +132,15 @@ def map_tasks_by_volume(state: State) -> Mapping[str, list[str]]:
         return [key for owner in owners for key in map_users(owner).get(volume, ())] or None
 
     return LazyMapping(find, lambda: state.volumes)
+
+
+def list_idle_users(state: State, volume: str, running: Collection[str] = ()) -> list[str]:
+    """Return the names of the apps and jobs that may mount `volume` when they start, except those in `running`."""
+    specs = {key: state.apps[key].spec for key in state.find_rows_mounting("apps", [volume])}
+    specs |= {key: state.jobs[key].spec for key in state.find_rows_mounting("jobs", [volume])}
+    keys = {key for key, spec in specs.items() if any(mount.may_refer_to(volume) for mount in spec.all_volume_mounts)}
+    keys.update(state.find(secondary_indexes.APP_VOLUMES_BY_VOLUME, volume))
+    return sorted(map(strip_namespace, keys.difference(running)))
 
 
 def _compute_data_status(state: State, volume: Volume) -> tuple[str | None, str]:
@@ -183,6 +195,7 @@ def make_volume_item(
         labels=volume.labels,
         created_at=format_utc(volume.created_at_s),
         used_by=sorted(used_by),
+        reserved_by=list_idle_users(state, volume.name, {state.tasks[key].app for key in used_by}),
         node_id=volume.node_id,
         path=volume.path,
         server=volume.server,

@@ -140,6 +140,7 @@ async def test_volumes(admin: Any, world: Any, data_status: str) -> None:
         "snapshot": False,
         "status": data_status,
         "message": "",
+        "reserved_by": [],
         "copies": 1,
         "pooled": False,
         "max_loss": 60,
@@ -159,6 +160,26 @@ async def test_volumes(admin: Any, world: Any, data_status: str) -> None:
     assert (await admin.send("DELETE", "/volumes/made-on-use?force=true"))[0] == 200
     assert (await admin.send("POST", "/volumes/delete", {"name": "data"}))[0] == 404
     assert (await admin.send("GET", "/volumes/data"))[0] == 404
+
+
+async def test_a_volume_names_the_apps_and_jobs_that_are_not_running(admin: Any, world: Any) -> None:
+    mount = {"volumes": [{"name": "data", "mount_path": "/data"}]}
+    (task_id,) = await world.deploy("db", replicas=1, **mount)
+    await world.deploy("other", replicas=0, volumes=[{"name": "data-2", "mount_path": "/data"}])
+    assert (await admin.send("POST", "/jobs", {"name": "report", "image": "x", "schedule": "@daily", **mount}))[
+        0
+    ] == 201
+    assert (await admin.get("/volumes/data"))["reserved_by"] == ["report"]
+
+    assert (await admin.send("POST", "/apps/db/stop"))[0] == 200
+    await world.propose(commands.ReportTasks("node-1", [], [task_id]))
+    volume = await admin.get("/volumes/data")
+    assert (volume["used_by"], volume["reserved_by"]) == ([], ["db", "report"])
+    status, response = await admin.send("DELETE", "/volumes/data")
+    assert (status, response["warnings"]) == (
+        200,
+        ["db, report still mounted the volume, and will start without its data"],
+    )
 
 
 async def test_the_endpoints_of_a_service_follow_its_containers(admin: Any, world: Any) -> None:

@@ -8,7 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-_DEFAULTS = {"copies": 1, "pooled": False, "in_pool": False, "awaits_replica": False, "sync_interval": 2}
+_DEFAULTS = {
+    "reserved_by": [],
+    "copies": 1,
+    "pooled": False,
+    "in_pool": False,
+    "awaits_replica": False,
+    "sync_interval": 2,
+}
 _REPLICATION_FIELDS = ("max_loss", "failover", "replication")
 _UNITS_S = (("d", 86400), ("h", 3600), ("m", 60))
 

@@ -223,6 +223,7 @@ class Volume(Struct, frozen=True, kw_only=True):
 
     Attributes:
         used_by: the containers that mount it, excluding finished job containers.
+        reserved_by: the apps and jobs that mount it but have no container in `used_by`, such as a stopped app.
         mount_options: the mount options, with any password replaced by ``<hidden>``.
         status: the status of a local volume's data: `empty` before it has any, `present`, `missing` if its node cannot
             find it, `unreachable` while its node is offline, or `unknown` if its node has not reported it. Null for
@@ -259,6 +260,7 @@ class Volume(Struct, frozen=True, kw_only=True):
     without_quota: str = "warn"
     cloned_from: str | None = None
     snapshot: bool = False
+    reserved_by: list[str] = field(default_factory=list)
     status: str | None = None
     message: str = ""
     copies: int = 0

@@ -93,6 +93,8 @@ def _choose_list_columns(usage: bool) -> dict[str, str]:
 
 
 def _format_volume_row(row: Row) -> Row:
+    if idle := [f"{name} (not running)" for name in row.get("reserved_by", ())]:
+        row = {**row, "used_by": [*row["used_by"], *idle]}
     row = add_replication_columns(row)
     return row if row.get("bytes") is None else {**row, "bytes": format_size(row["bytes"])}
 
@@ -218,7 +220,9 @@ async def _confirm_deletion(client: AsyncRequests, path: str) -> None:
     if row["type"] == "local" and row["node_id"] is not None and row.get("status") in (None, "present", "unknown"):
         size_bytes = await _fetch_disk_usage(client, row)
         data = "its data" if size_bytes is None else f"its {format_size(size_bytes)} of data"
-        confirm_if_interactive(f"Permanently delete volume {row['namespace']}/{row['name']} with {data}?", yes=False)
+        users = f", which is still mounted by {', '.join(row['reserved_by'])}" if row.get("reserved_by") else ""
+        question = f"Permanently delete volume {row['namespace']}/{row['name']} with {data}{users}?"
+        confirm_if_interactive(question, yes=False)
     return None
 
 

@@ -18,10 +18,13 @@ import { DatabaseList } from "./volumes/databases.js";
 import { KeptCopies } from "./volumes/kept.js";
 import { DataStatus, Volume, sizeOf } from "./volumes/volume.js";
 
+/** The apps and jobs that mount a volume, whether they run or not. @param {any} volume */
+const listUsers = (volume) => [...appsOf(volume.used_by), ...(volume.reserved_by ?? [])];
+
 /** @type {import("../parts/table.js").Column[]} */
 const COLUMNS = [
   { title: "Volume", value: (volume) => volume.name, width: "24%" },
-  { title: "Used by", value: (volume) => appsOf(volume.used_by).join(", "), show: (volume) => (volume.used_by.length ? html`<${AppLinks} names=${appsOf(volume.used_by)} namespace=${volume.namespace} />` : html`<${Status} of="unused" tone="quiet" />`) },
+  { title: "Used by", value: (volume) => listUsers(volume).join(", "), show: (volume) => (listUsers(volume).length ? html`<${AppLinks} names=${listUsers(volume)} namespace=${volume.namespace} />` : html`<${Status} of="unused" tone="quiet" />`) },
   { title: "Data", value: (volume) => volume.status, show: (volume) => html`<${DataStatus} volume=${volume} />` },
   { title: "Size limit", value: (volume) => volume.size, show: sizeOf, number: true },
   { title: "Type", value: (volume) => volume.type },

@@ -57,6 +57,7 @@ export function Volume({ name, tab }) {
         ["Labels", labels.join(", ")],
         ["Created", html`<${Ago} at=${volume.created_at} />`],
         ["Used by", volume.used_by.length ? html`<${AppLinks} names=${appsOf(volume.used_by)} namespace=${namespace} />` : "no container"],
+        ["Reserved by", volume.reserved_by?.length ? html`<${AppLinks} names=${volume.reserved_by} namespace=${namespace} />` : null],
       ]} />
     <//>
     ${volume.type === "local" &&
@@ -125,7 +126,7 @@ function Actions({ volume }) {
         <${Field} label="Node" type="choice" options=${nodes.map((node) => node.id).filter((id) => id !== volume.node_id)} value=${text} set=${setText} />
       <//>`}`}
     <${Delete} needs="DELETE /volumes/{volume_name}" namespace=${namespace} name=${name} command=${["volume", "delete", name, ...(force ? ["--force"] : []), ...where]}
-      about=${prose(`${restoreNote(volume).trim() || "All its data is lost."}${used ? ` ${used}` : ""}`)} opened=${() => setForce(false)}
+      about=${prose(`${restoreNote(volume).trim() || "All its data is lost."}${used ? ` ${used}` : ""}${volume.reserved_by?.length ? ` ${volume.reserved_by.join(", ")} will start without it.` : ""}`)} opened=${() => setForce(false)}
       path=${path + query} parameters=${{ force: force || undefined }} back="volumes">
       ${used && html`<${Check} label="Delete it even though containers use it" value=${force} set=${setForce} />`}
     <//>

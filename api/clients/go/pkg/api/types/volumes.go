@@ -13,7 +13,9 @@ type StoredVolume struct {
 	Labels    map[string]string `json:"labels"`
 	CreatedAt time.Time         `json:"created_at"`
 	// UsedBy: the containers that mount it, excluding finished job containers.
-	UsedBy     []string `json:"used_by"`
+	UsedBy []string `json:"used_by"`
+	// ReservedBy: the apps and jobs that mount it but have no container in UsedBy, such as a stopped app.
+	ReservedBy []string `json:"reserved_by"`
 	NodeID     string   `json:"node_id"`
 	Path       string   `json:"path"`
 	Server     string   `json:"server"`
