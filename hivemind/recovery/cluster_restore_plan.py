@@ -148,6 +148,8 @@ async def plan_cluster_restore(
             warnings += (f"stack {name}: {each}" for each in describe_missing_contents(chosen, images))
         except (RepositoryDamaged, msgspec.MsgspecError) as error:
             warnings.append(f"stack {name} is not restored: {error}. `hivemind backup ls {name}` lists other points")
+    if until_s != math.inf:
+        warnings += _warn_of_later_commits(state)
     if wanted:
         known = ", ".join(sorted({each.host_path for own in points for each in own.volumes} - {""})) or "none has any"
         raise ValueError(
@@ -156,6 +158,16 @@ async def plan_cluster_restore(
     return ClusterRestorePlan(
         saved=saved, image=image, saved_at_s=saved_at_s, stacks=stacks, blobs=blobs, warnings=warnings
     )
+
+
+def _warn_of_later_commits(state: State) -> list[str]:
+    """Return a warning if git stacks will poll their repositories, and so leave the code of an earlier point."""
+    polled = (each for each in state.pipelines.values() if each.spec.stack_config and each.poll_interval_s is not None)
+    names = ", ".join(sorted(each.namespace for each in polled if each.preview_of is None))
+    return [
+        f"once restored, these stacks deploy the newest commit of their repositories: {names}. Revert any commit that"
+        " must not run again, such as a bad migration"
+    ] * bool(names)
 
 
 def _warn_of_clusters_without_state(

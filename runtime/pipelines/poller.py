@@ -25,6 +25,7 @@ from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, is_commit_id
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.outcomes import Refusal
+from consensus.queries.backups.restores import find_restore_in_progress
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -83,8 +84,11 @@ def build_start_run_command(state: State, pipeline: Pipeline, found: Commit) -> 
     """Return the command that starts a run for `found`, the newest commit or tag.
 
     Returns None if a run for `found` has already started. Also returns None if the latest run is in progress and has
-    not chosen its commit yet, because that run may still build `found`.
+    not chosen its commit yet, because that run may still build `found`. A stack that is being restored is
+    left for a later poll, because its run would fail.
     """
+    if pipeline.spec.stack_config is not None and find_restore_in_progress(state, pipeline.namespace):
+        return None
     latest = runs_of(state, pipeline.name)[-1:]
     if pipeline.newest == (found.tag or found.hash) or any(
         run.commit is None and not run.status.ended for run in latest

@@ -99,7 +99,7 @@ def test_domain_secret_and_commit_survive_pushes_a_failed_migration_and_the_loss
         # The git server is off, which shows after three polls.
         wait_until(lambda: platform.get(f"/stacks/{STACK}")["source"]["poll_error"], WAIT_S, "the polls", poll_s=1)
         stack = joe.read("stack", "info", STACK)
-        # The cluster state is saved in batches, so it may be older than the failure. If not, the failure is still shown.
+        # The cluster state is saved in batches, so it may predate the failure. If not, the failure is still shown.
         has_failed = stack["source"]["last_run"]["status"] == "failed"
         assert stack["summary"]["status"] == ("deploy_failed" if has_failed else "unreadable")
         assert (stack["status"], stack["source"]["commit_hash"]) == ("running", good)

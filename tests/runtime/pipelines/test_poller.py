@@ -11,10 +11,13 @@ import pytest
 import trio
 
 from consensus import commands as c
+from consensus.apply.draft import Draft
+from consensus.log.entry import CommandId
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_trigger import PipelineTriggers
+from consensus.model.restore import Restore, RestoreSource, RestoreStatus
 from consensus.outcomes import Done, RunStarted
 from runtime.pipelines import poller
 from runtime.ssrf_protection import UserUrlGuard
@@ -60,6 +63,17 @@ def test_a_run_begins_once_for_each_new_commit() -> None:
         feed(c.CancelPipelineRun(run_id))
     feed.accepted(c.RerunPipeline(min(feed.state.pipeline_runs.values(), key=lambda run: run.number).id))
     assert command(NEW) is None, "a user has chosen the older commit"
+
+
+@pytest.mark.parametrize("status", [RestoreStatus.LOADING, RestoreStatus.SUCCEEDED])
+def test_a_stack_is_not_built_during_its_restore(status) -> None:
+    draft = Draft(_feed().state, index=0, time_s=0.0, command_id=CommandId("test", 1))
+    draft.put(Restore(stack="shop", number=1, status=status, source=RestoreSource(stack="shop")))
+    spec = PipelineSpec(repository_url="https://example.com/shop", stack_config=PipelineStack())
+    command = poller.build_start_run_command(
+        draft.state, Pipeline(name="shop", namespace="shop", spec=spec), Commit(NEW)
+    )
+    assert (command is not None) is status.is_final
 
 
 def test_a_run_without_a_known_commit_is_waited_for() -> None:

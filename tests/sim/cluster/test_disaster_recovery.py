@@ -149,6 +149,19 @@ def test_a_time_brings_back_a_deleted_stack_and_the_default_does_not(site):
 
 
 @pytest.mark.soak
+def test_a_restore_to_a_time_warns_that_git_stacks_deploy_later_commits(site):
+    pipeline = {"name": "shop", "namespace": "shop", "repository_url": "https://127.0.0.1:1/shop", "stack_config": {}}
+    with site.cluster.client(1) as client:
+        client.post("/api/cicd/pipelines", json=pipeline | {"poll_interval": "1h"}).raise_for_status()
+    site.run("backup", "run")
+    now = datetime.fromtimestamp(time.time() + 1, UTC).isoformat()
+    site.lose()
+    warning = "these stacks deploy the newest commit of their repositories: shop."
+    assert warning in " ".join(site.prepare(site.add_server(), "--point", now).split())
+    assert warning not in " ".join(site.prepare(site.add_server()).split())
+
+
+@pytest.mark.soak
 def test_the_id_of_one_point_selects_the_whole_run(site):
     site.deploy("blog")
     time.sleep(20)
