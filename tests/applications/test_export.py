@@ -13,6 +13,8 @@ import pytest
 from tests.applications.guestbook import Guestbook
 from tests.applications.miniflux import Miniflux
 from tests.applications.platforms import Hivemind, open_platform
+from tests.applications.visitor import WAIT_S
+from tests.support.waiting import wait_until
 
 COMPOSE = os.environ.get("HIVEMIND_TEST_COMPOSE", "")
 pytestmark = [
@@ -37,6 +39,11 @@ class ReverseProxy(httpx2.HTTPTransport):
         return super().handle_request(
             httpx2.Request(request.method, url, headers=headers, stream=request.stream, extensions=request.extensions)
         )
+
+
+def is_archive_current(platform, stack):
+    archives = platform.get("/databases/db", namespace=stack)["archives"]
+    return [each["state"] for each in archives] == ["current"]
 
 
 def restore_with_restic(home, stack):
@@ -68,6 +75,9 @@ def test_an_export_runs_under_docker_compose(kind, tool, tmp_path):
             # No freeze is this short, so its databases are dumped.
             platform.run("backup", "set", kind.name, "--max-freeze", "1ms")
         platform.run("backup", "run")
+        if kind is Miniflux:
+            # The first recovery point may precede the WAL archive, which fails verification until it has a base backup.
+            wait_until(partial(is_archive_current, platform, kind.name), WAIT_S, "the base backup", poll_s=1)
         platform.destroy()
         shutil.rmtree(tmp_path / kind.name)
 
