@@ -65,6 +65,7 @@ def test_a_volume_is_backed_up_and_restored(open_page: Any, cluster: Any, tmp_pa
     with cluster.client(1) as client:
         client.post("/api/scale", json={"name": "files", "replicas": 0}).raise_for_status()
     expect(page.get_by_text("no container")).to_be_visible()
+    expect(page.locator("dt:text-is('Reserved by') + dd")).to_have_text("files")
     page.get_by_role("row", name="files").get_by_role("button", name="Restore").click()
     expect(page.get_by_role("dialog").get_by_label("Backup")).to_contain_text("latest")
     expect(page.get_by_role("dialog")).to_contain_text("loses everything written since")
