@@ -151,6 +151,9 @@ class EventFeed:
         # A client at index 0 has seen nothing that could be lost.
         is_foreign = since is not None and is_from_other_epoch(fsm, since) and EventId.parse(since).position.index
         self._foreign_id = since if is_foreign else None
+        self._tenants = fsm.state.tenants
+        self._first_indexes: dict[str | None, int] = {}
+        """The first log index that the client may read, by namespace. Valid for `_tenants`."""
         self.live = False
 
     @property
@@ -192,7 +195,12 @@ class EventFeed:
                 return wanted
 
     def _may_read(self, event: Event) -> bool:
-        return event.position.index >= find_history_start(self._fsm.state, self._wanted.reach, event.namespace).index
+        state, namespace = self._fsm.state, event.namespace
+        if state.tenants is not self._tenants:
+            self._tenants, self._first_indexes = state.tenants, {}
+        if namespace not in self._first_indexes:
+            self._first_indexes[namespace] = find_history_start(state, self._wanted.reach, namespace).index
+        return event.position.index >= self._first_indexes[namespace]
 
     async def wait_for_new_events(self) -> None:
         """Wait until the node applies another log entry. Call this after `ready` returned nothing. Safe to cancel."""
