@@ -136,10 +136,10 @@ def map_tasks_by_volume(state: State) -> Mapping[str, list[str]]:
 
 def list_idle_users(state: State, volume: str, running: Collection[str] = ()) -> list[str]:
     """Return the names of the apps and jobs that may mount `volume` when they start, except those in `running`."""
-    specs = {key: state.apps[key].spec for key in state.find_rows_mounting("apps", [volume])}
-    specs |= {key: state.jobs[key].spec for key in state.find_rows_mounting("jobs", [volume])}
-    keys = {key for key, spec in specs.items() if any(mount.may_refer_to(volume) for mount in spec.all_volume_mounts)}
-    keys.update(state.find(secondary_indexes.APP_VOLUMES_BY_VOLUME, volume))
+    stems = [volume[:end] for end, sign in enumerate(volume) if sign == "-"]
+    keys = set(state.find(secondary_indexes.APP_VOLUMES_BY_VOLUME, volume))
+    for table, by_per_replica_mount in secondary_indexes.BY_PER_REPLICA_MOUNT.items():
+        keys.update(state.find(secondary_indexes.BY_MOUNT[table], volume), state.find(by_per_replica_mount, *stems))
     return sorted(map(strip_namespace, keys.difference(running)))
 
 

@@ -136,6 +136,10 @@ BY_LABEL: Mapping[str, SecondaryIndex[str]] = _declare_all(
 """For each table, its rows by (namespace, label, value), for labels that start with `OWN_LABEL_PREFIX`."""
 BY_MOUNT = _declare_all(_SPECS, "mount", _list_volume_and_host_mounts)
 """For each table, its rows by mounted volume name and mounted host path. See `State.find_rows_mounting`."""
+BY_PER_REPLICA_MOUNT = _declare_all(
+    _SPECS[:2], "per-replica mount", lambda spec: (mount.name for mount in spec.all_volume_mounts if mount.per_replica)
+)
+"""Apps and jobs by the name of each per-replica mount."""
 BY_NETWORK = _declare_all(
     _SPECS[:2], "network", lambda spec: (term for name in spec.networks for term in (name, (name, spec.namespace)))
 )

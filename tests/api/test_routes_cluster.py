@@ -182,6 +182,14 @@ async def test_a_volume_names_the_apps_and_jobs_that_are_not_running(admin: Any,
     )
 
 
+async def test_a_per_replica_volume_names_its_stopped_app(admin: Any, world: Any) -> None:
+    await world.deploy("db", replicas=0, volumes=[{"name": "rows", "mount_path": "/data", "per_replica": True}])
+    await world.deploy("other", replicas=0, volumes=[{"name": "files", "mount_path": "/data"}])
+    for name, users in (("rows-2", ["db"]), ("files-2", [])):
+        assert (await admin.send("POST", "/volumes/create", {"name": name}))[0] == 201
+        assert (await admin.get(f"/volumes/{name}"))["reserved_by"] == users
+
+
 async def test_the_endpoints_of_a_service_follow_its_containers(admin: Any, world: Any) -> None:
     check = {"command": "true", "retries": 4}
     first, second = await world.deploy(service="web.local", ports=[{"container_port": 80}], health_check=check)
