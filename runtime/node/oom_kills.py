@@ -55,6 +55,12 @@ class OomKillDetector:
 
     def __init__(self, *, look_back: bool, cgroups: Cgroups | None = None, kernel_log: str = "/dev/kmsg") -> None:
         cgroups = cgroups or Cgroups()
+        if not cgroups.is_unified:
+            # Version 1 notifies only subscribers, so a kill between the group's creation and the next poll is missed.
+            try:
+                cgroups.create("memory", GROUP)
+            except OSError as error:
+                log.info("cgroup_not_watched", cgroup=GROUP, reason=str(error))
         counter = _CgroupV2OomWatch if cgroups.is_unified else _CgroupV1OomWatch
         self._machine, *self._containers = (counter(cgroups.folder("memory", group)) for group in ("", GROUP, SLICE))
         self._since_s = time.monotonic() - LOOK_BACK_S if look_back else 0.0

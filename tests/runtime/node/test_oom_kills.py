@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from contextlib import closing
 from pathlib import Path
@@ -64,3 +65,18 @@ def test_groups_tell_of_their_own_limits(tmp_path: Path, group: str, expected: O
         assert kills.poll() is None
         write_events(tmp_path / group, 4)
         assert [kills.poll(), kills.poll()] == [expected, None]
+
+
+def test_cgroup_v1_is_watched_before_the_first_container(tmp_path: Path) -> None:
+    """Version 1 has no counter, so a later subscription would miss the first kills."""
+
+    class Kernel(Cgroups):
+        def create(self, controller, group):
+            super().create(controller, group)
+            (self.folder(controller, group) / "memory.oom_control").touch()
+
+    (tmp_path / "memory").mkdir()
+    with closing(OomKillDetector(look_back=False, cgroups=Kernel(tmp_path), kernel_log=os.devnull)) as kills:
+        subscription = (tmp_path / "memory/hivemind/cgroup.event_control").read_text()
+        os.eventfd_write(int(subscription.split()[0]), 1)
+        assert [kills.poll(), kills.poll()] == [OomKill(True), None]
