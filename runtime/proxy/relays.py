@@ -113,6 +113,9 @@ class Relays:
         while True:
             try:
                 stream = await listener.accept()
+            except trio.ClosedResourceError:
+                # `update` closed the socket after a connection woke this task, so the cancellation came too late.
+                return
             except OSError as error:
                 log.warning("relay_accept_failed", socket=listener.socket.getsockname(), reason=str(error))
                 record_problem("relay_accept_failed", str(error))

@@ -16,6 +16,7 @@ from pathlib import Path
 import httpx2
 import pytest
 import trio
+import trio.testing
 from msgspec.structs import replace
 
 from consensus.commands import AddNode, Batch, CreateDeployment, DeleteApp, ReportTasks, StartNode, TaskReport
@@ -29,7 +30,8 @@ from consensus.model.node import ConditionKind, NodeFacts
 from consensus.model.setting import Setting
 from consensus.model.task import Health, TaskState, TaskStatus
 from runtime.data_mounts.memory_folder import MemoryFolder
-from runtime.network.dial import SERVICE, Dialer, MeshServer
+from runtime.network.dial import SERVICE, Dialer, DialFailed, MeshServer
+from runtime.network.routes import Backend
 from runtime.node.conditions import NodeConditions
 from runtime.peers.rpc import NodeRpc
 from runtime.proxy import driver
@@ -37,6 +39,7 @@ from runtime.proxy.config_assembly import assemble_config
 from runtime.proxy.drain import RequestDrain
 from runtime.proxy.driver import ProxyDriver
 from runtime.proxy.haproxy import Haproxy, find_haproxy_binary
+from runtime.proxy.relays import Relays
 from tests.runtime.local_cluster import LocalCluster
 from tests.runtime.peer_net import PeerNet
 from tests.support.addresses import free_port
@@ -506,3 +509,21 @@ async def test_no_request_fails_while_a_domain_goes_to_another_app(tmp_path: Pat
         await load.answered_by("new")
         load.end()
     assert load.problems == []
+
+
+async def test_a_relay_is_closed_while_a_connection_arrives(tmp_path: Path) -> None:
+    class NoReplicas:
+        def dial_tcp(self, backend):
+            raise DialFailed("the replica is gone")
+
+    relays, backend = Relays(tmp_path, NoReplicas(), user=None), Backend("web.1", "n1", 80, "127.0.0.1", 80)
+    async with trio.open_nursery() as nursery:
+        # The accepting task wakes in the same batch as this one, and trio runs a batch in either order.
+        for _ in range(40):
+            await relays.update([backend], nursery)
+            await trio.testing.wait_all_tasks_blocked()
+            with socket.socket(socket.AF_UNIX) as client:
+                client.connect(str(relays.path(backend)))
+                await trio.lowlevel.checkpoint()
+                await relays.update([], nursery)
+            assert not relays.path(backend).exists()
