@@ -78,6 +78,7 @@ def replace_kernel(stack: ExitStack, loop: LockstepLoop, get_engine: Callable[[]
     _fix_metrics(patch)
     _sort_directories(patch)
     _guard_backup_targets(patch)
+    _create_backup_folders_instantly(patch)
 
 
 def _replace_clocks(patch: pytest.MonkeyPatch, loop: LockstepLoop) -> None:
@@ -159,6 +160,23 @@ def _guard_backup_targets(patch: pytest.MonkeyPatch) -> None:
         return translate_errors(store)
 
     patch.setattr(DirectoryStore, "_translate_store_errors", fail_if_blocked)
+
+
+def _create_backup_folders_instantly(patch: pytest.MonkeyPatch) -> None:
+    """A pack's folder is named after its hash, which covers real inode numbers and file times.
+
+    So no seed decides whether the folder already exists, and its `fsync` must take no simulated time.
+    """
+    create_folder = DirectoryStore._create_folder
+
+    def create_outside_host(store: DirectoryStore) -> None:
+        token = current_host.set(None)
+        try:
+            create_folder(store)
+        finally:
+            current_host.reset(token)
+
+    patch.setattr(DirectoryStore, "_create_folder", create_outside_host)
 
 
 class _FenceKernel:
