@@ -278,10 +278,10 @@ from consensus.model.volume_copies import FoundCopy
 from consensus.model.volume_group import Failover, PolicyRequest, StoragePoolReport, VolumeGroup, VolumePolicy
 from consensus.store.tables import TABLES, find_command_table
 
-LEVEL = 8
+LEVEL = 9
 """The highest feature level that this version supports.
 
-The latest release supports level 7. Changes before the next release belong to level 8.
+The latest release supports level 8. Changes before the next release belong to level 9.
 """
 UDP_ALERTS = 8
 """From this level on, a node raises an alert while its gossip works only over TCP."""
