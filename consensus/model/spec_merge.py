@@ -120,11 +120,26 @@ def merge_three_way(target: T, old: T, new: T, accepts: Callable[[Path, bool], b
         key: merge_three_way(
             own.get(key, _ABSENT), before.get(key, _ABSENT), after.get(key, _ABSENT), accepts, (*path, key)
         )
-        for key in own | after | before
+        for key in (_interleave_keys(own, after) if isinstance(target, list) else own | after | before)
     }
     kept: Any = {key: value for key, value in merged.items() if value is not _ABSENT}
     result: Any = replace(target, **kept) if isinstance(target, Struct) else kept
     return list(result.values()) if isinstance(target, list) else result  # type: ignore[return-value]
+
+
+def _interleave_keys(own: Mapping[str, Any], other: Mapping[str, Any]) -> list[str]:
+    """Return the keys of `own`, with each further key of `other` ahead of the shared key that follows it there.
+
+    An item whose key changes thus keeps its position. Health checks use the first port, and init containers run in
+    order.
+    """
+    ahead, added = dict[str, list[str]](), list[str]()
+    for key in other:
+        if key in own:
+            ahead[key], added = added, []
+        else:
+            added.append(key)
+    return [*(each for key in own for each in (*ahead.get(key, ()), key)), *added]
 
 
 def sort_keyed_lists(container: C) -> C:

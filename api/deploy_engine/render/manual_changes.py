@@ -11,6 +11,7 @@ from api.deploy_engine.route_guards import find_serving_route, inherit_guards
 from api.specs.image_digest_pinning import ResolvedDigests
 from consensus.apply.manual_changes import strip_cluster_filled_fields
 from consensus.model.app_spec import AppSpec
+from consensus.model.http_route import HttpRoute
 from consensus.model.image import get_digest_from_reference
 from consensus.model.image_pin import digests_by_image
 from consensus.model.mounts import DataMount
@@ -39,8 +40,10 @@ def keep_manual_changes(rendered: W, applied: W, live: W, named: Collection[Path
     merged: Any = merge_three_way(
         strip_cluster_filled_fields(rendered), strip_cluster_filled_fields(applied), present, is_kept
     )
-    if isinstance(applied, AppSpec) and isinstance(live, AppSpec):
-        merged = _keep_routed_ports(_keep_manual_access_guards(merged, applied, live), live)
+    if isinstance(rendered, AppSpec) and isinstance(applied, AppSpec) and isinstance(live, AppSpec):
+        merged = _keep_manual_access_guards(merged, applied, live)
+        manual = [route for route in merged.routes if route in live.routes and route not in applied.routes]
+        merged = _name_ambiguous_ports(_keep_routed_ports(merged, live, manual), rendered, live, manual)
     # Keep the running order of mounts and ports, because a different order would replace the containers.
     ordered: W = merge_three_way(present, present, merged, lambda *_: True)
     # A digest that has changed since the last render, as by an automatic image update, is a manual change, too.
@@ -77,16 +80,35 @@ def _keep_manual_access_guards(spec: AppSpec, applied: AppSpec, live: AppSpec) -
     return replace(spec, routes=routes)
 
 
-def _keep_routed_ports(spec: AppSpec, live: AppSpec) -> AppSpec:
-    """Keep the ports that the service's remaining routes rely on.
+def _keep_routed_ports(spec: AppSpec, live: AppSpec, manual: Collection[HttpRoute]) -> AppSpec:
+    """Keep the running ports without which a `manual` route would have no port, such as one that a setting added.
 
-    A manually added route may rely on a port that a setting added, or on the app having only one port.
+    A route that gives no port number follows the rendered ports instead, as long as one of them fits.
     """
-    kept = [route for route in spec.routes if route in live.routes and route.redirect is None]
-    needed = replace(live, routes=kept).routed_ports - {port.container_port for port in spec.ports}
-    spec = replace(spec, ports=[*spec.ports, *(port for port in live.ports if port.container_port in needed)])
-    before, after = ({port.container_port for port in each.ports if port.protocol == "tcp"} for each in (live, spec))
-    if len(before) != 1 or len(after) < 2 or not before <= after:
+    available = {*spec.tcp_port_names, *_list_tcp_ports(spec)}
+    stranded = (each for each in manual if (not available if each.port is None else each.port not in available))
+    needed = set(map(live.find_route_port, stranded)) - available
+    kept = (port for port in live.ports if port.protocol == "tcp" and port.container_port in needed)
+    return replace(spec, ports=[*spec.ports, *kept])
+
+
+def _name_ambiguous_ports(spec: AppSpec, rendered: AppSpec, live: AppSpec, manual: Collection[HttpRoute]) -> AppSpec:
+    """Give a port to the routes that name none, if the merge has left the service with several ports.
+
+    A `manual` route stays on its running port, and any other gets its rendered port.
+    """
+    ports = _list_tcp_ports(spec)
+    if len(ports) < 2:
         return spec
-    routes = [replace(each, port=min(before)) if each in kept and each.port is None else each for each in spec.routes]
-    return replace(spec, routes=routes)
+
+    def name_port(route: HttpRoute) -> HttpRoute:
+        if route.port is not None or route.redirect is not None:
+            return route
+        candidates = (live if route in manual else rendered, rendered, live, spec)
+        return replace(route, port=next(each.first_tcp_port for each in candidates if each.first_tcp_port in ports))
+
+    return replace(spec, routes=list(map(name_port, spec.routes)))
+
+
+def _list_tcp_ports(spec: AppSpec) -> set[int]:
+    return {port.container_port for port in spec.ports if port.protocol == "tcp"}
