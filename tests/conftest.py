@@ -23,7 +23,8 @@ from tests.support.buildx import why_no_buildx
 from tests.support.built_once import share_builds
 from tests.support.cluster import Cluster
 from tests.support.debian_programs import link_program
-from tests.support.durations import RECORD, Durations
+from tests.support.duration_recorder import DurationRecorder, find_folder
+from tests.support.durations import DurationReport
 from tests.support.engine_api import EngineApi
 from tests.support.garbage import RareCollections
 from tests.support.gitea import Gitea, run_gitea, why_no_gitea
@@ -87,7 +88,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--require-all", "--require-docker", action="store_true", help="fail if chosen tests are skipped or cannot run"
     )
     parser.addoption("--shard", metavar="K/N", help="run only part K of N parts of about the same duration")
-    parser.addoption("--record-durations", action="store_true", help=f"write the time of each test file to {RECORD}")
     parser.addoption("--programs-of", metavar="SUITE", help="use the HAProxy and the keepalived of this Debian suite")
 
 
@@ -116,6 +116,8 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(NoSkips())
     if shard := config.getoption("--shard"):
         config.pluginmanager.register(Shard(config, shard))
+    if folder := find_folder(config):
+        config.pluginmanager.register(DurationRecorder(folder, tiers))
     config.pluginmanager.register(OrderlyEnd())
     config.pluginmanager.register(StrayCancellation())
     config.pluginmanager.register(RareCollections())
@@ -124,7 +126,7 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(StaggeredCollection(number, worker["workercount"]))
         waiting.LONGEST_POLL_S = 0.25
     else:
-        config.pluginmanager.register(Durations(config, tiers))
+        config.pluginmanager.register(DurationReport(config))
         config.add_cleanup(share_builds())
 
 

@@ -1,32 +1,51 @@
-"""Measures how long tests take, prints that after each run, and keeps the record for the scheduler and the budget."""
+"""The recorded durations of the test files, for the scheduler and the budget, and the report after each run."""
 
 from __future__ import annotations
 
-import json
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
-from statistics import median
 
+import msgspec
 import pytest
 
-from tests.support.tiers import TIERS, Tiers, get_file
+from tests.support.tiers import TIERS, get_file, is_real
 
 RECORD = Path("tests/durations.json")
-"""Seconds by tier and test file, relative to the root of the checkout. A file with only long tests has 0 in `rest`."""
+"""Relative to the root of the checkout. duration_recorder.py updates it."""
 RECORDED_TIERS = ("unit", "rest")
 _LISTED = 10
 _REPORTED_FROM_S = 10.0
 """A shorter run is a single test or file, where the report would only hide the result."""
-_MIN_COMPARED_FILES = 10
-_MIN_COMPARED_S = 1.0
+
+
+class Duration(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The time that a file's tests of one tier take, with their fixtures.
+
+    Attributes:
+        elapsed_s: the wall time, by which the scheduler orders the files.
+        cpu_s: the CPU time, with that of child processes. None if a test uses real daemons or other programs, because
+            such tests mostly wait, and much of their work happens in processes that are not their children.
+    """
+
+    elapsed_s: float
+    cpu_s: float | None = None
+
+
+Record = dict[str, dict[str, Duration]]
+"""By tier and test file. A file with only long tests has 0 in `rest`."""
+
+
+def get_default(file: str) -> Duration:
+    """Return the estimate for a file that has no record."""
+    return Duration(60.0) if is_real(file) else Duration(2.0, cpu_s=2.0)
 
 
 def read_durations(config: pytest.Config) -> dict[str, float]:
-    """Return the recorded seconds of each test file, for the tiers of this run."""
+    """Return the recorded elapsed seconds of each test file, for the tiers of this run."""
     record = read_record(config.rootpath)
     tiers = TIERS.get(config.getoption("--tier"), RECORDED_TIERS)
-    return _add_up(entry for tier in tiers for entry in record.get(tier, {}).items())
+    return _add_up((file, each.elapsed_s) for tier in tiers for file, each in record.get(tier, {}).items())
 
 
 def get_area(test: str) -> str:
@@ -48,24 +67,11 @@ def format_report(tests: Mapping[str, float], recorded: Mapping[str, float]) -> 
         yield f"{tests[test]:7.1f} s  {test}"
 
 
-def rescale(measured: Mapping[str, float], recorded: Mapping[str, float]) -> dict[str, float]:
-    """Convert the seconds of files to the speed of the recorded machine, so that the budget is the same on any machine.
-
-    Most files of a run are unchanged, so their median ratio compares the machines. A few files say too little.
-    """
-    known = [file for file in measured if min(measured[file], recorded.get(file, 0.0)) >= _MIN_COMPARED_S]
-    factor = median(recorded[file] / measured[file] for file in known) if len(known) >= _MIN_COMPARED_FILES else 1.0
-    return {file: seconds * factor for file, seconds in measured.items()}
-
-
-class Durations:
+class DurationReport:
     """A pytest plugin for the main process. It never changes the result of a run."""
 
-    def __init__(self, config: pytest.Config, tiers: Tiers) -> None:
-        if config.getoption("--record-durations") and TIERS.get(config.getoption("--tier")) not in ({"unit"}, {"rest"}):
-            raise pytest.UsageError("--record-durations: expected unit tests or --rest")
+    def __init__(self, config: pytest.Config) -> None:
         self._config = config
-        self._tiers = tiers
         self._tests: defaultdict[str, float] = defaultdict(float)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
@@ -76,24 +82,21 @@ class Durations:
             terminalreporter.section("durations, summed over all workers", sep="-")
             for line in format_report(self._tests, read_durations(self._config)):
                 terminalreporter.line(line)
-        if self._config.getoption("--record-durations"):
-            self._record()
-
-    def _record(self) -> None:
-        """Update the files that ran, and drop those that no longer exist."""
-        root, (tier,) = self._config.rootpath, TIERS[self._config.getoption("--tier")]
-        record = read_record(root)
-        measured = _add_up((get_file(test), seconds) for test, seconds in self._tests.items())
-        record[tier] |= rescale(measured, record[tier])
-        record["rest"] |= dict.fromkeys(self._tiers.only_long, 0.0)
-        for name, files in record.items():
-            record[name] = {file: round(seconds, 1) for file, seconds in files.items() if (root / file).exists()}
-        (root / RECORD).write_text(json.dumps(record, indent=1, sort_keys=True) + "\n")
 
 
-def read_record(root: Path) -> dict[str, dict[str, float]]:
-    record: dict[str, dict[str, float]] = json.loads((root / RECORD).read_text())
-    return record
+def read_record(root: Path) -> Record:
+    return msgspec.json.decode((root / RECORD).read_bytes(), type=Record)
+
+
+def write_record(root: Path, record: Record) -> None:
+    """Write the files that still exist, one per line."""
+
+    def format_tier(tier: str) -> str:
+        files = sorted(file for file in record[tier] if (root / file).exists())
+        lines = (f'  "{file}": {msgspec.json.encode(record[tier][file]).decode()}' for file in files)
+        return f' "{tier}": {{\n' + ",\n".join(lines) + "\n }"
+
+    (root / RECORD).write_text("{\n" + ",\n".join(map(format_tier, sorted(record))) + "\n}\n")
 
 
 def _add_up(entries: Iterable[tuple[str, float]]) -> dict[str, float]:

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from xdist.scheduler import LoadScopeScheduling
 
-from tests.support.durations import get_area, read_durations
+from tests.support.durations import get_area, get_default, read_durations
 from tests.support.tiers import get_file, is_real, list_test_files
 
 SHARING = {
@@ -28,8 +28,6 @@ SHARING = {
 }
 """Folders whose files share a cluster, a lab or the parsed sources, with the seconds that a batch may take. Each batch
 pays for these fixtures once."""
-_NEW_FILE_S = {True: 60.0, False: 1.0}
-"""The estimate for a file that was not recorded, by whether it has real daemons."""
 
 
 @dataclass
@@ -49,7 +47,7 @@ class Batch:
 def plan_batches(files: Iterable[str], recorded: Mapping[str, float]) -> list[Batch]:
     batches: list[Batch] = []
     for file in files:
-        area, seconds = get_area(file), recorded.get(file, _NEW_FILE_S[is_real(file)])
+        area, seconds = get_area(file), recorded.get(file, get_default(file).elapsed_s)
         last = batches[-1] if batches else None
         if last and area in SHARING and get_area(last.name) == area and last.seconds + seconds <= SHARING[area]:
             last.files.append(file)

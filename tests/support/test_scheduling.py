@@ -1,11 +1,11 @@
-"""The order of batches, shards, and the report and record of durations."""
+"""The order of batches, shards, and the report of durations."""
 
 import heapq
 import random
 
 import pytest
 
-from tests.support.durations import format_report, rescale
+from tests.support.durations import format_report
 from tests.support.scheduling import SHARING, Batch, choose_batch, plan_batches, plan_shards
 
 
@@ -54,13 +54,6 @@ def test_each_file_is_in_one_shard_and_the_shards_take_equally_long(count: int) 
     shards = plan_shards(plan_batches(record, record), count)
     assert sorted(file for shard in shards for batch in shard for file in batch.files) == sorted(record)
     assert max(sum(batch.seconds for batch in shard) for shard in shards) < 1.02 * sum(record.values()) / count
-
-
-def test_a_slow_machine_records_only_what_has_changed() -> None:
-    recorded = {f"test_{number}.py": 2.0 + number for number in range(12)}
-    changed = {**recorded, "test_0.py": 20.0, "test_new.py": 5.0}
-    assert rescale({file: 3 * seconds for file, seconds in changed.items()}, recorded) == pytest.approx(changed)
-    assert rescale({"test_0.py": 20.0}, recorded) == {"test_0.py": 20.0}
 
 
 def test_the_report_shows_growth_as_a_share_on_a_machine_of_any_speed() -> None:

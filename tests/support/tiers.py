@@ -48,7 +48,6 @@ BASE_PROGRAMS = """
 SOAK_TIMEOUT_S = 3600
 """The limit of a soak that has no `timeout` marker; thousands of seeds outlast the limit of the other tests."""
 _LEFT_OUT = "left_out"
-_ONLY_LONG = "only_long"
 _TESTS = Path(__file__).parents[1]
 _OTHER_RUNS = """\
 Left out                                               To run them
@@ -109,13 +108,13 @@ class Tiers:
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> Generator[None]:
-        in_suite = {get_file(item.nodeid) for item in items if self._find_tier(item) in TIERS["full"]}
+        in_suite = {get_file(item.nodeid) for item in items if self.find_tier(item) in TIERS["full"]}
         self.only_long = sorted({get_file(item.nodeid) for item in items} - in_suite)
         # Only what `-m` and `-k` have selected can be missed.
         yield
         kept, others = [], []
         for item in items:
-            if self._chosen is not None and self._find_tier(item) not in self._chosen:
+            if self._chosen is not None and self.find_tier(item) not in self._chosen:
                 others.append(item)
             elif (reason := next(self._list_obstacles(item), None)) is not None:
                 others.append(item)
@@ -128,14 +127,19 @@ class Tiers:
 
     def _extend_timeout(self, item: pytest.Item) -> None:
         has_limit = item.get_closest_marker("timeout") or self._config.getoption("timeout") is not None
-        if self._find_tier(item) == "soak" and not has_limit:
+        if self.find_tier(item) == "soak" and not has_limit:
             item.add_marker(pytest.mark.timeout(SOAK_TIMEOUT_S))
 
-    def _find_tier(self, item: pytest.Item) -> str:
+    def find_tier(self, item: pytest.Item) -> str:
         markers = {marker.name for marker in item.iter_markers()}
         if long := markers & {"soak", "virtual"}:
             return max(long)
-        return "rest" if is_real(item.nodeid) or markers & {"needs", "slow", *self._requirements} else "unit"
+        return "unit" if self.is_in_process(item) and "slow" not in markers else "rest"
+
+    def is_in_process(self, item: pytest.Item) -> bool:
+        """Return whether a test is outside the `REAL_FOLDERS`, and needs neither root nor an installed program."""
+        markers = {marker.name for marker in item.iter_markers()}
+        return not is_real(item.nodeid) and not markers & {"needs", *self._requirements}
 
     def _list_obstacles(self, item: pytest.Item) -> Iterator[str]:
         for marker in item.iter_markers():
@@ -160,7 +164,6 @@ class Tiers:
         """Every worker leaves out the same, and the run as a whole names it."""
         output = getattr(node, "workeroutput", {})
         self._not_run = output.get(_LEFT_OUT, self._not_run)
-        self.only_long = output.get(_ONLY_LONG, self.only_long)
 
     @pytest.hookimpl(trylast=True)
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter, exitstatus: int) -> None:
@@ -181,7 +184,7 @@ class Tiers:
     @pytest.hookimpl(trylast=True)
     def pytest_sessionfinish(self, session: pytest.Session, exitstatus: int) -> None:
         if (worker := getattr(self._config, "workeroutput", None)) is not None:
-            worker[_LEFT_OUT], worker[_ONLY_LONG] = self._not_run, self.only_long
+            worker[_LEFT_OUT] = self._not_run
         if self._not_run and self._config.getoption("--require-all"):
             session.exitstatus = exitstatus or pytest.ExitCode.TESTS_FAILED
 

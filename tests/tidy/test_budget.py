@@ -2,31 +2,61 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.conformance.cases import headings
 from tests.support import default_run
-from tests.support.durations import read_record
+from tests.support.durations import Duration, Record, get_default, read_record
 from tests.support.tiers import list_test_files
 from tests.tidy.sources import PACKAGES, ROOT
 
 DEFAULT_RUN_BUDGET_S = 60
-CI_BUDGET_S = 16_811
-"""Summed over all workers. Never raise a budget: make tests cheaper, or move repetitions to the soaks."""
+"""Summed over all workers."""
+CI_BUDGET_S = 3600
+"""For `.ci/run` on an idle machine. Never raise a budget: make tests cheaper, or move repetitions to the soaks."""
+CORES = 2
+WORKERS = 5
+"""Of `scripts/test --rest`."""
+SETUP_S = 300
+"""The allowance for installing, the demo's tour, the checks, and collecting the tests."""
 RECORD = read_record(ROOT)
 
 
+def estimate_ci_s(record: Record, files: list[str]) -> float:
+    """Return the duration of `.ci/run`. In-process tests share the cores, and each other test occupies a worker."""
+    total_s = float(SETUP_S)
+    for file in files:
+        for each in [tier[file] for tier in record.values() if file in tier] or [get_default(file)]:
+            total_s += each.elapsed_s / WORKERS if each.cpu_s is None else each.cpu_s / CORES
+    return total_s
+
+
 def test_the_default_run_is_within_its_budget() -> None:
-    assert sum(RECORD["unit"][file] for file in default_run.FILES) <= DEFAULT_RUN_BUDGET_S
+    durations = [RECORD["unit"].get(file, get_default(file)) for file in default_run.FILES]
+    assert sum(each.elapsed_s if each.cpu_s is None else each.cpu_s for each in durations) <= DEFAULT_RUN_BUDGET_S
 
 
 def test_ci_is_within_its_budget() -> None:
-    assert sum(seconds for files in RECORD.values() for seconds in files.values()) <= CI_BUDGET_S
+    assert estimate_ci_s(RECORD, list_test_files(ROOT)) <= CI_BUDGET_S
 
 
-def test_every_test_file_has_a_record() -> None:
-    files, recorded = set(list_test_files(ROOT)), {file for files in RECORD.values() for file in files}
-    advice = "run ./scripts/test --record-durations FILE, and the same with --rest"
-    assert sorted(files - recorded) == [], advice
-    assert sorted(recorded - files) == [], f"these files no longer exist: {advice}"
+@pytest.mark.parametrize(
+    ("file", "duration", "added_s"),
+    [
+        pytest.param("tests/sim/test_new.py", Duration(9000, cpu_s=10), 5, id="a busy machine costs nothing"),
+        pytest.param("tests/sim/test_new.py", Duration(7200, cpu_s=7200), CI_BUDGET_S, id="CPU time"),
+        pytest.param("tests/e2e/test_new.py", Duration(18_000), CI_BUDGET_S, id="real daemons"),
+        pytest.param("tests/sim/test_new.py", None, 1, id="an unrecorded simulation"),
+        pytest.param("tests/e2e/test_new.py", None, 12, id="unrecorded real daemons"),
+    ],
+)
+def test_a_new_file_counts_towards_the_budget(file: str, duration: Duration | None, added_s: float) -> None:
+    record = {"unit": {"tests/api/test_deleted.py": Duration(50)}, "rest": {file: duration} if duration else {}}
+    assert estimate_ci_s(record, [file]) == SETUP_S + added_s
+
+
+def test_the_estimate_has_the_workers_of_ci() -> None:
+    assert f"full | rest) workers={WORKERS} ;;" in (ROOT / "scripts/test").read_text()
 
 
 def test_the_default_run_covers_each_package() -> None:
