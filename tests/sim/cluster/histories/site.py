@@ -23,6 +23,8 @@ _NO_OP_S = 1.5
 """A migration with nothing left to do. Simulated time costs CPU."""
 _RESET_S = 10.0
 """A migration whose database has ended fails when its connection is reset."""
+_SCHEMA_FILE = "schema"
+"""Holds the version that has migrated a database. Like Alembic, a migration fails on a newer one."""
 
 
 class Site:
@@ -122,10 +124,17 @@ class Site:
             databases = self._record.list_running("db", migration.namespace)
             # A database that is shutting down takes no connections, so its successor gets them.
             databases = [each for each in databases if each.is_serving] or databases
+            if (schema := max(map(_read_schema, databases), default=0)) > migration.version:
+                self._record.note(f"{migration} refuses the schema of version {schema}")
+                await trio.sleep(_NO_OP_S)
+                migration.exit_code = 1
+                return 1
             await trio.sleep(_NO_OP_S if is_brief else float(process.argv[2]))
             is_cut_off = not all(each.is_running for each in databases)
             await trio.sleep(_RESET_S * is_cut_off)
             migration.exit_code = 1 if is_cut_off else int(process.argv[3])
+            for db in (each for each in databases if each.folder.is_dir() and not migration.exit_code):
+                (db.folder / _SCHEMA_FILE).write_text(str(migration.version))
         return migration.exit_code
 
     @asynccontextmanager
@@ -148,6 +157,11 @@ class Site:
             container.ended_s = trio.current_time()
             result = "is stopped" if container.exit_code is None else f"exits with {container.exit_code}"
             record.note(f"{container.namespace}: {container} {result}")
+
+
+def _read_schema(db: Container) -> int:
+    file = db.folder / _SCHEMA_FILE
+    return int(file.read_text()) if file.exists() else 0
 
 
 def _can_start(web: Process) -> bool:
