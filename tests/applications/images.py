@@ -103,11 +103,12 @@ def _build_python() -> bytes:
 
 @built_once
 def _build_slim_python() -> bytes:
-    """The base of generated Dockerfiles, with the wheels for the project `notes` and for Flask."""
+    """The base of generated Dockerfiles, with the wheels for the projects `notes` and `ledger`."""
     with tempfile.TemporaryDirectory() as folder:
         wheels, python = Path(folder, "wheels"), Path(folder, "python")
         download = [*find_pip(Path(folder)), "download", "--quiet", "--only-binary=:all:", "--python-version=3.11"]
-        subprocess.run([*download, "-d", wheels, "-r", _HERE / "projects/notes/requirements.txt", "flask"], check=True)
+        requirements = [f"--requirement={_HERE}/projects/{name}/requirements.txt" for name in ("notes", "ledger")]
+        subprocess.run([*download, "-d", wheels, *requirements], check=True)
         python.symlink_to("/usr/bin/python3")
         sources = {".": unpack_package("bookworm", "python3-venv"), "usr/local/bin/python": python, "wheels": wheels}
         # Django needs it, and the official images have it.
