@@ -23,6 +23,7 @@ from consensus.model.node import NodeFacts
 from consensus.model.service import ServiceCheck
 from consensus.model.task import Task, TaskStatus
 from consensus.queries.apps.awaited_ports import find_awaited_ports
+from consensus.queries.apps.probe_hosts import list_probe_hosts
 from consensus.queries.apps.dependencies import is_completion_awaited
 from consensus.queries.apps.expected_ports import find_expected_ports
 from consensus.queries.apps.hostnames import find_stable_hostname
@@ -432,6 +433,7 @@ class Agent:
                     reports_listening=needs_listener_check(state, task),
                     must_complete=app is not None and is_completion_awaited(state, app),
                     expected_ports=find_expected_ports(state, task),
+                    probe_hosts=list_probe_hosts(state, task),
                 )
                 self._known[task_id] = task
                 tasks.send_to_lifecycle(task_id, desired)

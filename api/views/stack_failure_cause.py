@@ -16,7 +16,7 @@ from consensus.model.database_connection_errors import (
     infer_missing_url_variables,
 )
 from consensus.model.database_connections import make_password_reference_name
-from consensus.model.failure_advice import CANNOT_RUN_IMAGE, suggest_fix_after_rollback, suggest_remedy
+from consensus.model.failure_advice import CANNOT_RUN_IMAGE, HOST_ADVICE, suggest_fix_after_rollback, suggest_remedy
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeployStatus
 from consensus.queries.network.domain_health import list_persistent_problems
@@ -290,6 +290,8 @@ def _recommend_next_step(
         return StackNextStep(kind="roll_back", text=f"{text}; {cause.advice}", summary=summary)
     if "out of memory" in cause.reason:
         kind, summary = "edit_service", "Raise the service's memory limit."
+    elif HOST_ADVICE in cause.reason:
+        kind, summary = "edit_service", "Make the health check send a host that the app allows."
     elif cause.stage in ("start", "migration", "health_check") and _list_discarded_variables(row):
         # Another deploy would not have the discarded values.
         kind, summary = "edit_variables", "Correct the variable's value, and save it again."

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 ADVICE = "`hivemind "
 """A failure reason that contains this text already suggests a command, and needs no further advice."""
+HOST_ADVICE = "if the app restricts its allowed hosts, "
+"""The start of the clause with which a node explains how to fix a rejected HTTP check."""
 _DISK_FULL_TEXT = "o space left on device"
 """The message of ENOSPC without its first letter, which C programs capitalize and Go programs do not."""
 _IN_STACK = " (in a stack, use `hivemind set {app}` instead, or edit the compose file)"
@@ -45,7 +47,7 @@ _CORRECTIONS = (
 
 def suggest_next_step(app: str, reason: str) -> str:
     """Return advice for an app's failure `reason`, by default `app info`; "" if the reason already has advice."""
-    if ADVICE in reason:
+    if ADVICE in reason or HOST_ADVICE in reason:
         return ""
     return _find_remedy(app, reason) or f"`hivemind app info {app}` shows more"
 
@@ -55,6 +57,8 @@ def suggest_fix_after_rollback(reason: str) -> str:
 
     The mistake is in the user's file or flags, since the rollback has restored the app's previous spec.
     """
+    if HOST_ADVICE in reason:
+        return f"{HOST_ADVICE}{reason.partition(HOST_ADVICE)[2].partition('; ')[0]}, then repeat the change"
     known = (correction for parts, correction in _CORRECTIONS if any(part in reason for part in parts))
     return f"{next(known, 'correct the cause that is shown above')}, then deploy again"
 
@@ -66,7 +70,7 @@ def suggest_remedy(app: str, reason: str, output: str) -> str:
 
 def _find_remedy(app: str, reason: str) -> str:
     """Return the advice in `_REMEDIES` that matches `reason`; "" if none matches or the reason already has advice."""
-    if ADVICE in reason:
+    if ADVICE in reason or HOST_ADVICE in reason:
         return ""
     scope = "".join(app.partition(" ")[1:]) or (f" -n {app.partition('/')[0]}" if "/" in app else "")
     return next((step for part, step in _REMEDIES if part in reason), "").format(app=app, scope=scope)

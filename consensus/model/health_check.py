@@ -20,6 +20,11 @@ ProbePort = Annotated[int, Meta(ge=1, le=65535)] | PortName
 Command = Annotated[str, Meta(min_length=1)] | Annotated[list[str], Meta(min_length=1)]
 NO_PORT = "required, since there is no tcp port in `ports`"
 ANY_GOOD_STATUS = "200-399"
+AUTO_HOST_HEADER, AUTO_HOST = "Hivemind-Host", "auto"
+"""The header and value with which a probe asks for its app's domain as `Host`.
+
+Unlike a new field, a header is harmless to nodes and clients before version 0.9.0, which pass it on.
+"""
 _HEADER_NAME = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]+")
 """A valid HTTP header name: a token as defined in RFC 9110."""
 _HEADER_VALUE = re.compile(r"[\t -~]*")
@@ -51,7 +56,8 @@ class HttpProbe(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         port: a container port or its name; by default the first.
         scheme: certificates are not verified.
         status: the accepted statuses: ``204``, ``200-399`` or ``200,301``.
-        headers: request headers.
+        headers: request headers. ``Hivemind-Host: auto`` sends the app's domain as ``Host``, instead of the replica's
+            address.
     """
 
     path: Annotated[str, Meta(pattern=r"^/[^\s]*$", max_length=2048)] = "/"
@@ -59,6 +65,15 @@ class HttpProbe(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     scheme: Literal["http", "https"] = "http"
     status: int | str = ANY_GOOD_STATUS
     headers: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def has_fixed_host(self) -> bool:
+        return any(name.lower() == "host" for name in self.headers)
+
+    @property
+    def sends_domain(self) -> bool:
+        marker = (AUTO_HOST_HEADER.lower(), AUTO_HOST)
+        return not self.has_fixed_host and any((name.lower(), text) == marker for name, text in self.headers.items())
 
 
 class TcpProbe(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):

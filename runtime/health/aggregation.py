@@ -109,6 +109,7 @@ class HealthAggregator:
         # Each check's consecutive failures, including those that do not count because the container is still starting.
         self._failures: dict[CheckName, int] = {}
         self._messages: dict[CheckName, str] = {}
+        self._report_credit, self._credited_at_s = _MAX_REPORT_CREDIT, now_s
         self._has_waited = False
         self._started_at_s = now_s
         self._startup_failed = self._awaits_startup and since.health is Health.UNHEALTHY
@@ -175,19 +176,20 @@ class HealthAggregator:
             self._awaits_startup, self._has_waited = False, True
         self._startup_failed = self._awaits_startup and self._has_startup_timed_out(now_s)
         message = f"{name}: {problem}" if problem and self._is_named else problem
-        self._messages[name] = _keep_last_output_line(message)
+        previous, self._messages[name] = self._messages.get(name), _keep_last_output_line(message)
         health, culprit = self._combine_health()
+        reason = "" if culprit is None else self._messages.get(culprit, "")
+        if reason and health in (Health.STARTING, Health.UNREADY) and not self._is_named:
+            # A bare "exit code 1" would read as a crash of the container.
+            reason = f"its health check has not passed yet: {reason}"
         verdict = self.verdict
+        is_new_failure = culprit == name and not passed and reason != verdict.message
         if (
             health is not verdict.health
             or culprit != self._culprit
-            or (culprit == name and self._should_report_failure(name))
+            or (is_new_failure and self._spend_report_credit(now_s, is_repeated=previous == self._messages[name]))
         ):
             self._culprit = culprit
-            reason = "" if culprit is None else self._messages.get(culprit, "")
-            if reason and health in (Health.STARTING, Health.UNREADY) and not self._is_named:
-                # A bare "exit code 1" would read as a crash of the container.
-                reason = f"its health check has not passed yet: {reason}"
             verdict = make_check_verdict(health, culprit, reason) if culprit and reason else HealthVerdict(health)
         return self._record_verdict(verdict, now_s, message)
 
@@ -223,14 +225,19 @@ class HealthAggregator:
             health = Health.UNREADY
         return health, None if health is Health.HEALTHY else name
 
-    def _should_report_failure(self, name: CheckName) -> bool:
-        """Return whether to report a starting container's latest failure: only the 2nd, 4th, 8th and so on.
+    def _spend_report_credit(self, now_s: float, *, is_repeated: bool) -> bool:
+        """Return whether a failure with a changed reason may be reported now, and if so, count the report.
 
-        Each report is an entry in the cluster's Raft log. The local history has all failures.
+        Each report is an entry in the cluster's Raft log, so a token bucket limits them. Half of the bucket is reserved
+        for reasons that two consecutive probes gave, so that output with a timestamp cannot delay a lasting reason. The
+        local history has all failures.
         """
-        failures = self._failures[name]
-        starting = self._trackers[name].health is Health.STARTING
-        return starting and failures >= _MIN_REPORTED_FAILURES and failures & (failures - 1) == 0
+        earned = max(0.0, now_s - self._credited_at_s) / REPORT_INTERVAL_S
+        self._report_credit, self._credited_at_s = min(_MAX_REPORT_CREDIT, self._report_credit + earned), now_s
+        if self._report_credit < 1 + (0 if is_repeated else _MAX_REPORT_CREDIT / 2):
+            return False
+        self._report_credit -= 1
+        return True
 
     def _record_verdict(self, verdict: HealthVerdict, now_s: float, message: str | None = None) -> HealthVerdict:
         self.verdict = verdict
@@ -261,6 +268,9 @@ READY_WITHIN_S = 600.0
 
 Kubernetes gives new replicas the same time (`progressDeadlineSeconds`).
 """
+REPORT_INTERVAL_S = 300.0
+"""The average time between reports of a check whose reason keeps changing, once its initial credit is spent."""
+_MAX_REPORT_CREDIT = 8.0
 _EARLIER_LINES = re.compile(r"(exit code -?\d+: ).*[\r\n]\s*", re.DOTALL)
 _MIN_REPORTED_FAILURES = 2
 """The first failure count that is reported. Many servers refuse the first probe, because they are not listening yet."""

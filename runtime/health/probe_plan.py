@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.health_check import HealthCheck, HttpProbe, LifecycleAction, parse_status_ranges
+from consensus.model.health_check import AUTO_HOST_HEADER, HealthCheck, HttpProbe, LifecycleAction, parse_status_ranges
 from consensus.model.secret_references import REFERENCE
 from consensus.model.service import ServiceCheck
 from consensus.model.sizes_and_durations import duration_s
@@ -34,7 +35,13 @@ class TcpTarget(Struct, frozen=True):
 
 
 class HttpTarget(Struct, frozen=True, kw_only=True):
-    """An HTTP GET probe. `statuses` lists the inclusive ranges of status codes that pass."""
+    """An HTTP GET probe.
+
+    Attributes:
+        statuses: the inclusive ranges of status codes that pass.
+        hosts: the values of `Host` to try in turn, until the server accepts one. "" leaves the header as it is.
+        host_advice: the text to add to the failure if the server may have rejected all of `hosts`.
+    """
 
     address: str | None
     port: int | None
@@ -42,6 +49,8 @@ class HttpTarget(Struct, frozen=True, kw_only=True):
     path: str
     statuses: tuple[tuple[int, int], ...]
     headers: Mapping[str, str] = {}
+    hosts: tuple[str, ...] = ("",)
+    host_advice: str = ""
     secrets_file: str = ""
 
 
@@ -105,8 +114,13 @@ def make_image_probe_plan(check: ImageHealthCheck, container: ContainerState) ->
     return ProbePlan(CommandTarget(container.engine_id, check.command), rules)
 
 
-def make_probe_plan(check: HealthCheck, container: ContainerState, port: int | None) -> ProbePlan:
-    """Return the probe plan of an enabled check. `port` is the default container port for probes that name none."""
+def make_probe_plan(
+    check: HealthCheck, container: ContainerState, port: int | None, domains: Sequence[str] = (), host_advice: str = ""
+) -> ProbePlan:
+    """Return the probe plan of an enabled check.
+
+    `port` is the default container port for probes that name none, and `domains` are for probes that send one as `Host`.
+    """
     rules = ProbeRules(
         interval_s=check.interval_s,
         timeout_s=check.timeout_s,
@@ -114,7 +128,8 @@ def make_probe_plan(check: HealthCheck, container: ContainerState, port: int | N
         start_period_s=check.start_period_s,
     )
     if check.http is not None:
-        return ProbePlan(_make_http_target(check.http, container, port), rules)
+        target = _make_http_target(check.http, container, port, domains)
+        return ProbePlan(replace(target, host_advice=host_advice), rules)
     if check.tcp is not None:
         return ProbePlan(_tcp(check.tcp.port or port, container), rules)
     if check.grpc is not None:
@@ -124,7 +139,7 @@ def make_probe_plan(check: HealthCheck, container: ContainerState, port: int | N
 
 
 def resolve_lifecycle_action(
-    given: LifecycleAction, container: ContainerState, port: int | None, *, default_s: float
+    given: LifecycleAction, container: ContainerState, port: int | None, domains: Sequence[str], *, default_s: float
 ) -> ResolvedLifecycleAction:
     """Resolve a lifecycle action for a running container.
 
@@ -132,7 +147,7 @@ def resolve_lifecycle_action(
     """
     timeout_s = default_s if given.timeout is None else duration_s(given.timeout)
     if given.http is not None:
-        return ResolvedLifecycleAction(_make_http_target(given.http, container, port), timeout_s)
+        return ResolvedLifecycleAction(_make_http_target(given.http, container, port, domains), timeout_s)
     return ResolvedLifecycleAction(_make_command_target(container, given.command), timeout_s)
 
 
@@ -153,7 +168,7 @@ def make_service_probe_plan(check: ServiceCheck, spec: AppSpec, container: Conta
             target = _tcp(port, container)
         case scheme:
             probe = HttpProbe(path=check.path, port=port, scheme="https" if scheme == "https" else "http")
-            target = _make_http_target(probe, container, None)
+            target = _make_http_target(probe, container, None, ())
     return ProbePlan(target, rules)
 
 
@@ -166,15 +181,17 @@ def _find_secrets_file(container: ContainerState, texts: Iterable[str]) -> str:
     return container.labels.get(SECRET_VARIABLES, "") if any(map(REFERENCE.search, texts)) else ""
 
 
-def _make_http_target(probe: HttpProbe, container: ContainerState, port: int | None) -> HttpTarget:
+def _make_http_target(probe: HttpProbe, container: ContainerState, port: int | None, domains: Sequence[str]) -> HttpTarget:
     where = _tcp(probe.port or port, container)
+    marker = AUTO_HOST_HEADER.lower() if probe.sends_domain else None
     return HttpTarget(
         address=where.address,
         port=where.port,
         scheme=probe.scheme,
         path=probe.path,
         statuses=tuple(parse_status_ranges(probe.status)),
-        headers=probe.headers,
+        headers={name: value for name, value in probe.headers.items() if name.lower() != marker},
+        hosts=(*domains, "") if probe.sends_domain else ("",),
         secrets_file=_find_secrets_file(container, [probe.path, *probe.headers.values()]),
     )
 

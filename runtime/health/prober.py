@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 import trio
+from msgspec.structs import replace
 
 from consensus.model.task import Health
 from runtime.container_access import HealthProbeRecord, HealthReport
@@ -15,7 +16,7 @@ from runtime.health.inferred_ports import ListenerPollResult, ReadinessPortWait
 from runtime.health.listener_check import watch_listeners
 from runtime.health.port_check import probe_ports_until_open
 from runtime.health.port_verdict import PortTarget
-from runtime.health.probe_plan import ContainerChecks
+from runtime.health.probe_plan import ContainerChecks, HttpTarget
 from runtime.health.probes import ProbeResult, ProbeRunner
 from runtime.supervision.error_boundary import explain_unexpected_error, report_error
 from runtime.supervision.restarts import run_with_restarts
@@ -265,12 +266,16 @@ class Prober:
     ) -> None:
         """Run one check as long as it is due."""
         plan = checkup.get_probe_plan(name)
+        target = plan.target
         while name in checkup.due:
             await trio.sleep(max(_MIN_PAUSE_S, checkup.pause_s(name, self._now_s())))
             began_at_s = trio.current_time()
-            result = await run_probe_safely(task_id, self.probes.probe(plan.target, timeout_s=plan.rules.timeout_s))
+            result = await run_probe_safely(task_id, self.probes.probe(target, timeout_s=plan.rules.timeout_s))
             if result is None or (not result.passed and self._was_fenced(task_id, began_at_s)):
                 continue
+            if result.passed and isinstance(target, HttpTarget):
+                # Start with the accepted host next time, because Django mails its admins about each rejected one.
+                target = replace(target, hosts=tuple(dict.fromkeys((result.host, *target.hosts))))
             before = checkup.verdict
             verdict = checkup.record_probe_result(name, result.message, self._now_s())
             if verdict != before:

@@ -21,17 +21,20 @@ from runtime.request_errors import REQUEST_ERRORS
 
 _MESSAGE_BYTES = 512
 _CONNECT_PAUSE_S = 0.2
+_HOST_REJECTIONS = (400, 403, 421)
+"""The statuses for an unknown `Host`: 400 in Django, Flask and ASP.NET, 403 in Rails and Vite, and 421 in RFC 9110."""
 
 
 class ProbeResult(Struct, frozen=True):
     """The result of one probe.
 
     `message` is the reason for a failure, or "" for a pass. `unsent` means that the request was never sent, because no
-    connection could be made.
+    connection could be made. `host` is the entry of `HttpTarget.hosts` with which an HTTP probe has passed.
     """
 
     message: str = ""
     unsent: bool = False
+    host: str = ""
 
     @property
     def passed(self) -> bool:
@@ -128,17 +131,24 @@ class ProbeRunner:
         if odd := [name for name, value in headers.items() if not (name + value).isascii()]:
             # Earlier versions have stored such headers.
             return ProbeResult(f"GET {target.path}: the header {odd[0]} cannot be sent, because it is not ASCII")
-        try:
-            # Only the status counts, so the body is not read.
-            async with self._client.stream("GET", url, headers=headers) as answer:
-                status = answer.status_code
-        except REQUEST_ERRORS as error:
-            unsent = isinstance(error, httpx2.ConnectError)
-            reason = _mask_secrets(str(error).encode(), secrets).decode() or type(error).__name__
-            return ProbeResult(f"GET {target.path}: {reason}", unsent)
-        if any(low <= status <= high for low, high in target.statuses):
-            return ProbeResult()
-        return ProbeResult(f"GET {target.path}: status {status}")
+        rejections = []
+        for host in target.hosts:
+            sent = headers | ({"Host": host} if host else {})
+            try:
+                # Only the status counts, so the body is not read.
+                async with self._client.stream("GET", url, headers=sent) as answer:
+                    status = answer.status_code
+            except REQUEST_ERRORS as error:
+                unsent = isinstance(error, httpx2.ConnectError)
+                reason = _mask_secrets(str(error).encode(), secrets).decode() or type(error).__name__
+                return ProbeResult(f"GET {target.path}: {reason}", unsent)
+            if any(low <= status <= high for low, high in target.statuses):
+                return ProbeResult(host=host)
+            failure = f"GET {target.path}: status {status}"
+            if status not in _HOST_REJECTIONS:
+                return ProbeResult(failure)
+            rejections.append(failure)
+        return ProbeResult("; ".join(filter(None, (rejections[0], target.host_advice))))
 
     async def _run_grpc_probe(self, target: GrpcTarget) -> ProbeResult:
         url = f"http://{_format_url_host(target.address)}:{target.port}{grpc_health.PATH}"

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
 from consensus.model.app_spec import AppSpec
+from consensus.model.health_check import HealthCheck
 from consensus.model.service import ServiceCheck
 from consensus.model.task import Health, TaskStatus
 from runtime.engine.base import ContainerState
 from runtime.health.aggregation import HealthVerdict, defer_restart_until_first_pass
+from runtime.tasks.host_advice import advise_on_rejected_host
 from runtime.health.probe_plan import (
     ContainerChecks,
     ProbePlan,
@@ -27,10 +29,12 @@ POST_START_S = 30.0
 """The default timeout of a `post_start` hook."""
 
 
-def plan_container_checks(spec: AppSpec, container: ContainerState) -> ContainerChecks | None:
-    """Return the container's checks, or None. If the spec has no health check, the image's check is used."""
-    port = spec.first_tcp_port
-    health = _plan_health_probe(spec, container, port)
+def plan_container_checks(spec: AppSpec, container: ContainerState, domains: Sequence[str]) -> ContainerChecks | None:
+    """Return the container's checks, or None. If the spec has no health check, the image's check is used.
+
+    `domains` are the candidates for the `Host` header of HTTP probes.
+    """
+    health = _plan_health_probe(spec, container, domains)
     startup, readiness, post_start = spec.startup_check, spec.readiness_check, spec.post_start
     if health is not None and startup is None and has_data(spec, container):
         health = defer_restart_until_first_pass(health)
@@ -39,10 +43,10 @@ def plan_container_checks(spec: AppSpec, container: ContainerState) -> Container
     return ContainerChecks(
         post_start=None
         if post_start is None
-        else resolve_lifecycle_action(post_start, container, port, default_s=POST_START_S),
-        startup=None if startup is None else make_probe_plan(startup, container, port),
+        else resolve_lifecycle_action(post_start, container, spec.first_tcp_port, domains, default_s=POST_START_S),
+        startup=None if startup is None else _plan_probe(spec, startup, container, domains),
         health=health,
-        readiness=None if readiness is None else make_probe_plan(readiness, container, port),
+        readiness=None if readiness is None else _plan_probe(spec, readiness, container, domains),
     )
 
 
@@ -51,19 +55,24 @@ def has_data(spec: AppSpec, container: ContainerState) -> bool:
     return bool(spec.sharing_by_writable_volume or container.writes)
 
 
-def _plan_health_probe(spec: AppSpec, container: ContainerState, port: int | None) -> ProbePlan | None:
+def _plan_probe(spec: AppSpec, check: HealthCheck, container: ContainerState, domains: Sequence[str]) -> ProbePlan:
+    advice = advise_on_rejected_host(spec, check, domains)
+    return make_probe_plan(check, container, spec.first_tcp_port, domains, advice)
+
+
+def _plan_health_probe(spec: AppSpec, container: ContainerState, domains: Sequence[str]) -> ProbePlan | None:
     if spec.health_check is not None:
-        return None if spec.health_check.disable else make_probe_plan(spec.health_check, container, port)
+        return None if spec.health_check.disable else _plan_probe(spec, spec.health_check, container, domains)
     check = image_check(container.labels)
     return None if check is None else make_image_probe_plan(check, container)
 
 
-def plan_pre_stop_hook(spec: AppSpec, container: ContainerState) -> ResolvedLifecycleAction | None:
+def plan_pre_stop_hook(spec: AppSpec, container: ContainerState, domains: Sequence[str]) -> ResolvedLifecycleAction | None:
     """Return the `pre_stop` hook, or None. Its timeout is capped at `stop_grace_period`."""
     if spec.pre_stop is None:
         return None
     grace_s = spec.stop_grace_period_s
-    given = resolve_lifecycle_action(spec.pre_stop, container, spec.first_tcp_port, default_s=grace_s)
+    given = resolve_lifecycle_action(spec.pre_stop, container, spec.first_tcp_port, domains, default_s=grace_s)
     return ResolvedLifecycleAction(given.target, min(given.timeout_s, grace_s))
 
 

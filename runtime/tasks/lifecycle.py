@@ -94,6 +94,7 @@ class TaskLifecycle:
         self._last_task: Task | None = None
         self._spec: AppSpec | None = None
         self._service_checks: Mapping[str, ServiceCheck] = {}
+        self._probe_hosts: tuple[str, ...] = ()
         self._has_mirrors = False
         self._must_complete = False
         self._restarts: RestartTracker | None = None
@@ -110,7 +111,7 @@ class TaskLifecycle:
         self._cancelling = False
         self._probes = ProbeTracker()
         # The cached checks, with the container state and spec that they were derived from.
-        self._checks: tuple[ContainerState, AppSpec, ContainerChecks | None] | None = None
+        self._checks: tuple[ContainerState, tuple[AppSpec, tuple[str, ...]], ContainerChecks | None] | None = None
         # The results of the container's checks, and the messages of its services' checks.
         self._verdict = HealthVerdict(Health.UNKNOWN)
         self._service_messages: dict[str, str] = {}
@@ -261,7 +262,7 @@ class TaskLifecycle:
         if not (task.wanted or task.run):
             self._has_failed = self._has_failed or task.failing or task_status.is_running_not_serving(task.status)
         self._task, self._spec, self._service_checks = task, desired.spec, desired.service_checks
-        self._last_task, self._has_mirrors = task, desired.has_mirrors
+        self._last_task, self._has_mirrors, self._probe_hosts = task, desired.has_mirrors, desired.probe_hosts
         self._observations.is_enabled, self._observations.awaited = desired.is_observed, desired.awaited_ports
         self._observations.reports_listening, self._must_complete = desired.reports_listening, desired.must_complete
         self._observations.expected = desired.expected_ports
@@ -466,8 +467,9 @@ class TaskLifecycle:
 
     def _on_container_running(self, container: ContainerState, now_s: float) -> None:
         assert self._spec is not None
-        if self._checks is None or self._checks[0] is not container or self._checks[1] is not self._spec:
-            self._checks = container, self._spec, plan_container_checks(self._spec, container)
+        inputs = self._spec, self._probe_hosts
+        if self._checks is None or self._checks[0] is not container or self._checks[1] != inputs:
+            self._checks = container, inputs, plan_container_checks(self._spec, container, self._probe_hosts)
         checks = self._checks[2]
         if task_status.has_container_started_since(self.status, container):
             self._verdict, self._service_messages, self._grace = make_initial_verdict(checks), {}, RestartGrace()
@@ -592,7 +594,7 @@ class TaskLifecycle:
         grace_s = pre_stop = None
         if self._spec is not None:
             grace_s = self._spec.stop_grace_period_s
-            pre_stop = plan_pre_stop_hook(self._spec, container)
+            pre_stop = plan_pre_stop_hook(self._spec, container, self._probe_hosts)
         self._begin_operation(StopContainer(self._next_operation_number(), container.engine_id, grace_s, pre_stop))
 
     def _update_status(self, **changes: Any) -> None:

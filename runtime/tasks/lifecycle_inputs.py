@@ -28,6 +28,7 @@ class TaskAssigned(Struct, frozen=True):
         reports_listening: whether the cluster needs `TaskStatus.listens`.
         must_complete: whether another app waits for the task to finish.
         expected_ports: the ports on which the container is expected to listen; see `Observations.expected`.
+        probe_hosts: the candidates for the `Host` header of HTTP probes; see `list_probe_hosts`.
     """
 
     task: Task
@@ -39,6 +40,7 @@ class TaskAssigned(Struct, frozen=True):
     reports_listening: bool = False
     must_complete: bool = False
     expected_ports: ExpectedPorts | None = None
+    probe_hosts: tuple[str, ...] = ()
 
 
 class TaskUnassigned(Struct, frozen=True):

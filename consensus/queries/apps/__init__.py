@@ -13,6 +13,7 @@ image_policy.py                  evaluates container images against security pol
 image_updates.py                 automatic image updates: which of an app's tags are polled, and which updates are due
 job_dependencies.py              evaluates the dependencies that a scheduled job's new version awaits before it runs
 lost_replicas.py                 queries about replicas on lost nodes
+probe_hosts.py                   chooses the domains that HTTP probes send as `Host`
 secret_and_config_rollouts.py    finds new versions of secrets and configs that must be rolled out to an app
                                  automatically
 rollout_progress.py              measures the progress of an app's deployment, for the leader and for users

@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from consensus.model.health_check import AUTO_HOST, AUTO_HOST_HEADER
 from consensus.model.spec_merge import is_keyed_list
 from consensus.model.spec_patch import (
     InvalidPatch,
@@ -73,6 +74,8 @@ def _make_patch_from_spec_flags(current: Mapping[str, Any], options: dict[str, A
     given = {field: value for field, value in read({}).items() if required.get(field) != value or value is None}
     merged = read({field: current[field] for field in _MERGED_BY_FLAGS if current.get(field)})
     patch = given | {field: merged[field] for field in _MERGED_BY_FLAGS if field in given}
+    if "http" in given.get("health_check", ()):
+        patch["health_check"]["http"]["headers"] = {AUTO_HOST_HEADER: AUTO_HOST}
     patch |= {"database": None} if options["database"] == "off" else {}
     return patch | ({} if strategy is None else {"update_strategy": strategy})
 

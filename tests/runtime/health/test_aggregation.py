@@ -47,7 +47,7 @@ def test_one_check_decides_about_requests_and_restarts() -> None:
         *(Health.HEALTHY, Health.DEGRADED, Health.DEGRADED, Health.UNHEALTHY, Health.UNHEALTHY, Health.HEALTHY)
     ]
     # The verdict changes only with the health, since each change is a log entry.
-    assert [verdict.message for verdict in verdicts] == ["", "a", "a", "c", "c", ""]
+    assert [verdict.message for verdict in verdicts] == ["", "a", "b", "c", "d", ""]
 
 
 @pytest.mark.parametrize("separator", ["\n", "\r", "\r\n", "\n\n  "])
@@ -96,11 +96,35 @@ def test_a_container_that_does_not_get_ready_reports_few_of_its_failures() -> No
     checkup = _checkup(readiness=PLAN)
     verdicts = _give(checkup, "readiness_check", *map(str, range(1, 501)))
     changes = [new.message for old, new in pairwise(verdicts) if new != old]
-    assert changes == [f"readiness_check: {2**n}" for n in range(1, 9)]
+    assert changes == [f"readiness_check: {n}" for n in (2, 3, 4, 5, 6, 304)]
     assert checkup.report().history[0].message == "readiness_check: 500"
     assert checkup.report().consecutive_failures == 500
     late = [checkup.record_probe_result("readiness_check", "late", READY_WITHIN_S + n) for n in range(4)]
     assert _health(late) == [Health.STARTING, Health.STARTING, Health.UNREADY, Health.UNREADY]
+
+
+@pytest.mark.parametrize("earlier", [["refused"] * 70, [*map(str, range(70))]], ids=["constant", "varying"])
+@pytest.mark.parametrize("has_passed", [False, True])
+@pytest.mark.parametrize(
+    ("name", "checks"),
+    [
+        ("health_check", {"health": PLAN}),
+        ("health_check", {"health": defer_restart_until_first_pass(PLAN)}),
+        ("readiness_check", {"readiness": PLAN}),
+    ],
+)
+def test_the_verdict_has_the_newest_lasting_failure(
+    name: CheckName, checks: dict[str, ProbePlan], has_passed: bool, earlier: list[str]
+) -> None:
+    verdicts = _give(_checkup(**checks), name, *[""] * has_passed, *earlier, "status 400", "status 400")
+    assert verdicts[-1].message.endswith("status 400")
+
+
+@pytest.mark.parametrize("repeats", [1, 2, 7])
+def test_a_reason_that_keeps_changing_is_reported_rarely(repeats: int) -> None:
+    hour = [f"failed at {n // repeats}" for n in range(3600)]
+    verdicts = _give(_checkup(health=PLAN), "health_check", *hour)
+    assert 12 <= sum(new != old for old, new in pairwise(verdicts)) <= 21
 
 
 def test_other_checks_wait_for_the_startup_check() -> None:

@@ -15,7 +15,7 @@ import { setCommand } from "../../parts/stack-settings.js";
 import { Loading, Problem, Status, prose } from "../../parts/state.js";
 import { apply, creation, edit, planPlacement, rehearse } from "../../parts/workloads.js";
 import { Differences } from "../app/revisions.js";
-import { APP, withImage, withPorts } from "./spec.js";
+import { APP, withCheckHost, withImage, withPorts } from "./spec.js";
 
 /** In the first namespace in which the user may deploy. */
 const newSpec = () => {
@@ -58,7 +58,8 @@ export function AppForm({ app = "", namespace = "" }) {
     event.preventDefault();
     return attempt(() =>
       make(async () => {
-        const spec = withPorts(withImage(await read(), before));
+        const given = withPorts(withImage(await read(), before));
+        const spec = findStack(before) && json === null ? withCheckHost(given, before) : given;
         const answer = await planPlacement(spec, Boolean(app));
         const change = app ? edit("apps", before, spec, sameScale) : await creation(spec);
         return { spec, answer, change, saved: await rehearse(change) };

@@ -79,6 +79,13 @@ export function withImage(spec, before) {
   return others;
 }
 
+/** The spec of a stack's service, whose HTTP check sends the domain if the form has changed it. @param {any} spec @param {any} before */
+export function withCheckHost(spec, before) {
+  const { http } = spec.health_check ?? {};
+  if (!http || http.headers || APP.check.write(spec.health_check) === APP.check.write(before.health_check)) return spec;
+  return { ...spec, health_check: { ...spec.health_check, http: { ...http, headers: { "Hivemind-Host": "auto" } } } };
+}
+
 /** The spec with the container ports that only its domains name. Throws an Error for the user. @param {any} spec */
 export function withPorts(spec) {
   const { ports = [], routes = [] } = spec;

@@ -1,0 +1,157 @@
+"""HTTP health checks pass for an app that accepts only its own domains as `Host`."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import time
+from contextlib import suppress
+from functools import partial
+
+import pytest
+import trio
+
+from tests.sim.cluster.test_field_settings import back_up, set_fields
+from tests.sim.cluster.test_stack_settings import cluster as cluster
+from tests.sim.cluster.test_stack_settings import git as git
+from tests.sim.cluster.test_stack_settings import shop as shop
+
+pytestmark = pytest.mark.slow
+HOSTS: list[str] = []
+"""The `Host` header of each request for /up."""
+ADDRESS = re.compile(r"[\d.]+:\d+")
+
+
+async def serve_allowed_hosts(process):
+    """Respond as Django does, with the comma-separated names of ALLOWED_HOSTS. A leading dot allows subdomains."""
+    allowed = process.env.get("ALLOWED_HOSTS", "*").split(",")
+
+    async def respond(stream):
+        with suppress(trio.BrokenResourceError):
+            if request := (await stream.receive_some()).decode():
+                host = re.search(r"(?im)^host: (\S+)", request)[1]
+                HOSTS.extend([host] * request.startswith("GET /up "))
+                is_allowed = any(each in ("*", host) or (each[0] == "." and host.endswith(each)) for each in allowed)
+                await stream.send_all(f"HTTP/1.0 {200 if is_allowed else 400} -\r\n\r\n".encode())
+
+    await trio.sleep(float(process.env.get("START_S", 0)))
+    async with trio.open_nursery() as nursery:
+        for port in process.port_map.values():
+            await nursery.start(partial(trio.serve_tcp, respond, port, host=process.address))
+        await trio.sleep_forever()
+
+
+@pytest.fixture(autouse=True)
+def program(cluster, monkeypatch):
+    monkeypatch.setitem(cluster.programs, "serve", serve_allowed_hosts)
+
+
+def allow(shop, hosts, **options):
+    return shop.env("set", "--service", "web", f"ALLOWED_HOSTS={hosts}", **options)
+
+
+def list_replicas(shop, stack=""):
+    return [(each["id"], each["restart_count"], each["health"]) for each in shop.app(stack=stack)["containers"]]
+
+
+def watch_probes():
+    """Return the hosts of the probes in the next 100 s, which is long enough to become unhealthy."""
+    HOSTS.clear()
+    time.sleep(100)
+    return [ADDRESS.sub("address", host) for host in HOSTS]
+
+
+def follow_advice(shop, output, after="Next: "):
+    shop.run(*shlex.split(re.search(rf"{after}.*?`hivemind (.*?)`", output)[1]))
+
+
+def test_a_check_follows_the_domains_and_no_change_of_them_restarts_the_replica(shop):
+    old, new = shop.domain, f"new.{shop.domain}"
+    shop.deploy()
+    allow(shop, f"{old},{new}")
+    shop.save_domain()
+    set_fields(shop, "web", "--health-http", "/up", "--redirect", f"a.{old}={old}")
+    replicas = list_replicas(shop)
+    assert set(watch_probes()) == {old}
+
+    shop.save_domain(route=f"refused.{old}=80")
+    assert set(watch_probes()) == {old}
+    shop.run("domain", "rm", old, "-n", shop.name)
+    assert watch_probes().count(f"refused.{old}") <= 1
+    shop.run("domain", "rm", f"refused.{old}", "-n", shop.name)
+    assert watch_probes()[-1] == old
+    shop.save_domain(route=f"{new}=80")
+    assert set(watch_probes()) == {new}
+    assert list_replicas(shop) == replicas
+
+    allow(shop, new)
+    shop.deploy(2)
+    shop.run("rollback", shop.name)
+    assert set(watch_probes()) == {new}
+    assert shop.request("GET", f"/stacks/{shop.name}")["manual_changes"] == []
+
+
+def test_a_check_from_before_the_first_deploy_sends_the_address_until_there_is_a_domain(shop):
+    set_fields(shop, "web", "--health-http", "/up")
+    shop.deploy()
+    assert set(watch_probes()) == {"address"}
+    assert "add its domain first" in allow(shop, f".{shop.domain}", fails=True)
+    shop.save_domain(route=f"http://*.{shop.domain}=80")
+    allow(shop, f".{shop.domain}")
+    assert set(watch_probes()) == {f"www.{shop.domain}"}
+    assert f"add www.{shop.domain} to them" in allow(shop, "typo.example.com", fails=True)
+
+
+def test_workers_clones_and_restores_are_healthy(shop):
+    shop.deploy()
+    shop.save_domain()
+    allow(shop, shop.domain)
+    set_fields(shop, "web", "--health-http", "/up")
+    set_fields(shop, "worker", "--extends", "web", "--", "serve", "worker")
+    assert shop.app("worker")["health_check"]["disable"]
+    set_fields(shop, "worker", "--port", "80", "--health-http", "/up")
+    back_up(shop)
+    shop.run("stack", "clone", shop.name, f"{shop.name}-copy")
+    shop.run("backup", "restore", shop.name, "--yes")
+    assert set(watch_probes()) == {shop.domain}
+    for stack in (shop.name, f"{shop.name}-copy"):
+        assert [each[1:] for each in list_replicas(shop, stack)] == [(0, "healthy")]
+
+
+@pytest.mark.parametrize("port", [None, 80])
+def test_an_existing_check_keeps_its_request_and_following_its_failure_helps(shop, port):
+    shop.deploy()
+    shop.save_domain()
+    shop.patch(web={"patch": {"health_check": {"http": {"path": "/up", "port": port}, "retries": 2}}})
+    set_fields(shop, "web", "--health-interval", "10s")
+    assert set(watch_probes()) == {"address"}
+
+    follow_advice(shop, allow(shop, shop.domain, fails=True))
+    allow(shop, shop.domain)
+    assert set(watch_probes()) == {shop.domain}
+    check = shop.app()["health_check"]
+    assert (check["http"].get("port"), check["retries"], check["interval"]) == (port, 2, "10s")
+
+
+def test_the_fix_for_a_readiness_check_is_its_header(shop):
+    shop.deploy()
+    shop.save_domain()
+    allow(shop, shop.domain)
+    check = 'readiness_check={"http": {"path": "/up"}}'
+    set_fields(shop, "web", "--field", check, "--progress-deadline", "30s", "--timeout", "30", "--detach")
+    output = shop.run("stack", "wait", shop.name, fails=True)
+    name, value = re.search(r"Next: .*the header `(.*?): (.*?)`", output).groups()
+    shop.patch(web={"patch": {"readiness_check": {"http": {"path": "/up", "headers": {name: value}}}}})
+
+
+def test_the_status_shows_the_rejection_once_a_slow_app_listens(shop):
+    shop.deploy()
+    shop.save_domain()
+    patch = {"health_check": {"http": {"path": "/up"}}, "env": {"ALLOWED_HOSTS": shop.domain, "START_S": "90"}}
+    patch["volumes"] = [{"name": "uploads", "mount_path": "/uploads"}]
+    shop.request("PATCH", f"/stacks/{shop.name}/settings", {"services": {"web": {"patch": patch}}})
+    time.sleep(60)
+    assert "all attempts to connect" in shop.run("ps", "-n", shop.name)
+    time.sleep(55)
+    follow_advice(shop, shop.run("ps", "-n", shop.name), after="GET /up: status 400")
+    assert [each[1:] for each in list_replicas(shop)] == [(0, "healthy")]
