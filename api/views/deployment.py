@@ -31,7 +31,11 @@ from consensus.queries.apps.rollout_progress import (
 from consensus.queries.apps.secret_and_config_usage import list_secret_or_config_mounts
 from consensus.queries.apps.stop_order import may_be_running
 from consensus.queries.network.domain_health import describe_domain_problem, list_deployment_problems
-from consensus.queries.stacks.operation_conflicts import describe_wait, find_rollback_conflict, find_rollout_conflict
+from consensus.queries.stacks.operation_conflicts import (
+    describe_wait_in_status,
+    find_rollback_conflict,
+    find_rollout_conflict,
+)
 from consensus.store.state import State
 
 _LONG_GRACE_PERIOD_S = 10.0
@@ -273,7 +277,7 @@ def _describe_progress_and_decision(
     if deployment.status is DeploymentStatus.COMPLETED:
         return "Deployment completed", None
     if app is not None and app.rollout == deployment.id and (claim := find_rollback_conflict(state, app)) is not None:
-        return f"{deployment.message}; {describe_wait(claim)}", None
+        return f"{deployment.message}; {describe_wait_in_status(state, claim)}", None
     if app is None or deployment.status is not DeploymentStatus.IN_PROGRESS:
         return deployment.message, None
     return _describe_rollout_step(state, app, deployment, measure_progress(state, app, deployment, now_s))
@@ -284,7 +288,7 @@ def _describe_rollout_step(
 ) -> tuple[str, str | None]:
     strategy = deployment.strategy
     if deployment.step == 0 and (claim := find_rollout_conflict(state, deployment)) is not None:
-        return describe_wait(claim), None
+        return describe_wait_in_status(state, claim), None
     if deployment.step == 0 or (deployment.promoted and deployment.find_hook_run_id("post") is not None):
         return deployment.message, None
     counts = f"{seen.counted} of {seen.wanted} new replicas ready"

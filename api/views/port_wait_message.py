@@ -1,4 +1,4 @@
-"""Describes how long the cluster will wait for a slow-starting replica to open its port, with advice."""
+"""Describes how long the cluster will wait for a slow-starting replica to open its port."""
 
 from __future__ import annotations
 
@@ -36,7 +36,4 @@ def describe_port_open_deadline(state: State, task: Task) -> str:
         until_s = min(until_s, deadline_s) if finding.listening else deadline_s
         outcome = f"the update {FAILURE_OUTCOMES[strategy.failure_action]}"
     logs = f"`hivemind logs {strip_namespace(app.name)} -n {app.spec.namespace}`"
-    return (
-        f"; awaited until about {format_utc(int(until_s))}, then {outcome}; {logs} shows whether it is still starting;"
-        " if not, correct the port or the command, and deploy again"
-    )
+    return f"; awaited until about {format_utc(int(until_s))}, then {outcome}; {logs} shows its progress"

@@ -105,7 +105,8 @@ def find_deploy_step_blockers(state: State, row: StackDeploy) -> StackChangeBloc
         if row.status is StackDeployStatus.QUEUED
         else ()
     )
-    return replace(blockers, awaited=tuple(dict.fromkeys((*(each.describe() for each in claims), *blockers.awaited))))
+    awaited = (*(each.describe_in_status(state) for each in claims), *blockers.awaited)
+    return replace(blockers, awaited=tuple(dict.fromkeys(awaited)))
 
 
 def _has_revived_down_app(state: State, row: StackDeploy, change: ObjectChange) -> bool:
@@ -140,5 +141,5 @@ def _list_migrations(state: State, stack: str) -> Iterator[str]:
     Any change must wait for them, because replacing their database would kill them.
     """
     claims = list_conflicting_claims(state, OperationStep.DEPLOY, stack)
-    yield from (each.describe() for each in claims if each.activity is OperationStage.MIGRATION)
+    yield from (each.describe_in_status(state) for each in claims if each.activity is OperationStage.MIGRATION)
     yield from legacy_conflicts.describe_running_migrations(state, stack)

@@ -47,11 +47,24 @@ def _format_app_argument(app: str, namespace: str | None) -> str:
 
 def is_container_failing(container: Mapping[str, Any]) -> bool:
     """Return whether a container has a problem, with a message that explains it."""
-    health = container.get("health")
-    word = health["status"] if isinstance(health, Mapping) else health
+    word = _get_health_status(container)
     if not container.get("message"):
         return False
     return has_finding(container, *_FAULTS) or not (container["status"] == "running" and word in SERVING_HEALTH)
+
+
+def _is_starting_normally(container: Mapping[str, Any]) -> bool:
+    """Return whether a container is on its first start and within its time, so that there is nothing to repair yet."""
+    if container.get("restart_count"):
+        return False
+    if container["status"] == "running":
+        return _get_health_status(container) == "starting"
+    return container["status"] in ("assigned", "preparing", "starting")
+
+
+def _get_health_status(container: Mapping[str, Any]) -> Any:
+    health = container.get("health")
+    return health["status"] if isinstance(health, Mapping) else health
 
 
 def has_finding(container: Mapping[str, Any], *kinds: str) -> bool:
@@ -72,7 +85,8 @@ def list_failing_app_notes(containers: Iterable[Mapping[str, Any]]) -> Iterator[
         key = app, container.get("namespace")
         if app and key not in seen and container["status"] != "completed" and is_container_failing(container):
             seen.add(key)
-            step = suggest_next_step(_format_app_argument(app, container.get("namespace")), str(reason))
+            argument = _format_app_argument(app, container.get("namespace"))
+            step = "" if _is_starting_normally(container) else suggest_next_step(argument, str(reason))
             yield f"{app}: {reason}; {step}" if step else f"{app}: {reason}"
 
 
@@ -90,13 +104,16 @@ def describe_alert_with_advice(alert: Mapping[str, Any]) -> str:
 
 
 def print_app_diagnosis(connection: Connection, app: str) -> None:
-    """Print to standard error why the app's containers are not serving. Print nothing if all are."""
-    for text in connection.ask(lambda client: explain_non_serving_containers(client, app)):
+    """Print to standard error why the app's containers are not serving after a wait. Print nothing if all are."""
+    for text in connection.ask(lambda client: explain_non_serving_containers(client, app, is_overdue=True)):
         click.echo(text, err=True)
 
 
-async def explain_non_serving_containers(client: AsyncRequests, app: str) -> Sequence[str]:
-    """Return an explanation for each container that is not serving, up to `_MAX_EXPLAINED_CONTAINERS` of them."""
+async def explain_non_serving_containers(client: AsyncRequests, app: str, *, is_overdue: bool = False) -> Sequence[str]:
+    """Return an explanation for each container that is not serving, up to `_MAX_EXPLAINED_CONTAINERS` of them.
+
+    A container that is still starting gets advice only if `is_overdue`, when the user's wait for it has ended.
+    """
     from hivemind.client import ClientError
 
     details = await client.get(f"/apps/{path_part(app)}")
@@ -114,7 +131,9 @@ async def explain_non_serving_containers(client: AsyncRequests, app: str) -> Seq
         if reason:
             where = f" on {container['node_id']}" if container["node_id"] else ""
             # Do not suggest `app info`, because that command prints these texts itself.
-            remedy = suggest_remedy(argument, reason, output)
+            remedy = (
+                "" if _is_starting_normally(container) and not is_overdue else suggest_remedy(argument, reason, output)
+            )
             step = f"Next: {remedy}" if remedy else ""
             texts.append(f"\n{container['id']}{where}: {reason}\n{output}{step}".rstrip("\n"))
     return texts

@@ -119,7 +119,7 @@ def make_probe_plan(
 ) -> ProbePlan:
     """Return the probe plan of an enabled check.
 
-    `port` is the default container port for probes that name none, and `domains` are for probes that send one as `Host`.
+    `port` is the default container port for probes that name none, and `domains` are the candidates for `Host`.
     """
     rules = ProbeRules(
         interval_s=check.interval_s,
@@ -181,7 +181,9 @@ def _find_secrets_file(container: ContainerState, texts: Iterable[str]) -> str:
     return container.labels.get(SECRET_VARIABLES, "") if any(map(REFERENCE.search, texts)) else ""
 
 
-def _make_http_target(probe: HttpProbe, container: ContainerState, port: int | None, domains: Sequence[str]) -> HttpTarget:
+def _make_http_target(
+    probe: HttpProbe, container: ContainerState, port: int | None, domains: Sequence[str]
+) -> HttpTarget:
     where = _tcp(probe.port or port, container)
     marker = AUTO_HOST_HEADER.lower() if probe.sends_domain else None
     return HttpTarget(

@@ -137,7 +137,11 @@ class ContainerStartStopOrder:
             containers={},
         )
         return TaskAssigned(
-            task, self.specs[name], is_observed=self.desired.is_observed, has_mirrors=self.desired.has_mirrors, probe_hosts=self.desired.probe_hosts
+            task,
+            self.specs[name],
+            is_observed=self.desired.is_observed,
+            has_mirrors=self.desired.has_mirrors,
+            probe_hosts=self.desired.probe_hosts,
         )
 
     def plan_restarts_for_new_network(self, members: Members) -> list[RerunInitContainer | StopForRestart]:

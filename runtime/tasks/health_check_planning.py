@@ -12,7 +12,6 @@ from consensus.model.service import ServiceCheck
 from consensus.model.task import Health, TaskStatus
 from runtime.engine.base import ContainerState
 from runtime.health.aggregation import HealthVerdict, defer_restart_until_first_pass
-from runtime.tasks.host_advice import advise_on_rejected_host
 from runtime.health.probe_plan import (
     ContainerChecks,
     ProbePlan,
@@ -23,6 +22,7 @@ from runtime.health.probe_plan import (
     resolve_lifecycle_action,
 )
 from runtime.tasks.container_spec import image_check
+from runtime.tasks.host_advice import advise_on_rejected_host
 from runtime.tasks.lifecycle_effects import Effect, StartProbes, StopProbes, StopServiceProbes
 
 POST_START_S = 30.0
@@ -67,7 +67,9 @@ def _plan_health_probe(spec: AppSpec, container: ContainerState, domains: Sequen
     return None if check is None else make_image_probe_plan(check, container)
 
 
-def plan_pre_stop_hook(spec: AppSpec, container: ContainerState, domains: Sequence[str]) -> ResolvedLifecycleAction | None:
+def plan_pre_stop_hook(
+    spec: AppSpec, container: ContainerState, domains: Sequence[str]
+) -> ResolvedLifecycleAction | None:
     """Return the `pre_stop` hook, or None. Its timeout is capped at `stop_grace_period`."""
     if spec.pre_stop is None:
         return None

@@ -265,6 +265,22 @@ class DashboardOperator(Operator):
         self.deploy_with(confirm)
 
 
+@pytest.mark.soak
+def test_a_health_check_passes_for_django_with_allowed_hosts(tmp_path, monkeypatch):
+    with ExitStack() as resources:
+        platform, servers = open_tenant(resources, tmp_path, monkeypatch, ["shop"], 1)
+        operator = CliOperator(platform, "shop", servers["shop"])
+        operator.set_up()
+        operator.check("one")
+        # This check sends the replica's address. With a volume, the deploy would wait ten minutes for it.
+        check = 'health_check={"http": {"path": "/up"}, "interval": "2s"}'
+        run(platform, "unset", "web", "-n", "shop", "volumes")
+        output = run(platform, "set", "web", "-n", "shop", "--field", check, status=1)
+        assert "GET /up: status 400" in output
+        run(platform, *shlex.split(re.search(r"Next: .*?`hivemind (.*?)`", output)[1]))
+        assert [each["health"] for each in platform.get("/apps/web", namespace="shop")["containers"]] == ["healthy"]
+
+
 def cut_power(site, platform, numbers):
     for number in numbers:
         site.cut_power(number)

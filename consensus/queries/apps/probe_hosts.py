@@ -42,9 +42,7 @@ def _list_domains(state: State, spec: AppSpec, app: App | None) -> Iterator[str]
         stacks.append(clone.source)
     if (preview := state.previews.get(spec.namespace)) is not None and preview.has_namespace:
         stacks.append(preview.stack)
-    others = [
-        state.apps[key] for stack in stacks for key in sorted(state.find(secondary_indexes.APPS_BY_STACK, stack))
-    ]
+    others = [state.apps[key] for stack in stacks for key in sorted(state.find(secondary_indexes.APPS_BY_STACK, stack))]
     yield from chain.from_iterable(_list_served_domains(each.spec) for each in others)
     # Removing a domain must not make a replica unhealthy.
     for each in filter(None, (app, *others)):

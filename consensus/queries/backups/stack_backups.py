@@ -19,7 +19,7 @@ from consensus.model.operation import OperationStep
 from consensus.model.volume import Volume
 from consensus.queries.backups.host_path_backups import locate_included_host_paths, map_host_paths_to_nodes
 from consensus.queries.backups.restores import find_newest_restore, list_restores_in_progress
-from consensus.queries.stacks.operation_conflicts import describe_wait, find_conflicting_claim
+from consensus.queries.stacks.operation_conflicts import describe_wait_in_status, find_conflicting_claim
 from consensus.queries.stacks.stack_deploys import find_newest_deploy
 from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed, list_live_copies
 from consensus.queries.volumes.volume_groups import is_in_pool
@@ -225,7 +225,7 @@ def explain_delay(state: State, stack: str) -> str:
 
     During such an operation, the stack's code and data may not match.
     """
-    return describe_wait(find_conflicting_claim(state, OperationStep.STACK_BACKUP, stack))
+    return describe_wait_in_status(state, find_conflicting_claim(state, OperationStep.STACK_BACKUP, stack))
 
 
 def list_points_being_restored(state: State) -> set[str]:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from msgspec import Struct
 
 from consensus.log.feature_levels import DATA_HOLDS
+from consensus.model.alert import AlertKind
 from consensus.model.app_spec import RELEASE_LABEL
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.namespace import format_for_command, strip_namespace
@@ -76,6 +77,15 @@ class OperationClaim(Struct, frozen=True, kw_only=True):
     def describe(self) -> str:
         """Describe the operation, for use after "waiting for" in a message."""
         return f"{self.title} (`{self.cancel}` ends it)" if self.cancel else self.title
+
+    def describe_in_status(self, state: State) -> str:
+        """Describe the operation for a status line, which suggests cancelling it only if the wait is abnormal.
+
+        That is so if the operation never ends by itself, or if the stack has an alert about a long wait.
+        """
+        needs_user = self.activity in (OperationStage.RESTORE_INCOMPLETE, OperationStage.RESTORE_UNDOABLE)
+        is_overdue = AlertKind.OPERATION_WAITS.get_lifecycle_id(self.stack) in state.alerts
+        return self.describe() if needs_user or is_overdue else self.title
 
     def explain_refusal(self) -> str:
         fact = self.fact or f"{self.title} is in progress"

@@ -129,6 +129,11 @@ def describe_wait(claim: OperationClaim | None) -> str:
     return "" if claim is None else f"waiting for {claim.describe()}"
 
 
+def describe_wait_in_status(state: State, claim: OperationClaim | None) -> str:
+    """Like `describe_wait`, for deploys and backups, which routinely wait for each other's steps."""
+    return "" if claim is None else f"waiting for {claim.describe_in_status(state)}"
+
+
 def find_volume_conflict(state: State, step: OperationStep, volume: str) -> OperationClaim | None:
     return find_conflicting_claim(
         state, step, state.volumes[volume].namespace, ClaimedObjects(volumes=frozenset([volume]))

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 
 from msgspec import Struct
 
@@ -29,7 +30,7 @@ from consensus.store.tables import list_keys
 class WaitingOperation(Struct, frozen=True):
     """An operation that is waiting for another one.
 
-    `awaited` describes the blocking operation, including the command that cancels it.
+    `awaited` describes the blocking operation.
     """
 
     title: str
@@ -40,30 +41,35 @@ class WaitingOperation(Struct, frozen=True):
 
 
 def list_waiting_operations(state: State, stack: str, now_s: float) -> list[WaitingOperation]:
-    """Return the operations in a namespace that are waiting for another operation."""
+    """Return the operations in a namespace that are waiting for another operation, as its status shows them."""
+    describe = partial(OperationClaim.describe_in_status, state=state)
     schedules = list_keys(state, "backup_schedules", stack)
-    backups = (each for key in schedules for each in list_waiting_volume_backups(state, key, now_s))
-    return [*list_waiting_except_volume_backups(state, stack, now_s), *backups]
+    backups = (each for key in schedules for each in list_waiting_volume_backups(state, key, now_s, describe))
+    return [*list_waiting_except_volume_backups(state, stack, now_s, describe), *backups]
 
 
-def list_waiting_volume_backups(state: State, key: str, now_s: float) -> list[WaitingOperation]:
+def list_waiting_volume_backups(
+    state: State, key: str, now_s: float, describe: Callable[[OperationClaim], str]
+) -> list[WaitingOperation]:
     """Return the due backup of a volume's backup schedule, if it is waiting for another operation."""
     schedule = state.backup_schedules[key]
     claim = find_backup_blocker(state, schedule, now_s)
     return (
-        [WaitingOperation(f"the backup of volume {strip_namespace(schedule.spec.volume)}", claim.describe())]
+        [WaitingOperation(f"the backup of volume {strip_namespace(schedule.spec.volume)}", describe(claim))]
         if claim
         else []
     )
 
 
-def list_waiting_except_volume_backups(state: State, stack: str, now_s: float) -> list[WaitingOperation]:
+def list_waiting_except_volume_backups(
+    state: State, stack: str, now_s: float, describe: Callable[[OperationClaim], str]
+) -> list[WaitingOperation]:
     """Return the operations in a namespace that are waiting for another operation.
 
     The backups that volume backup schedules make are left out.
     """
     waiters = [
-        WaitingOperation(title, claim.describe())
+        WaitingOperation(title, describe(claim))
         for title, claim in _list_due_steps_and_blockers(state, stack, now_s)
         if claim
     ]

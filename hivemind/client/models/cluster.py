@@ -61,7 +61,8 @@ class LongOperation(Struct, frozen=True, kw_only=True):
     Attributes:
         namespace: null for operations on nodes and on the cluster.
         title: a short description, such as ``the migration migrate``.
-        message: a sentence that names the command to stop this operation, or to stop the operation that blocks it.
+        message: a sentence that names the command to stop this operation, or the operation that blocks it. After a long
+            wait, it also names the command to stop that one.
     """
 
     namespace: str | None

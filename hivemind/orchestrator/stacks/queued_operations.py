@@ -10,7 +10,7 @@ from consensus.log.feature_levels import OPERATIONS
 from consensus.model.alert import AlertKind, Severity
 from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alerts
 from consensus.queries.stacks import waiting_operations
-from consensus.queries.stacks.operation_claims import is_alive, list_operations
+from consensus.queries.stacks.operation_claims import OperationClaim, is_alive, list_operations
 from consensus.queries.stacks.operation_conflicts import find_operation_conflict
 from consensus.store import secondary_indexes
 from consensus.store.state import State
@@ -83,11 +83,13 @@ class QueuedOperationWatch:
 
 def _list_waiting_operations(state: State, stack: str, wall_s: float) -> list[waiting_operations.WaitingOperation]:
     """Return a stack's waiting operations. One broken backup schedule must not hide the others."""
-    schedules = list_keys(state, "backup_schedules", stack)
+    schedules, describe = list_keys(state, "backup_schedules", stack), OperationClaim.describe
     backups = collect_skipping_failures(
-        "backup schedule", schedules, lambda key: waiting_operations.list_waiting_volume_backups(state, key, wall_s)
+        "backup schedule",
+        schedules,
+        lambda key: waiting_operations.list_waiting_volume_backups(state, key, wall_s, describe),
     )
-    return [*waiting_operations.list_waiting_except_volume_backups(state, stack, wall_s), *backups]
+    return [*waiting_operations.list_waiting_except_volume_backups(state, stack, wall_s, describe), *backups]
 
 
 def _choose_alert_resource(state: State, subject: str) -> str:

@@ -45,6 +45,21 @@ def test_a_list_says_once_for_each_app_what_is_wrong() -> None:
     ]
 
 
+@pytest.mark.parametrize(
+    ("status", "health", "message"),
+    [
+        ("preparing", "unknown", "pulling nginx:1: 40 % of 89 MiB"),
+        ("running", "starting", "nothing listens on 80 in web-1 yet; waiting up to 60 s"),
+        ("running", "starting", "its health check has not passed yet: exit code 1"),
+    ],
+)
+def test_a_list_advises_no_repair_during_a_first_start(status: str, health: str, message: str) -> None:
+    row = {"app": "web", "status": status, "health": {"status": health}, "message": message, "restart_count": 0}
+    assert list(list_failing_app_notes([row])) == [f"web: {message}"]
+    [note] = list_failing_app_notes([row | {"restart_count": 2}])
+    assert note.startswith(f"web: {message}; ")
+
+
 async def test_info_shows_the_last_output_and_only_what_is_set(world: Any, hivemind: Hivemind) -> None:
     (task_id,) = await world.deploy("web", replicas=1)
     await world.report(task_id, TaskStatus(state=TaskState.FAILED, message="exited with code 3", exit_code=3))

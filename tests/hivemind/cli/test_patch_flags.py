@@ -36,7 +36,10 @@ def test_set_has_the_flags_of_app_update():
     ("flags", "patch"),
     [
         ("-v new:/new", {"volumes": {"/new": {"name": "new", "mount_path": "/new"}}}),
-        ("--health-http /up", {"health_check": {"http": {"path": "/up", "headers": {"Hivemind-Host": "auto"}}, "retries": 9}}),
+        (
+            "--health-http /up",
+            {"health_check": {"http": {"path": "/up", "headers": {"Hivemind-Host": "auto"}}, "retries": 9}},
+        ),
         ("--health-retries 9", {"health_check": CURRENT["health_check"]}),
         ("-e A=1 --env-rm B", {"env": {"A": "1", "B": None}}),
         ("--autoscale off --database off", {"autoscale": None, "database": None}),

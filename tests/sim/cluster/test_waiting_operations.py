@@ -104,7 +104,7 @@ def test_a_volume_undo_waits_for_a_restore_and_a_cancelled_restore_says_what_it_
     slow_down_fetches(monkeypatch, 5)
     shop.restore("--detach")
     output = " ".join(shop.run("volume", "undo", "rows", "-n", "shop", "--yes").split())
-    assert "the undo of volume rows is waiting for restore 2 of stack shop (`hivemind backup undo shop`" in output
+    assert "the undo of volume rows is waiting for restore 2 of stack shop" in output
     assert shop.wait_restored().status is RestoreStatus.SUCCEEDED
 
     async def delay_swap(*_):

@@ -49,7 +49,8 @@ async def test_a_newer_deploy_waits_for_a_running_migration_and_keeps_its_secret
     await trio.sleep(100)
     waiting = await world.get(3)
     assert waiting["status"] == "queued"
-    assert waiting["message"].startswith("waiting for the migration migrate (`hivemind stop migrate -n shop` ends it)")
+    assert waiting["message"].startswith("waiting for the migration migrate")
+    assert "`hivemind" not in waiting["message"]
     assert (world.app("web").rollout, world.app("web").spec.secrets[0].pinned) == ("", 1)
     assert (await world.wait(3))["status"] == "succeeded"
     assert (world.migrations, world.killed) == ({"1": 1, "2": 1, "3": 1}, [])

@@ -5,7 +5,7 @@ import dj_database_url
 
 BASE_DIR = Path(__file__).resolve().parent.parent
 SECRET_KEY = os.environ["SECRET_KEY"]
-ALLOWED_HOSTS = ["*"]
+ALLOWED_HOSTS = [".example.com"]
 INSTALLED_APPS = ["notes"]
 TIME_ZONE = "UTC"
 ROOT_URLCONF = "notes.urls"

@@ -254,7 +254,7 @@ type HTTPProbe struct {
 	Scheme string `json:"scheme,omitempty"`
 	// Status: the accepted statuses: 204, 200-399 or 200,301.
 	Status Quantity `json:"status,omitempty"`
-	// Headers: request headers.
+	// Headers: request headers. Hivemind-Host: auto sends the app's domain as Host, instead of the replica's address.
 	Headers map[string]string `json:"headers,omitempty"`
 
 	rest string // of a newer server

@@ -107,6 +107,7 @@ type LongOperation struct {
 	// Title: a short description, such as the migration migrate.
 	Title  string `json:"title"`
 	Status string `json:"status"`
-	// Message: a sentence that names the command to stop this operation, or to stop the operation that blocks it.
+	// Message: a sentence that names the command to stop this operation, or the operation that blocks it. After a long
+	// wait, it also names the command to stop that one.
 	Message string `json:"message"`
 }
