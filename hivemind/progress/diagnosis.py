@@ -62,9 +62,9 @@ def _is_starting_normally(container: Mapping[str, Any]) -> bool:
     return container["status"] in ("assigned", "preparing", "starting")
 
 
-def _get_health_status(container: Mapping[str, Any]) -> Any:
+def _get_health_status(container: Mapping[str, Any]) -> str:
     health = container.get("health")
-    return health["status"] if isinstance(health, Mapping) else health
+    return str(health["status"] if isinstance(health, Mapping) else health)
 
 
 def has_finding(container: Mapping[str, Any], *kinds: str) -> bool:

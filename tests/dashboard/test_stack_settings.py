@@ -97,6 +97,11 @@ def test_the_forms_write_settings_that_survive_a_deploy(open_page: Any, cluster:
         dialog.get_by_role("button", name="Add", exact=True).click()
         wait_for_deploy(5)
 
+        load(page, f"{cluster.node(1).url}/deploy?app=api&namespace=kiosk")
+        page.get_by_label("Health check").fill("/up")
+        page.get_by_role("button", name="Show the plan").click()
+        expect(page.locator(".plan")).to_contain_text("Hivemind-Host")
+
         load(page, f"{cluster.node(1).url}/deploy?app=web&namespace=kiosk")
         page.get_by_label("Memory limit").fill("64M")
         page.get_by_label("Volumes").fill("uploads:/uploads")
