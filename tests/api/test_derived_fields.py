@@ -140,3 +140,10 @@ def test_a_manual_route_keeps_the_port_that_it_needs(
     applied: AppSpec, live: AppSpec, rendered: AppSpec, merged: AppSpec
 ) -> None:
     assert list_changed_fields(keep_manual_changes(rendered, applied, live), merged) == []
+
+
+@pytest.mark.parametrize("scaling", [{"mode": "global"}, {"autoscale": {"min": 1, "max": 9, "cpu_target": 50}}])
+def test_a_count_that_the_cluster_has_chosen_is_no_manual_change(scaling: dict[str, Any]) -> None:
+    applied = msgspec.convert({"name": "web", "image": "web", **scaling}, AppSpec)
+    rendered = AppSpec(name="web", image="web", replicas=2)
+    assert keep_manual_changes(rendered, applied, replace(applied, replicas=5)) == rendered

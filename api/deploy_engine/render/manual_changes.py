@@ -33,6 +33,8 @@ def keep_manual_changes(rendered: W, applied: W, live: W, named: Collection[Path
     newest versions of its secrets and config files.
     """
     present = strip_cluster_filled_fields(live)
+    if _has_obsolete_automatic_count(rendered, live):
+        named = {*named, ("replicas",)}
 
     def is_kept(path: Path, _: bool) -> bool:
         return not any(path[: i + 1] in named for i in range(len(path)))
@@ -69,6 +71,14 @@ def keep_secret_and_config_versions(spec: W, live: W, renewed: Collection[tuple[
         return replace(mount, version=own.version, pinned=own.pinned, skipped=own.skipped)
 
     return transform_secret_and_config_mounts(spec, pin)
+
+
+def _has_obsolete_automatic_count(rendered: WorkloadSpec, live: WorkloadSpec) -> bool:
+    """Return whether the cluster has chosen the running replica count, by rules that `rendered` no longer has."""
+    if not (isinstance(rendered, AppSpec) and isinstance(live, AppSpec)):
+        return False
+    is_automatic = live.is_global or (live.autoscale is not None and live.replicas > 0)
+    return is_automatic and (rendered.mode, rendered.autoscale) != (live.mode, live.autoscale)
 
 
 def _keep_manual_access_guards(spec: AppSpec, applied: AppSpec, live: AppSpec) -> AppSpec:
