@@ -87,7 +87,7 @@ class PlannedChange(Struct, frozen=True):
         """Return a copy whose operation has `complete(spec)` as its body."""
         if self.operation is None or self.spec is None:
             return self
-        return replace(self, operation=replace(self.operation, body=_make_body(complete(self.spec))))
+        return replace(self, operation=replace(self.operation, body=_make_spec_body(complete(self.spec))))
 
 
 class Misplaced(Exception):
@@ -157,6 +157,8 @@ def plan_changes(
             yield PlannedChange("app", name, "none", warning=explain_data_hold(app.name))
             continue
         planned = _plan_existing_app_change(state, app, wanted, is_renewed=_mounts_updated_content(spec, renewed))
+        if name in wanted.paused and spec.is_global and not is_app_stopped(state, app):
+            planned = replace(planned, follow_ups=(_make_operation("POST", f"/apps/{name}/stop", namespace),))
         if planned.verb == "none" and name in wanted.restarts:
             restart = _make_operation("POST", "/restart", namespace, {"name": name})
             planned = replace(planned, verb="restart", operation=restart)
@@ -188,7 +190,7 @@ def _plan_endpoint_release(state: State, app: App, moving: RoutesAndPorts) -> Op
     spec = moving.remove_from(to_request_spec(state, app.spec))
     if spec.update_strategy is not None and spec.update_strategy.hooks is not None:
         spec = replace(spec, update_strategy=replace(spec.update_strategy, hooks=None))
-    return _make_operation("PUT", f"/apps/{strip_namespace(app.name)}", app.spec.namespace, _make_body(spec))
+    return _make_operation("PUT", f"/apps/{strip_namespace(app.name)}", app.spec.namespace, _make_spec_body(spec))
 
 
 def convert_pinned_versions_for_request(state: State, spec: W) -> W:
@@ -241,9 +243,12 @@ def _plan_existing_app_change(state: State, app: App, wanted: DesiredObjects, *,
     spec, deployment, coming = wanted.apps[name], find_running_deployment(state, app), find_target_spec(state, app)
     # The number of replicas of a global app follows from the nodes.
     is_unsized = name in wanted.unsized or (spec.is_global and coming.is_global)
-    resumes = wanted.starts and is_app_stopped(state, app) and (is_unsized or spec.replicas > 0)
+    if name in wanted.paused and not spec.is_global:
+        spec, is_unsized = replace(spec, replicas=0), False
+    may_start = wanted.starts and name not in wanted.paused
+    resumes = may_start and is_app_stopped(state, app) and (is_unsized or spec.replicas > 0)
     replicas = (count_replicas_before_stop(state, app) or 1) if resumes else coming.replicas
-    starts = state.feature_level >= ENDING_APPS and (resumes or (wanted.starts and list_ended_replicas(state, app)))
+    starts = state.feature_level >= ENDING_APPS and (resumes or (may_start and list_ended_replicas(state, app)))
     start = _make_operation("POST", f"/apps/{name}/start", namespace)
 
     def is_wanted(present: AppSpec) -> bool:
@@ -263,7 +268,7 @@ def _plan_existing_app_change(state: State, app: App, wanted: DesiredObjects, *,
         return PlannedChange("app", name, "none", deployment_id=None if deployment is None else deployment.id)
     if not resumes and deployment is not None and is_wanted(app.spec):
         rollback = _make_operation("POST", f"/deployments/{deployment.id}/rollback", namespace)
-        retries = (start,) if wanted.starts and spec.replicas and must_not_rerun_after_abort(state, app) else ()
+        retries = (start,) if may_start and spec.replicas and must_not_rerun_after_abort(state, app) else ()
         after = to_user_facing_spec(state, app.spec)
         return PlannedChange("app", name, "update", rollback, before=coming, after=after, follow_ups=retries)
     if is_unsized and not spec.is_global:
@@ -362,11 +367,17 @@ def _plan_jobs(
         if job is None or name in wanted.repeated:
             yield PlannedChange("job", name, "create", _make_operation("POST", "/jobs", namespace), spec)
             continue
+        follow_ups: tuple[Operation, ...] = ()
+        if name in wanted.paused and spec.schedule and job.spec.suspended:
+            spec = replace(spec, suspended=True)
+        elif name in wanted.paused and spec.schedule:
+            # Only this request counts as a pause; a spec with `suspended` would be a manual change.
+            follow_ups = (_make_operation("POST", f"/jobs/{name}/suspend", namespace),)
         if _is_same_spec(to_user_facing_spec(state, job.spec), spec):
-            yield PlannedChange("job", name, "none")
+            yield PlannedChange("job", name, "none", follow_ups=follow_ups)
             continue
         update = _make_operation("PUT", f"/jobs/{name}", namespace)
-        yield PlannedChange("job", name, "update", update, spec, before=job.spec, after=spec)
+        yield PlannedChange("job", name, "update", update, spec, before=job.spec, after=spec, follow_ups=follow_ups)
         if _is_same_spec(replace(to_user_facing_spec(state, job.spec), service_links=spec.service_links), spec):
             # The job was stored before `service_links` existed, and must not run again for it.
             continue
@@ -506,6 +517,11 @@ def _make_operation(method: str, path: str, namespace: str, body: Mapping[str, A
 def _make_body(row: Struct) -> dict[str, Any]:
     body: dict[str, Any] = msgspec.to_builtins(row)
     return body
+
+
+def _make_spec_body(spec: WorkloadSpec) -> dict[str, Any]:
+    """Return a spec as a request body. A global app's stored count follows from the nodes, and cannot be requested."""
+    return _make_body(replace(spec, replicas=1) if isinstance(spec, AppSpec) and spec.is_global else spec)
 
 
 def _sort_apps_by_dependency(apps: Mapping[str, AppSpec]) -> Iterator[str]:

@@ -30,6 +30,7 @@ from api.deploy_engine.networking_downgrade import downgrade_host_port_mode, dow
 from api.deploy_engine.notes import DeployNote
 from api.deploy_engine.outdated_jobs import warn_of_outdated_jobs
 from api.deploy_engine.ownership_warnings import warn_of_ownership_changes
+from api.deploy_engine.pauses import describe_pauses, select_pauses_for_run
 from api.deploy_engine.rendering import Provenance, record_digests, render_files_with_settings
 from api.deploy_engine.revert_warnings import warn_of_lost_routes, warn_of_manual_changes
 from api.deploy_engine.second_writers import check_writers
@@ -117,6 +118,8 @@ async def deploy(
     wanted = await render_files_with_settings(
         call, namespace, wanted, secret_variables, provenance, labels=labels, prune=prune
     )
+    run_id = "" if call.identity.run is None else call.identity.run.id
+    wanted = replace(wanted, paused=select_pauses_for_run(call.state, namespace, run_id, wanted.rendering))
     whole, image_warnings = await prepare_plan(
         call, namespace, wanted, seen, owner=owner, prune=prune, dry_run=dry_run, submission=submission
     )
@@ -178,7 +181,8 @@ async def commit_plan(
     notes = [*warn_of_ownership_changes(namespace, planned), *wanted.notes, *outdated]
     lost = warn_of_lost_routes(state, namespace, planned) if _is_stack_deploy(call, owner) else ()
     reverts = [*await trio.to_thread.run_sync(list, lost), *warn_of_replaced_folders(state, namespace, planned)]
-    warnings = [*reverts, *map(str, notes), *of_writers, *done.warnings, *of_images, *ignored]
+    pauses = describe_pauses(whole) if _is_stack_deploy(call, owner) else ()
+    warnings = [*reverts, *pauses, *map(str, notes), *of_writers, *done.warnings, *of_images, *ignored]
     return replace(done, warnings=[*of_layers, *warnings])
 
 

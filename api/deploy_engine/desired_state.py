@@ -89,6 +89,7 @@ class DesiredObjects(Struct, frozen=True, kw_only=True):
         volume_policies: the replication settings that the file requests, by volume.
         repeated: the jobs that each deploy deletes and recreates, so that they run again.
         starts: whether the deploy starts stopped apps and exited replicas, as docker compose does.
+        paused: the apps that are stopped, and the scheduled jobs that are suspended, whatever their specs say.
         restarts: the apps that get new replicas even if they are unchanged.
         completed: the one-shot services whose desired version has already succeeded, and so does not run again.
         pulls: whether the deploy resolves all image tags again, and not only those with `pull_policy: always`.
@@ -117,6 +118,7 @@ class DesiredObjects(Struct, frozen=True, kw_only=True):
     jobs: Mapping[str, JobSpec] = {}
     repeated: frozenset[str] = frozenset()
     starts: bool = False
+    paused: frozenset[str] = frozenset()
     restarts: frozenset[str] = frozenset()
     completed: frozenset[str] = frozenset()
     pulls: bool = False

@@ -16,6 +16,7 @@ from api.deploy_engine.changes import (
     to_request_spec,
 )
 from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
+from api.deploy_engine.pauses import describe_pauses, select_pauses_for_rollback
 from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.stages import DeployPlan
 from consensus.apply.manual_changes import list_changed_fields
@@ -139,8 +140,11 @@ def plan_rollback(
             del jobs[name]
     apps = {name: spec and convert_pinned_versions_for_request(state, spec) for name, spec in apps.items()}
     objects = replace(replaced, apps=apps, jobs=jobs)
-    plan = plan_object_restore(state, stack, objects, pins=True, unsized=unsized, completed=completed, secrets=secrets)
-    return plan, [*warnings, *plan.warnings]
+    paused = select_pauses_for_rollback(state, stack, is_requested=is_requested, scaled=unsized)
+    plan = plan_object_restore(
+        state, stack, objects, pins=True, paused=paused, unsized=unsized, completed=completed, secrets=secrets
+    )
+    return plan, [*warnings, *describe_pauses(plan, "rollback"), *plan.warnings]
 
 
 def _mark_kept_spec_as_pending_undo(state: State, stack: str, target: ReplacedObjects, name: str) -> ReplacedObjects:

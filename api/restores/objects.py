@@ -18,6 +18,7 @@ from consensus.model.stack_backup_contents import StackContents
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.queries.backups.restores import is_completed_standalone_app
 from consensus.queries.backups.stack_backups import get_stack_backup_state
+from consensus.queries.stacks.pauses import list_paused_services
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -74,6 +75,7 @@ def collect_namespace_objects(state: State, namespace: str, objects: ReplacedObj
         stopped={name: row.replicas for name, row in _select_rows_by_name(state.stopped_apps, keys).items()},
         finished=tuple(name for name in keys if is_completed_standalone_app(state, apps[name].spec)),
         paused=tuple(name for name, job in jobs.items() if job.is_paused),
+        pauses=tuple(list_paused_services(state, namespace)),
         confined=tuple(name for name, row in (apps | jobs).items() if row.confined),
         guarded=tuple(name for name, row in volumes.items() if row.is_guarded),
         pages={name: apps[name].pages for name in keys if apps[name].pages},

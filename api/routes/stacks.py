@@ -58,7 +58,8 @@ from api.views.stack import (
     list_stack_names,
 )
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
-from consensus.commands import DeleteAdoption
+from consensus.commands import DeleteAdoption, RecordStackStop
+from consensus.log.feature_levels import PAUSES
 from consensus.model.app import App
 from consensus.model.job import Job
 from consensus.model.namespace import Name, strip_namespace
@@ -69,6 +70,7 @@ from consensus.queries.apps.dependencies import is_app_stopped, list_ended_repli
 from consensus.queries.stacks.adoptions import find_adoption_in_progress
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.owned_objects import list_clone_created_keys
+from consensus.queries.stacks.pauses import list_paused_services
 from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
 from consensus.queries.stacks.stack_state import list_migration_records, rolls_back_to_stopped
 from consensus.store import secondary_indexes
@@ -400,10 +402,15 @@ async def _stop_start_or_restart_apps(
     }
     jobs = list(plan_jobs(call.state, name))
     steps = [*operations.items(), *((f"job {job.name}", each) for job in jobs for each in job.follow_ups)]
-    if steps:
-        await run_atomically(call, [each for _, each in steps], titles=[title for title, _ in steps])
     objects = [DeployedObject(kind="app", name=app, change=verb) for app, verb in changes.items()]
     objects += [DeployedObject(kind="job", name=job.name, change=job.verb) for job in jobs]
+    # A paused job has the change `stop` if one of its runs is stopped, but stays paused.
+    paused = list_paused_services(call.state, name)
+    stopped = tuple(each.name for each in objects if each.change == "stop" and each.name not in paused)
+    records = [RecordStackStop(name, stopped)] if stopped and call.state.feature_level >= PAUSES else []
+    if steps:
+        titles = [*(title for title, _ in steps), *(f"stack {name}" for _ in records)]
+        await run_atomically(call, [each for _, each in steps], titles=titles, last=records)
     return Response(StackAnswer(name=name, message=message, objects=objects, warnings=[]))
 
 

@@ -19,6 +19,7 @@ from api.deploy_engine.changes import DISMISS, PlannedChange, convert_pinned_ver
 from api.deploy_engine.checkpoints import make_checkpoint, plan_checkpoint_write
 from api.deploy_engine.deploy_records import MEMBER_KINDS, describe_changes, plan_rendering_write
 from api.deploy_engine.execution import execute_plan
+from api.deploy_engine.pauses import select_pauses_for_rollback, select_pauses_for_run
 from api.deploy_engine.restoring import omit_objects, plan_object_restore
 from api.deploy_engine.stages import DeployPlan, FirstStage, plan_adoption_stage
 from api.deploy_engine.submission import validate_and_split_plan
@@ -79,7 +80,9 @@ async def _start_deploy_after_restore(call: Call, row: StackDeploy) -> None:
     repeated = frozenset(each.name for each in row.changes if (each.kind, each.change) == ("job", "create"))
     make_plan = partial(plan_object_restore, state, stack, replace(objects, apps=apps), pins=True, repeated=repeated)
     plan = await trio.to_thread.run_sync(
-        partial(make_plan, unsized=row.unsized, completed=frozenset(objects.completed))
+        partial(
+            make_plan, unsized=row.unsized, paused=_select_pauses(state, row), completed=frozenset(objects.completed)
+        )
     )
     now, first = await validate_and_split_plan(call, plan)
     record = partial(make_checkpoint, state, stack, now, first=first, is_of_run=bool(row.source.run_id), has_more=True)
@@ -132,6 +135,13 @@ def _select_desired_objects(row: StackDeploy, changes: Iterable[ObjectChange]) -
     return omit_objects(replace(row.objects, **objects), row.overridden)
 
 
+def _select_pauses(state: State, row: StackDeploy) -> frozenset[str]:
+    """Return the services that a queued deploy leaves paused, including those that were paused while it waited."""
+    if row.source.kind == "rollback":
+        return select_pauses_for_rollback(state, row.stack, is_requested=True)
+    return select_pauses_for_run(state, row.stack, row.source.run_id, row.objects.rendering)
+
+
 def _plan_first_stage(state: State, row: StackDeploy, dismisses: bool) -> DeployPlan:
     objects = _select_desired_objects(row, (each for each in row.changes if each.change != "none"))
     # As in the request, mounts without a version get the newest one.
@@ -157,6 +167,7 @@ def _plan_first_stage(state: State, row: StackDeploy, dismisses: bool) -> Deploy
         replace(objects, apps=apps),
         dismisses=dismisses,
         starts=row.source.kind not in ("rollback", "upgrade") and not row.source.settings,
+        paused=_select_pauses(state, row),
         restarts=frozenset(each.name for each in row.changes if each.change == "restart"),
         repeated=frozenset(each.name for each in row.changes if (each.kind, each.change) == ("job", "create")),
         unsized=set(row.unsized) - scaled,

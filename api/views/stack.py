@@ -38,6 +38,7 @@ from consensus.queries.backups.data_protection import Protection, compute_protec
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.network.domain_health import describe_domain_problem, list_persistent_problems
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.stacks.pauses import list_paused_services
 from consensus.queries.stacks.stack_deploys import find_newest_settings_version, find_row_by_name
 from consensus.store import secondary_indexes
 from consensus.store.name_resolution import find_or_make_row_key
@@ -106,6 +107,8 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
         data_outside_volumes: the services with a database or uploads in their containers; null if it was not checked.
             Only `GET /stacks/{stack_name}` performs this check, and only for stacks without a compose file.
         cause: the root cause if its last deploy or build has failed; null while another deploy or build is in progress.
+        paused: the apps and scheduled jobs that a user has stopped individually. Pushes, settings changes and rollbacks
+            leave them stopped.
     """
 
     services: list[AppItem]
@@ -119,6 +122,7 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
     data_outside_volumes: list[StackLayerData] | None = None
     cause: StackFailureCause | None = None
     topology: list[StackMember] = field(default_factory=list)
+    paused: list[str] = field(default_factory=list)
 
 
 _MAX_URLS = 10
@@ -296,6 +300,19 @@ class LazyStackView:
         run = None if self.source is None else self.source.last_run
         by_run = {"pending": "deploying", "running": "deploying", "failed": "failed"}
         return by_run.get("" if run is None else run.status, "empty")
+
+    @cached_property
+    def paused(self) -> list[str]:
+        return list_paused_services(self._state, self.name)
+
+    @cached_property
+    def is_only_paused(self) -> bool:
+        """Whether the stack has paused services, and no others that `stack start` would start."""
+        if not self.paused:
+            return False
+        records = filter(None, (self._state.stopped_apps.get(app.name) for app in self._apps))
+        stopped = [*(each.app for each in records if not each.by_spec), *(it.name for it in self._jobs if it.is_paused)]
+        return set(self.paused).issuperset(map(strip_namespace, stopped))
 
     @cached_property
     def message(self) -> str:

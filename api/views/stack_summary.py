@@ -16,6 +16,7 @@ from api.views.stack_history import StackHistoryEntry, describe_history_entry
 from consensus.model.restore import Restore
 from consensus.queries.network.unserved_domains import suggest_deploy_command
 from consensus.queries.root_causes import find_root_cause
+from consensus.queries.stacks.pauses import format_resume_command
 from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.queries.volumes.data_holds import explain_data_hold, list_apps_under_data_hold
@@ -46,7 +47,8 @@ class StackSummary(Struct, frozen=True, kw_only=True):
             writes outside its volume; `deploy_failed` or `restore_failed` if that operation failed and the previous
             version still runs; `unreadable` if its git repository cannot be read; `rolled_back` if it was rolled back
             to an earlier commit; `drifted` if it was changed manually; `unapplied` if a newer commit, a domain or a
-            setting is not deployed yet; otherwise `running`.
+            setting is not deployed yet; otherwise `running`. The stack's own `status` comes last instead if its only
+            stopped services are paused.
         tone: the style in which to display the status.
         message: one sentence. Whatever the status, it mentions changes that are not deployed yet, unless an operation
             is in progress.
@@ -74,6 +76,8 @@ class SummaryInputs(Struct, frozen=True, kw_only=True):
     failed_updates: Sequence[str]
     source: StackSource | None
     unapplied: Sequence[StackUnapplied]
+    paused: Sequence[str]
+    is_only_paused: bool
 
 
 def summarise_stack(state: State, stack: SummaryInputs, now_s: float, watch_s: float) -> StackSummary:
@@ -94,10 +98,28 @@ def summarise_stack(state: State, stack: SummaryInputs, now_s: float, watch_s: f
     cause = None if entry is None or is_past else find_root_cause(state, entry)
     if cause is not None and failed is newest:
         stack = replace(stack, services=[_with_blocked_status(each, cause.blocked) for each in stack.services])
+    stopped_status = stack.status if stack.is_only_paused and stack.status in _STOPPED else None
+    if stopped_status is not None:
+        # A pause outlasts deploys, so it must not hide their failures, or any other problem.
+        stack = replace(stack, status="degraded" if stack.message else "running")
     summary = _add_unapplied_changes(_summarise_idle_stack(state, stack, failed), stack)
     reason = cause.message if cause is not None and summary.entry is not None else summary.reason
     headline = _format_headline(state, stack, summary, None if is_past else failed)
-    return replace(summary, headline=_capitalise_and_add_period(headline), reason=reason)
+    summary = replace(summary, headline=_capitalise_and_add_period(headline), reason=reason)
+    return _add_pauses(state, summary, stack, stopped_status) if stack.is_only_paused else summary
+
+
+def _add_pauses(state: State, summary: StackSummary, stack: SummaryInputs, stopped_status: str | None) -> StackSummary:
+    """Add the stack's paused services to the summary. If it reports no problem, it gets `stopped_status`."""
+    names, is_one = _format_name_list(stack.paused), len(stack.paused) == 1
+    fact = f"{names} {'is' if is_one else 'are'} paused"
+    commands = " and ".join(format_resume_command(state, stack.name, name) for name in stack.paused[:_MAX_NAMED])
+    advice = f"{commands} {'resumes it' if is_one else 'resume them'}"
+    if stopped_status is None or summary.tone != "good":
+        return replace(summary, message=f"{summary.message}; {fact}")
+    message = f"{fact}; {advice}" if stopped_status == "scaled_down" else f"{summary.message}, and {fact}; {advice}"
+    headline = f"Service{'' if is_one else 's'} {fact}."
+    return replace(summary, status=stopped_status, tone="quiet", message=message, headline=headline)
 
 
 def _describe_with_first_failure(state: State, entry: HistoryEntry, now_s: float, watch_s: float) -> StackHistoryEntry:

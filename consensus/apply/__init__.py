@@ -59,6 +59,7 @@ superseded_migrations.py    cancels pending migrations that a newer deploy does 
 stack_state_backfill.py     migrates stack rows from feature level 6
 compose_adoption.py         takeover of a running Compose project by a deploy; adopted_volumes.py: its volumes
 stack_change_blockers.py    the rollouts and migrations that a change of a stack must wait for
+pauses.py                   the services of a stack that a user has stopped individually
 preview.py                  previews of pull requests
 priority_class.py           priority classes
 rolling_reboot.py           reboots of machines
@@ -124,6 +125,7 @@ from consensus.apply import (
     node_pool,
     operation_queue,
     overlay_encryption,
+    pauses,
     pipeline,
     pipeline_run,
     preview,
@@ -188,10 +190,10 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.ExtendOverlay: subnets.add_address_range,
     commands.ReportOverlay: subnets.record_overlay_report,
     commands.DeployApp: app.create_app,
-    commands.ScaleApp: app.scale,
+    commands.ScaleApp: pauses.scale_app,
     commands.PlaceGlobalApp: global_app.place_replicas_on_nodes,
     commands.RestartApp: app.restart,
-    commands.StopApp: app.stop,
+    commands.StopApp: pauses.stop_app,
     commands.StartApp: app.start,
     commands.DeleteApp: app.delete,
     commands.PlaceTasks: task.place,
@@ -201,7 +203,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.MoveTask: replica_move.begin,
     commands.CancelMove: replica_move.cancel,
     commands.ReportTasks: task.apply_status_reports,
-    commands.CreateDeployment: deployment.create,
+    commands.CreateDeployment: pauses.create_deployment,
     commands.ExecuteDeployment: deployment.start_pending_deployment,
     commands.PromoteDeployment: deployment.promote,
     commands.RollbackDeployment: deployment.rollback,
@@ -210,7 +212,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.EndStandby: deployment.retire_standby_replicas,
     commands.CreateJob: job.create,
     commands.UpdateJob: job.update,
-    commands.SuspendJob: job.set_suspended,
+    commands.SuspendJob: pauses.suspend_job,
     commands.TriggerJob: job.trigger_manual_run,
     commands.DeleteJob: job.delete,
     commands.ScheduleRun: job.start_scheduled_run,
@@ -413,6 +415,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.ReportFetch: stack_restore.record_fetch_progress,
     commands.ReportHostPath: stack_restore.record_host_path_progress,
     commands.SetStackCheckpoint: stack_checkpoint.set_checkpoint,
+    commands.RecordStackStop: pauses.record_stack_stop,
     commands.SetStackRendering: stack_rendering.store_rendered_specs,
     commands.BeginStackDeploy: stack_deploy.begin,
     commands.AdvanceStackDeploy: stack_deploy.advance_deploy_step,

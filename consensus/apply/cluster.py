@@ -6,6 +6,7 @@ import msgspec
 
 from consensus.apply.deployed_commit import resolve_failed_run_if_deployed
 from consensus.apply.draft import Draft
+from consensus.apply.pauses import derive_pauses
 from consensus.apply.stack_state_backfill import derive_stack_states
 from consensus.commands import (
     FoundCluster,
@@ -16,7 +17,14 @@ from consensus.commands import (
     StartEpoch,
     StepCaRotation,
 )
-from consensus.log.feature_levels import GUARDED_PLACEMENT, MEASURED_STATES, SAFE_RESTARTS, STACK_INTENT, STACK_STATES
+from consensus.log.feature_levels import (
+    GUARDED_PLACEMENT,
+    MEASURED_STATES,
+    PAUSES,
+    SAFE_RESTARTS,
+    STACK_INTENT,
+    STACK_STATES,
+)
 from consensus.model.cluster import Cluster
 from consensus.model.feature_level_upgrade import Upgrade
 from consensus.model.secret import DataKey
@@ -135,6 +143,8 @@ def raise_feature_level(draft: Draft, command: RaiseFeatureLevel) -> AnyOutcome:
         if cluster.feature_level < STACK_INTENT <= command.level:
             for stack in sorted(draft.state.list_terms(secondary_indexes.GIT_STACKS)):
                 resolve_failed_run_if_deployed(draft, stack)
+        if cluster.feature_level < PAUSES <= command.level:
+            derive_pauses(draft)
     return Done()
 
 

@@ -21,6 +21,7 @@ from consensus.apply import (
     volume_data_replacement,
 )
 from consensus.apply.draft import Draft
+from consensus.apply.pauses import store_pauses
 from consensus.apply.task import delete_task_record
 from consensus.commands import BeginSwap, FinishSwap, PushImage
 from consensus.log.feature_levels import STACK_STATES
@@ -227,6 +228,7 @@ def _restore_state_not_in_specs(draft: Draft, wanted: StackContents) -> None:
     for name in wanted.paused:
         if (job := find_row_by_name(draft.state, "jobs", wanted.namespace, name)) is not None and job.spec.suspended:
             draft.put_job(replace(job, is_paused=True))
+    store_pauses(draft, wanted.namespace, wanted.pauses)
 
 
 def _restore_permission_limits(draft: Draft, wanted: StackContents) -> None:

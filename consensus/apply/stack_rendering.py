@@ -12,16 +12,20 @@ from consensus.apply import stack_state
 from consensus.apply.draft import Draft
 from consensus.apply.manual_changes import list_changed_fields, unpin_secret_and_config_versions
 from consensus.apply.name_resolution import to_user_facing_spec
+from consensus.apply.pauses import store_pauses
 from consensus.commands import SetStackRendering
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.stack_rendering import RenderedUpdate, Rendering, Unapplied
 from consensus.outcomes import AnyOutcome, Done
+from consensus.queries.stacks.pauses import get_pause_records
 from consensus.queries.stacks.stack_deploys import find_newest_settings_version, find_row_by_name
 from consensus.store.state import State
 
 
 def store_rendered_specs(draft: Draft, command: SetStackRendering) -> AnyOutcome:
     stack = command.stack
+    # The deploy's own commands may have stopped services, which is no pause.
+    store_pauses(draft, stack, get_pause_records(draft.before, stack))
     sync_rendering_with_rollouts(draft, stack)
     row = draft.state.stack_states.get(stack)
     if command.rendering is None:

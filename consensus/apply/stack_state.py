@@ -32,6 +32,7 @@ from consensus.queries.apps.dependencies import (
     will_never_serve,
 )
 from consensus.queries.stacks.legacy_state_inference import infer_current_deploy
+from consensus.queries.stacks.pauses import list_paused_services
 from consensus.queries.stacks.stack_deploys import find_row_by_name, is_migration, list_deploys, list_desired_replicas
 from consensus.queries.stacks.stack_state import find_current_deploy, has_one_shot_succeeded
 from consensus.store.state import State
@@ -63,6 +64,8 @@ def record_pre_deploy_state(draft: Draft, stack: str) -> None:
         update(
             draft, stack, baseline=capture_last_completed_members(before, stack), started=started, completed=completed
         )
+        # Forget the pauses that have ended, so that a rollback of this deploy does not return to them.
+        update(draft, stack, paused=tuple(list_paused_services(before, stack)))
 
 
 def map_running_revisions(state: State, stack: str) -> dict[str, int]:

@@ -268,6 +268,7 @@ from consensus.commands.stack import (
     AdvanceStackDeploy,
     BeginStackDeploy,
     CloseDeployPoint,
+    RecordStackStop,
     RequestDeployPoint,
     SetStackCheckpoint,
     SetStackRendering,
@@ -592,6 +593,7 @@ AnyCommand = (
     | WatchStackFiles
     | SetStackCheckpoint
     | SetStackRendering
+    | RecordStackStop
     | AdvanceRestore
     | BeginFetch
     | BeginRestore

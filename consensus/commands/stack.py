@@ -25,6 +25,13 @@ class SetStackRendering(Command, frozen=True):
     rendering: Rendering | None
 
 
+class RecordStackStop(Command, frozen=True):
+    """Record that the preceding commands in the batch have stopped `services` with their stack, and not as a pause."""
+
+    stack: str
+    services: tuple[str, ...]
+
+
 class BeginStackDeploy(Command, frozen=True, kw_only=True):
     """Record a deploy, at the end of the batch with its first changes. It supersedes any unfinished deploy.
 

@@ -32,6 +32,7 @@ from consensus.commands import (
     CreateClone,
     DeleteTestClone,
     EndRestoreTest,
+    RecordStackStop,
     RequestDeployPoint,
     RequestRestoreTests,
     SetStackRendering,
@@ -568,6 +569,8 @@ FIELD_SETTINGS = 8
 
 Older nodes would drop both.
 """
+PAUSES = 9
+"""Stacks record the services that a user has paused, and automatic deploys leave these stopped."""
 BUILD_SETTINGS = 8
 """From this level on, a stack's settings can specify how it is built. Older nodes would drop that."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
@@ -709,6 +712,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     WatchStackFiles: OBSERVED_SYNC,
     SetStackCheckpoint: WHOLE_DEPLOYS,
     SetStackRendering: STORED_SOURCES,
+    RecordStackStop: PAUSES,
     AdvanceRestore: RESTORES,
     BeginFetch: RESTORES,
     BeginRestore: RESTORES,
@@ -817,6 +821,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (DeploySource, "settings"): STACK_SETTINGS,
     (ReplacedObjects, "settings_version"): STACK_SETTINGS,
     **{(kind, "rendering"): STORED_SOURCES for kind in (ReplacedObjects, StackContents)},
+    (StackContents, "pauses"): PAUSES,
     (StackDeploy, "previous_settings"): STORED_SOURCES,
     (StackDeploy, "replaces"): STORED_SOURCES,
     (DataMount, "skipped"): STACK_STATES,

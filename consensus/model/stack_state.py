@@ -56,6 +56,7 @@ class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
         updates: the rendered specs of the rollouts in progress.
         rendered_settings: the settings version at the time `rendering` was stored.
         adopted: the compose project that the stack took over.
+        paused: the apps and jobs that a user has stopped individually. See `consensus.queries.stacks.pauses`.
     """
 
     stack: str
@@ -67,3 +68,4 @@ class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
     updates: dict[str, RenderedUpdate] = field(default_factory=dict)
     rendered_settings: int = 0
     adopted: AdoptedProject | None = None
+    paused: tuple[str, ...] = ()

@@ -46,6 +46,7 @@ from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.stack_rendering import Rendering, StoredSource
 from consensus.model.stack_settings import StackSettings
 from consensus.queries.apps.secret_and_config_usage import FIELDS, list_secret_or_config_mounts
+from consensus.queries.stacks.pauses import list_paused_services
 from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_newest_settings_version
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
@@ -219,6 +220,7 @@ class _ManualChangeMerger:
         self._outdated = outdated
         self.unapplied = {each.service for each in previous.unapplied if each.kind == "update"}
         self._state, self._stack, self._body, self._previous = state, stack, body, previous
+        self._paused = list_paused_services(state, stack)
         self._applied, self._running = previous.apps | previous.jobs, running.specs
 
     def select_objects_to_deploy(
@@ -278,8 +280,11 @@ class _ManualChangeMerger:
     def _reapply_manual_changes(self, name: str, spec: Any, named: set[Path]) -> Any:
         """Return a service's spec with its manual changes reapplied, or None if a user has deleted the service."""
         live, applied, change = self._running.get(name), self._applied.get(name), self._body.services.get(name)
-        if (change is not None and change.spec is not UNSET) or applied is None:
+        if applied is None:
             return spec
+        if change is not None and change.spec is not UNSET:
+            is_resized = not isinstance(applied, AppSpec) or applied.replicas != spec.replicas
+            return replace(spec, replicas=0) if name in self._paused and not is_resized else spec
         if live is None and change is not None and change.extends:
             return spec
         if live is None:

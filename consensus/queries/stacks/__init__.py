@@ -12,6 +12,7 @@ migrations.py              queries about a stack's data migrations: one-shot app
 operation_conflicts.py     mutual exclusion between long-running operations, such as backups, deploys, restores and
                            drains
 owned_objects.py           finds the objects that are deleted with a stack: those created by its deploys or by cloning
+pauses.py                  the services that a user has stopped individually, which automatic deploys leave stopped
 pipeline_queue.py          per-tenant concurrency limit for pipeline runs: decides which runs must queue behind others
 previews.py                decides each pull request preview's next step, and derives its pipeline
 stack_deploys.py           lookups for a stack's deploys, and for the checkpoints, specs and settings that they refer to

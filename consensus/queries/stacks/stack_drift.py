@@ -12,6 +12,7 @@ from typing import Any, Literal
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.model.added_database import find_added_database_volume
 from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL, AppSpec
@@ -20,6 +21,8 @@ from consensus.model.job import JobSpec
 from consensus.model.namespace import strip_namespace
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.pipeline_stack import Fingerprints
+from consensus.queries.apps.dependencies import count_replicas_before_stop
+from consensus.queries.stacks.pauses import list_paused_services
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
 
@@ -54,14 +57,23 @@ def list_stack_objects(state: State, stack: str) -> Iterator[tuple[str, AppSpec 
 def fingerprint_stack_objects(state: State, stack: str) -> Fingerprints:
     """Return per-field hashes of the stack's objects, and of the config files that they mount."""
     found: Fingerprints = {}
+    paused = list_paused_services(state, stack)
     for kind, spec in list_stack_objects(state, stack):
         if HOOK_LABEL in spec.labels:
             continue
-        found[f"{kind}/{strip_namespace(spec.name)}"] = fingerprint_spec(state, spec)
+        name = strip_namespace(spec.name)
+        found[f"{kind}/{name}"] = fingerprint_spec(state, _as_resumed(state, spec) if name in paused else spec)
         for mount in () if isinstance(spec, NetworkPolicy) else spec.configs:
             if (file := state.config_files.get(mount.name)) is not None:
                 found[f"config-file/{strip_namespace(file.name)}"] = {"content": _hash(file.version)}
     return found
+
+
+def _as_resumed(state: State, spec: AppSpec | JobSpec | NetworkPolicy) -> AppSpec | JobSpec | NetworkPolicy:
+    """Return a paused service's spec as it will be once resumed. A pause is no drift, because a push keeps it."""
+    if isinstance(spec, AppSpec):
+        return replace(spec, replicas=count_replicas_before_stop(state, state.apps[spec.name]))
+    return replace(spec, suspended=False) if isinstance(spec, JobSpec) else spec
 
 
 def fingerprint_spec(state: State, spec: AppSpec | JobSpec | NetworkPolicy) -> dict[str, str]:

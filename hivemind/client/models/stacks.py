@@ -177,7 +177,8 @@ class StackSummary(Struct, frozen=True, kw_only=True):
             writes outside its volume; `deploy_failed` or `restore_failed` if that operation failed and the previous
             version still runs; `unreadable` if its git repository cannot be read; `rolled_back` if it was rolled back
             to an earlier commit; `drifted` if it was changed manually; `unapplied` if a newer commit, a domain or a
-            setting is not deployed yet; otherwise `running`.
+            setting is not deployed yet; otherwise `running`. The stack's own `status` comes last instead if its only
+            stopped services are paused.
         tone: the style in which to display the status.
         message: one sentence. Whatever the status, it mentions changes that are not deployed yet, unless an operation
             is in progress.
@@ -326,6 +327,8 @@ class StackDetail(Struct, frozen=True, kw_only=True):
         data_outside_volumes: the services with a database or uploads in their containers; null if it was not checked.
             Only `GET /stacks/{stack_name}` performs this check, and only for stacks without a compose file.
         cause: the root cause if its last deploy or build has failed; null while another deploy or build is in progress.
+        paused: the apps and scheduled jobs that a user has stopped individually. Pushes, settings changes and rollbacks
+            leave them stopped.
     """
 
     name: str
@@ -354,6 +357,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     data_outside_volumes: list[StackLayerData] | None = None
     cause: StackFailureCause | None = None
     topology: list[StackMember] = field(default_factory=list)
+    paused: list[str] = field(default_factory=list)
 
 
 class ComposeFiles(Struct, frozen=True, kw_only=True):

@@ -420,6 +420,19 @@ def test_bad_changes_name_their_field_and_change_nothing(shop):
     shop.request("GET", f"/security/secrets/hivemind.settings?namespace={shop.name}", status=404)
 
 
+def test_a_tenants_pause_lasts_until_the_files_are_deployed(shop):
+    shop.deploy(1)
+    shop.run("set", "cron", "-n", shop.name, "--extends", "web", "--schedule", "@yearly")
+    shop.run("job", "suspend", "cron", "-n", shop.name)
+    shop.run("stack", "stop", shop.name)
+    shop.env("set", "GREETING=hi")
+    assert shop.request("GET", f"/stacks/{shop.name}")["paused"] == ["cron"]
+    assert "this deploy resumes cron, migrate, web, which were stopped" in " ".join(shop.deploy(2).split())
+    shop.run("job", "suspend", "cron", "-n", shop.name)
+    shop.deploy(3, fails=True, command=["missing"])
+    assert shop.request("GET", f"/stacks/{shop.name}")["paused"] == ["cron"]
+
+
 def test_clones_exports_and_restores_have_the_settings(shop):
     shop.deploy(1, mem_limit="32M")
     shop.run("set", "web", "-n", shop.name, "--start-command", "serve")

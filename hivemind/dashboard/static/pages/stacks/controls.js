@@ -9,7 +9,7 @@ import { Panel } from "../../parts/page.js";
 import { Revert, RollBack } from "./roll-back.js";
 
 /** @param {any} stack */
-const isStopped = (stack) => ["scaled_down", "partly_stopped"].includes(stack.status);
+const isStopped = (stack) => stack.status === "scaled_down" || (stack.status === "partly_stopped" && !stack.paused?.length);
 
 /** @param {{name: string}} props */
 const Start = ({ name }) => html`<${Action} needs="POST /apps/{app_name}/start" namespace=${name} label="Start" done=${`Starting ${name}`} run=${() => post(`/stacks/${part(name)}/start`)} />`;
@@ -18,7 +18,7 @@ const Start = ({ name }) => html`<${Action} needs="POST /apps/{app_name}/start" 
 function Deploy({ stack: { name, source } }) {
   if (!source) return may("POST /deploy", name) && html`<a class="button primary" href=${to("stacks", name, "settings")} title="Edit the compose file and deploy it">Deploy</a>`;
   return html`<${Action} needs="POST /cicd/pipelines/{id}/trigger" namespace=${name} label="Deploy" kind="primary" title=${`Deploy ${name}?`} command=${["pipeline", "trigger", `${name}/${name}`, "--follow"]}
-    done=${`Deploying ${name}`} about="The latest commit is deployed, which undoes manual changes and any rollback." run=${() => post(`/cicd/pipelines/${part(name)}/trigger?namespace=${part(name)}`)} />`;
+    done=${`Deploying ${name}`} about="The latest commit is deployed, which undoes manual changes and any rollback, and resumes paused services." run=${() => post(`/cicd/pipelines/${part(name)}/trigger?namespace=${part(name)}`)} />`;
 }
 
 /** @param {{stack: any, showsEditor: boolean}} props `showsEditor`: whether the page has the compose editor, with its own Deploy button */
@@ -39,7 +39,7 @@ export function StopAndRestart({ stack }) {
   const { name, services, jobs = [] } = stack;
   if (stack.status === "scaled_down" || !(services.length + jobs.length) || !may("POST /apps/{app_name}/stop", name)) return null;
   const actions = html`
-    ${!isStopped(stack) && services.some((/** @type {any} */ one) => ["scaled_down", "failed"].includes(one.status)) && html`<${Start} name=${name} />`}
+    ${!isStopped(stack) && (stack.paused?.length > 0 || services.some((/** @type {any} */ one) => ["scaled_down", "failed"].includes(one.status))) && html`<${Start} name=${name} />`}
     <${Action} needs="POST /apps/{app_name}/stop" namespace=${name} label="Stop" title=${`Stop ${name}?`} command=${["stack", "stop", name]} done=${`Stopping ${name}`}
       about="All its services stop until you start or deploy it again. Settings and volumes are kept." run=${() => post(`/stacks/${part(name)}/stop`)} />
     <${Action} needs="POST /restart" namespace=${name} label="Restart" title=${`Restart ${name}?`} command=${["stack", "restart", name]} done=${`Restarting ${name}`}

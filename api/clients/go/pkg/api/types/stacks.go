@@ -197,7 +197,8 @@ type StackSummary struct {
 	// operation; the stack's own Status if the stack is not running normally; degraded if a database writes outside its
 	// volume; deploy_failed or restore_failed if that operation failed and the previous version still runs; unreadable
 	// if its git repository cannot be read; rolled_back if it was rolled back to an earlier commit; drifted if it was
-	// changed manually; unapplied if a newer commit, a domain or a setting is not deployed yet; otherwise running.
+	// changed manually; unapplied if a newer commit, a domain or a setting is not deployed yet; otherwise running. The
+	// stack's own Status comes last instead if its only stopped services are paused.
 	Status string `json:"status"`
 	// Tone: the style in which to display the status.
 	Tone string `json:"tone"`
@@ -254,6 +255,9 @@ type StackDetail struct {
 	Cause *StackFailureCause `json:"cause"`
 	// Topology: the dependencies, volumes and nodes of its apps and jobs.
 	Topology []StackMember `json:"topology"`
+	// Paused: the apps and scheduled jobs that a user has stopped individually. Pushes, settings changes and rollbacks
+	// leave them stopped.
+	Paused []string `json:"paused"`
 }
 
 // StackUnapplied is a change that a user has requested, but that is not applied to the stack's services.
