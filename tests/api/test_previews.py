@@ -15,6 +15,7 @@ from consensus.model.commit_status import CommitStatus
 from consensus.model.pipeline_run import PipelineRunStatus
 from consensus.model.preview import ENDED_PREVIEW_TTL_S, make_preview_id
 from consensus.outcomes import Refusal
+from consensus.queries.apps.probe_hosts import list_probe_hosts
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.store.tables import NAMESPACED_TABLES, find_namespace
 from hivemind.credentials.registry_logins import RegistryCredentialResolver
@@ -179,6 +180,19 @@ async def test_a_preview_has_no_secret_or_variable_of_production(shop):
     for request in (("PUT", path, other), ("DELETE", path), ("POST", f"{path}/webhook")):
         status, error = await shop.admin.send(*request)
         assert (status, "follows that stack's settings" in error["message"]) == (409, True)
+
+
+async def test_a_health_check_tries_the_domain_of_the_preview_before_that_of_production(shop):
+    check = {"http": {"path": "/up", "headers": {"Hivemind-Host": "auto"}}}
+    extension = {"routes": [{"domain": "example.com", "port": 80}]}
+    project = {"compose": {"services": {"web": {"image": "x", "expose": ["80"], "x-hivemind": extension}}}}
+    await shop.must("PUT", "/stacks/shop", project)
+    await shop.send(github())
+    await shop.must("PUT", "/stacks/shop-pr-7", project)
+    spec = {"name": "api", "namespace": "shop-pr-7", "image": "x", "ports": [{"container_port": 80}]}
+    await shop.must("POST", "/deploy", spec | {"health_check": check})
+    [task] = shop.state.list_app_tasks("shop-pr-7/api")
+    assert list_probe_hosts(shop.state, task) == ("shop-pr-7.preview.example.com", "example.com")
 
 
 async def test_the_status_of_the_commit_links_to_the_preview(shop):
