@@ -28,7 +28,7 @@ from tests.support.released import RELEASES, ROOT, unpack_release
 NOT_RECORDED = {
     *("task_volumes", "volume_adoptions", "discarded_copies", "update_snapshots", "volume_groups"),
     *("mirror_discards", "provider_users", "export_marks", "reboots", "addresses", "image_checks", "previews"),
-    *("upgrades", "image_rollbacks", "operations"),
+    *("upgrades", "image_rollbacks", "operations", "data_transfers"),
 }
 """Tables whose rows last only moments, or need more machines or servers. test_row_encoding.py generates their rows."""
 each_release = pytest.mark.parametrize("release", stored.RELEASES, ids=lambda path: path.name)

@@ -199,7 +199,7 @@ def test_earlier_recovery_points_and_deploys_come_back_and_take_settings(tmp_pat
 
 
 @soak
-@pytest.mark.parametrize("level", [6, 7], ids=RELEASES.get)
+@pytest.mark.parametrize("level", [6, 7, 8], ids=RELEASES.get)
 def test_a_released_client_deploys_and_changes_settings(tmp_path, level):
     with open_released_site(tmp_path, nodes=1) as site:
         create_shop(site)

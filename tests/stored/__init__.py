@@ -5,6 +5,9 @@ volume_backups.py  records volume backups, dumps and WAL in each format that the
 stack_history.py   creates a stack with deploys and recovery points, and records the backup repository
 public_names.py    records the names of its routes, fields, schemas, commands, flags, settings and Go client
 docker_site.py     records git and folder stacks with all settings, and a repository with a dump, WAL and a built image
+mounted_folders.py adds a stack with folder volumes and host paths to that site
+rolled_back_migrations.py  adds two stacks that were rolled back after a migration
+deleted_tenants.py adds what remains of two deleted tenants
 exports.py         records what the release exports from each recovery point
 peer_messages.py   records the tags and fields of its peer messages; fingerprint_texts.py: the texts of its log
 at_time.py         runs the current Hivemind with the clock at the time of the data, so that no schedule has become due
@@ -14,7 +17,9 @@ release_3/         the same of commit 6de7d675, with rows in those tables of lev
 release_4/         the same of commit 271fd75d, with rows in every table of level 5, volume backups and public names
 release_5/         the same of commit e3e27609, with a deploy history and a backup repository
 release_6/         the same of commit 2ae143df, and in site/ the data of docker_site.py
+release_7/         the same of commit 88b19ac6, whose site also has the mounted folders, migrations and deleted tenants
 
+The folders are numbered in the order of the releases, so the feature level of release_N is N + 1.
 Each folder's fingerprint.json is the fingerprint that its release computes for the log in the data directory.
 """
 
@@ -33,11 +38,13 @@ from consensus.replica import snapshot
 from tests.support.archives import unpack
 
 RELEASES = sorted(Path(__file__).parent.glob("release_*"))
-NEWEST, NEWEST_LEVEL = RELEASES[-1], 7
+NEWEST, NEWEST_LEVEL = RELEASES[-1], 8
 FULLY_RECORDED = RELEASES[3:]
 """The releases whose volume backups, public names and protocol are recorded, too."""
 WITH_REPOSITORY = RELEASES[4:]
 SITES = [release / "site" for release in RELEASES[5:]]
+SITES_SINCE_0_8 = SITES[1:]
+"""The sites with mounted folders, rolled-back migrations and deleted tenants."""
 NAME, PASSWORD = "old-1", "correct horse battery"
 KEPT = ("identity", "known-peers.msgpack", "membership", "raft", "registry")
 """The stored parts of the data directory. The tasks of the process engine are omitted."""

@@ -2,6 +2,7 @@
 
 The git stack `forum` and the folder stack `kiosk` both have every kind of setting. The repository has a built image and
 real PostgreSQL WAL for `forum`, and a Redis dump, a project folder, a host path and a pin for `kiosk`.
+mounted_folders.py, rolled_back_migrations.py and deleted_tenants.py add further stacks.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ import pytest
 from tests.e2e.copied_databases import remove_pools
 from tests.e2e.lab_cluster import LabCluster, LabNode
 from tests.lab.lab import Lab
-from tests.stored import NAME, PASSWORD, pack_data_dir
+from tests.stored import NAME, PASSWORD, deleted_tenants, mounted_folders, pack_data_dir, rolled_back_migrations
 from tests.stored.stack_history import name_repository, pack_repository
 from tests.support.git_server import GitServer
 from tests.support.postgres_images import make_archive, name_image
@@ -28,6 +29,7 @@ from tests.support.stack_site import Site, write_files
 from tests.support.waiting import wait_until
 
 STACKS = ("forum", "kiosk")
+OTHER_STACKS = (mounted_folders.STACK, *rolled_back_migrations.STACKS)
 POSTGRES_MAJOR = 15
 LAST_ROW = "only in the WAL"
 CACHED = "only in the dump"
@@ -78,7 +80,7 @@ class _Cluster(LabCluster):
 
 
 class Stacks:
-    """Deploys and backs up both stacks."""
+    """Deploys and backs up the stacks."""
 
     def __init__(self, site: Site, folder: Path) -> None:
         self.site = site
@@ -91,11 +93,16 @@ class Stacks:
         self.change("forum", describe_settings("forum", "postgres", name_image(POSTGRES_MAJOR)))
         for stack in STACKS:
             self.change(stack, {"services": {"removed": {"spec": None}}})
+            self._set_fields(stack)
+        mounted_folders.create(self.run, self._folder)
+        rolled_back_migrations.create(self.run, self._folder)
+        deleted_tenants.create(self.run, self._folder, name_image(POSTGRES_MAJOR))
         self._back_up()
+        deleted_tenants.delete(self.run)
 
-    def run(self, *words: str) -> str:
+    def run(self, *words: str, status: int = 0) -> str:
         done = self.site.cluster.cli(1, *words, timeout_s=_WAIT_S)
-        assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
+        assert done.returncode == status, f"{words}: {done.stdout}{done.stderr}"
         return done.stdout
 
     def _deploy_folder(self) -> None:
@@ -124,6 +131,13 @@ class Stacks:
         wait_until(lambda: read_deploy()["finished_at"], _WAIT_S, lambda: str(read_deploy()), poll_s=1)
         assert read_deploy()["status"] == "succeeded", read_deploy()
 
+    def _set_fields(self, stack: str) -> None:
+        """Save the kinds of settings that came with version 0.8.0."""
+        self.run("set", "web", "-n", stack, "--health-http", "/etc/hostname", "--field", "labels.tier=front")
+        self.run("set", "worker", "-n", stack, "--extends", "web", "--volume", "spool:/spool", "--", "sleep", "100000")
+        self.run("set", "cleanup", "-n", stack, "--extends", "web", "--schedule", "0 4 1 7 *", "--", "true")
+        self.run("env", "set", "-n", stack, "--service", "worker", "--expand", "DATA_HOST=${HIVEMIND_DB_DB_HOST}")
+
     def _back_up(self) -> None:
         (self._folder / "repository").mkdir()
         self.run("exec", "kiosk/cache", "--", "redis-cli", "set", "key", CACHED)
@@ -131,18 +145,26 @@ class Stacks:
         self.run("backup", "set", "forum", "--no-images")
         selection = ("--include", str(self._folder / "media"), "--exclude", "pages:*.tmp")
         self.run("backup", "set", "kiosk", "--no-images", "--max-freeze", "1ms", *selection)
+        others = (*OTHER_STACKS, deleted_tenants.REUSED)
+        for stack in others:
+            self.run("backup", "set", stack, "--no-images")
+        self.run("backup", "set", mounted_folders.STACK, "--include", str(self._folder / "originals"))
         self.run("backup", "init", *name_repository(self._folder))
-        self.run("backup", "run", *STACKS)
+        self.run("backup", "run", *STACKS, *others)
         self.run("backup", "pin", "kiosk", self.site.ask("GET", "/backups/stacks/kiosk")["last_good_point"])
         self.run("backup", "run", *STACKS)
         self.run("exec", "forum/db", "--", "psql", "-U", "postgres", "-c", f"CREATE TABLE t AS SELECT '{LAST_ROW}'")
         written_s = time.time()
 
+        def list_ranges(stack: str, database: str) -> Any:
+            return self.site.ask("GET", f"/databases/{database}/restore-ranges?namespace={stack}")["ranges"]
+
         def is_archived() -> bool:
-            ranges = self.site.ask("GET", "/databases/db/restore-ranges?namespace=forum")["ranges"]
+            ranges = list_ranges("forum", "db")
             return any(datetime.fromisoformat(each["last"]).timestamp() > written_s + 1 for each in ranges)
 
         wait_until(is_archived, _WAIT_S, "the upload of the WAL", poll_s=2)
+        wait_until(lambda: list_ranges(deleted_tenants.REUSED, "postgres"), _WAIT_S, "the tenant's WAL", poll_s=2)
 
 
 @contextmanager
@@ -169,7 +191,10 @@ def record(program: Sequence[str], scratch: Path, folder: Path) -> None:
     folder.mkdir(exist_ok=True)
     with open_stacks(program, scratch) as stacks:
         site, cluster = stacks.site, stacks.site.cluster
-        paths = (f"/stacks/{name}/{part}" for name in STACKS for part in ("settings", "variables", "deploys", "file"))
+        parts = ("settings", "variables", "deploys", "file")
+        paths = [f"/stacks/{name}/{part}" for name in (*STACKS, *OTHER_STACKS) for part in parts]
+        paths += ["/tenants", f"/deployments?namespace={deleted_tenants.REUSED}"]
+        paths += [f"/volumes?namespace={name}" for name in (mounted_folders.STACK, deleted_tenants.ABANDONED)]
         answers = {path: site.ask("GET", path) for path in paths}
         assert cluster.node(1).sigterm() == 0
     (folder / "answers.json").write_text(json.dumps(answers, indent=1, ensure_ascii=False) + "\n")

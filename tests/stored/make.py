@@ -2,7 +2,7 @@
 
     .venv/bin/python -m tests.stored.make COMMIT FOLDER
 
-runs the daemon of COMMIT and writes to FOLDER. It takes six minutes, and needs root, the programs of the full test
+runs the daemon of COMMIT and writes to FOLDER. It takes eight minutes, and needs root, the programs of the full test
 tier, a Docker engine in HIVEMIND_TEST_DOCKER_HOST, and the path of Trivy in HIVEMIND_TEST_TRIVY.
 """
 

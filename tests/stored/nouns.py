@@ -245,6 +245,7 @@ class Nouns:
         self._use_level_4()
         self._use_level_5()
         self._wait(lambda: not self._is_busy(), "the end of the updates and of the run")
+        self._wait(lambda: self._ask("GET", "/stacks/blog")["last_deploy"]["status"] == "succeeded", "the deploy")
         self._ask(*LAST)
 
     def _ask(self, method: str, path: str, body: Any = None, **more: Any) -> Any:

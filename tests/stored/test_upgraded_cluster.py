@@ -1,4 +1,4 @@
-"""Today's daemon continues a released cluster, with its stack settings and its backup repository.
+"""Today's daemon continues a released cluster, with its stacks, deleted tenants and backup repository.
 
 A cluster only writes and prunes its own part of a repository, so these tests start from the stored data directory.
 """
@@ -6,6 +6,7 @@ A cluster only writes and prunes its own part of a repository, so these tests st
 import json
 import time
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -13,7 +14,7 @@ from consensus.log.feature_levels import LEVEL
 from runtime.volumes.archives import encryption
 from tests import stored
 from tests.integration.test_stored_state import changed
-from tests.stored import exports
+from tests.stored import deleted_tenants, exports, mounted_folders, rolled_back_migrations
 from tests.stored.docker_site import STACKS
 from tests.stored.nouns import data_of
 from tests.stored.stack_history import VERSIONS, unpack_repository
@@ -23,6 +24,7 @@ from tests.support.simulated import cluster as simulation
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
+each_site_since_0_8 = pytest.mark.parametrize("release", stored.SITES_SINCE_0_8, ids=stored.name_folder)
 
 
 class UpgradedCluster(simulation.SimulatedCluster):
@@ -118,10 +120,10 @@ def test_released_points_restore_exactly_after_new_backups_and_prunes(release, c
 
 
 @pytest.mark.parametrize("release", stored.SITES, ids=stored.name_folder)
-def test_stack_settings_are_read_as_by_the_release(release, cluster):
+def test_settings_histories_and_volumes_are_read_as_by_the_release(release, cluster):
     for path, before in json.loads((release / "answers.json").read_text()).items():
         now = cluster.ask("GET", path)
-        if path.endswith("/settings"):
+        if path.endswith("/settings") and release not in stored.SITES_SINCE_0_8:
             # Since version 0.8.0, an added database also provides stack variables.
             now["variables"] = [it for it in now["variables"] if (it["service"], it["source"]) != (None, "database")]
         assert list(changed(before, now, path)) == []
@@ -131,3 +133,56 @@ def test_stack_settings_are_read_as_by_the_release(release, cluster):
         assert [(each["kind"], each["name"]) for each in plan["objects"] if each["change"] != "none"] == [
             ("app", "added")
         ]
+
+
+def export_newest_point(cluster, release, stack, folder):
+    cluster.run("backup", "export", *unpack_repository(release, folder), stack, "--to", str(folder / "export"))
+    return folder / "export"
+
+
+@each_site_since_0_8
+def test_folder_volumes_and_host_paths_are_intact(release, cluster, tmp_path):
+    def find_web():
+        return next((each for each in cluster.list_running() if "/theme" in each.volumes), None)
+
+    # The data directory is stored without volumes, so the node unpacks the folder from the released registry.
+    assert (
+        read_files(wait_until(find_web, 120, "the replica with the folder").volumes["/theme"]) == mounted_folders.THEME
+    )
+    photos = cluster.ask("GET", f"/apps/photos?namespace={mounted_folders.STACK}")
+    albums = cluster.ask("GET", f"/volumes/albums?namespace={mounted_folders.STACK}")
+    (bind,) = photos["binds"]
+    assert (bind["mount_path"], albums["type"]) == ("/originals", "hostpath")
+    assert bind["host_path"] == str(Path(albums["path"]).with_name("originals"))
+
+    exported = export_newest_point(cluster, release, mounted_folders.STACK, tmp_path)
+    assert read_files(exported / "volumes/theme.ro") == mounted_folders.THEME
+    assert read_files(exported / "volumes/font.file.ro") == {"font": mounted_folders.FONT}
+    (originals,) = (exported / "host-paths").iterdir()
+    assert read_files(originals) == {"photo": mounted_folders.ON_HOST["originals/photo"]}
+
+
+@each_site_since_0_8
+def test_an_admin_still_reads_what_remains_of_deleted_tenants(release, cluster, tmp_path):
+    reused, abandoned = deleted_tenants.REUSED, deleted_tenants.ABANDONED
+    assert [(it["id"], it["namespaces"]) for it in cluster.ask("GET", "/tenants")["tenants"]] == [("second", [reused])]
+    assert [it["name"] for it in cluster.ask("GET", f"/volumes?namespace={abandoned}")["volumes"]] == ["boxes"]
+    newest, *_ = cluster.ask("GET", f"/deployments?namespace={reused}")["deployments"]
+    assert deleted_tenants.VARIABLE in json.dumps(cluster.ask("GET", f"/deployments/{newest['id']}"))
+    exported = export_newest_point(cluster, release, reused, tmp_path)
+    assert read_files(exported / "volumes/files") == {"note": f"{deleted_tenants.FILE}\n"}
+
+
+@each_site_since_0_8
+@pytest.mark.parametrize(
+    ("stack", "status"),
+    [(rolled_back_migrations.MANUAL, "succeeded"), (rolled_back_migrations.AUTOMATIC, "rolled_back")],
+)
+def test_a_stack_that_was_rolled_back_after_a_migration_has_old_code_and_new_data(
+    release, cluster, tmp_path, stack, status
+):
+    assert cluster.ask("GET", f"/stacks/{stack}/deploys")["deploys"][0]["status"] == status
+    migrate, web = (cluster.ask("GET", f"/apps/{name}?namespace={stack}") for name in ("migrate", "web"))
+    assert (migrate["env"]["VERSION"], web["env"]["VERSION"]) == ("1", "1")
+    assert migrate["args"] == rolled_back_migrations.describe_migration(1)
+    assert read_files(export_newest_point(cluster, release, stack, tmp_path) / "volumes/data") == {"schema": "2\n"}
