@@ -16,7 +16,12 @@ from consensus.model.stack_settings import ServiceSettings, StackSettings, Varia
 
 
 def merge_rollback_settings(
-    earlier: StackSettings, today: StackSettings, source: StoredSource, *, restores_added: bool
+    earlier: StackSettings,
+    today: StackSettings,
+    source: StoredSource,
+    *,
+    restores_added: bool,
+    keep_secrets: bool = False,
 ) -> tuple[StackSettings, frozenset[str]]:
     """Return the settings for a rollback to `source`, and the names of added services that stay unchanged.
 
@@ -24,7 +29,7 @@ def merge_rollback_settings(
 
     If `restores_added` is set, services that were added or removed through the settings since then are also reverted.
     Databases are the exception: they are never added or removed, but with `restores_added` they get their earlier
-    limits and fields back.
+    limits and fields back. With `keep_secrets`, all secret variables stay as they are `today`.
     """
     added = today.added_services
     if restores_added:
@@ -43,7 +48,45 @@ def merge_rollback_settings(
         own = today.services[name]
         restored = _keep_volumes_and_routes(earlier.services[name], today, name)
         services[name] = replace(restored, spec=own.spec, database=own.database)
-    return replace(earlier, services=services, retained_images=today.retained_images).without_empty_entries(), kept
+    merged = replace(earlier, services=services, retained_images=today.retained_images)
+    return (keep_secret_settings(merged, today) if keep_secrets else merged).without_empty_entries(), kept
+
+
+def keep_secret_settings(restored: StackSettings, today: StackSettings) -> StackSettings:
+    """Return the `restored` settings with the secrets of `today`.
+
+    A variable that is secret in either of them stays as it is today, even if that is unset: it may have been removed
+    because it has leaked.
+    """
+
+    def merge(old: Mapping[str, Variable], new: Mapping[str, Variable], secret: set[str]) -> dict[str, Variable]:
+        plain = {name: each for name, each in old.items() if name not in secret}
+        return plain | {name: each for name, each in new.items() if name in secret}
+
+    def merge_service(old: ServiceSettings, new: ServiceSettings) -> ServiceSettings:
+        mounts = {each.path: each for each in new.patch if "secrets" in each.path[::2] and each.value is not None}
+        return replace(
+            old,
+            variables=merge(old.variables, new.variables, _find_secret_names(old.variables, new.variables)),
+            patch=tuple(each if each.value is None else mounts.get(each.path, each) for each in old.patch),
+        )
+
+    secret = _find_secret_names(restored.all_variables, today.all_variables)
+    in_build = {*restored.build.secrets}.difference(secret) | secret.intersection(today.build.secrets)
+    order = dict.fromkeys((*today.build.secrets, *restored.build.secrets))
+    return replace(
+        restored,
+        build=replace(restored.build, secrets=tuple(name for name in order if name in in_build)),
+        variables=merge(restored.variables, today.variables, secret),
+        variables_secret=today.variables_secret,
+        shared_variables=today.shared_variables,
+        unreadable=today.unreadable,
+        services={name: merge_service(each, today.get_service(name)) for name, each in restored.services.items()},
+    )
+
+
+def _find_secret_names(*variables: Mapping[str, Variable]) -> set[str]:
+    return {name for each in variables for name, variable in each.items() if variable.is_secret}
 
 
 def _keep_volumes_and_routes(earlier: ServiceSettings, settings: StackSettings, name: str) -> ServiceSettings:
@@ -128,6 +171,30 @@ def list_changed_variables(old: StackSettings, new: StackSettings) -> Iterator[s
     for service in sorted({*old.services, *new.services}):
         names = _list_changed_names(old.get_service(service).variables, new.get_service(service).variables)
         yield from (f"{name} of {service}" for name in names)
+
+
+def list_changed_secret_variables(old: StackSettings, new: StackSettings) -> Iterator[str]:
+    """Yield the variables of `old` that are unset or have another value in `new`, and are secret in either."""
+    for name, before, after in _pair_secret_variables(old, new):
+        if after is None or before.value != after.value:
+            yield name
+
+
+def list_unset_secret_variables(old: StackSettings, new: StackSettings) -> list[str]:
+    return [name for name, _, after in _pair_secret_variables(old, new) if after is None]
+
+
+def list_secret_variable_names(settings: StackSettings) -> list[str]:
+    return [name for name, _, _ in _pair_secret_variables(settings, settings)]
+
+
+def _pair_secret_variables(old: StackSettings, new: StackSettings) -> Iterator[tuple[str, Variable, Variable | None]]:
+    """Yield (name, old, new) for each variable of `old` that is secret in either settings."""
+    scopes = {"": (old.all_variables, new.all_variables)}
+    scopes |= {f" of {name}": (each.variables, new.get_service(name).variables) for name, each in old.services.items()}
+    for suffix, (before, after) in scopes.items():
+        for name in sorted(_find_secret_names(before, after).intersection(before)):
+            yield name + suffix, before[name], after.get(name)
 
 
 def _list_changed_names(old: Mapping[str, Variable], new: Mapping[str, Variable]) -> list[str]:

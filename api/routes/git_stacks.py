@@ -19,6 +19,7 @@ from api.resources.route import Route
 from api.routes.new_stacks import choose_main_or_default_branch
 from api.routes.stacks import parse_stack_name, plan_git_disconnect
 from api.stacks.settings.rollback import list_variables_changed_since_deploy
+from api.stacks.settings.rollback_secrets import warn_of_secrets_in_commit
 from api.views.pipeline import PipelineDetail
 from api.views.stack_git_source import StackSourceBody
 from consensus.apply.pipeline_run import runs_of
@@ -155,7 +156,10 @@ def _is_kept_by_rollback(row: StackDeploy) -> bool:
 async def _warn_about_unrestored_variables(
     call: Call, pipeline: Pipeline, commit: Commit, number: int | None, *, has_advice: bool
 ) -> list[str]:
-    """Warn about the variables that the rollback does not restore. Also warn if the commit is already deployed."""
+    """Warn about the variables that the rollback does not restore, and the secrets that it does.
+
+    Also warn if the commit is already deployed.
+    """
     stack, running, warnings = pipeline.namespace, pipeline.running_commit, []
     rows = [
         row
@@ -174,6 +178,7 @@ async def _warn_about_unrestored_variables(
             text = f"these variables differ from deploy {row.number}, and keep their current values: {', '.join(names)}"
             remedy = f"; `hivemind rollback {stack} --stack --to {row.number}` restores them"
             warnings.append(text if has_advice else text + remedy)
+        warnings += warn_of_secrets_in_commit(call, row)
     return warnings
 
 

@@ -23,9 +23,16 @@ from consensus.queries.stacks.stack_deploys import find_rollback_checkpoint, lis
 
 
 class StackRedeployBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The optional request body for rolling back to an earlier deploy. `timeout` works as it does for a deploy."""
+    """The optional request body for rolling back to an earlier deploy.
+
+    Attributes:
+        timeout: works as it does for a deploy.
+        keep_secrets: whether all secrets keep their current values. Otherwise, a warning names those that return to an
+            earlier value.
+    """
 
     timeout: Timeout | None = None
+    keep_secrets: bool = False
 
 
 async def list_stack_deploys(call: Call) -> Response:
@@ -59,9 +66,8 @@ async def redeploy_stack(call: Call) -> Response:
     call.identity.authorise_in_namespace(RequiredPermission(Access.OPERATE, "apps:update"), stack)
 
     async def attempt() -> DeployResult:
-        return await submit_rollback(
-            call, await prepare_rollback_to_deploy(call, _require_deploy(call)), body.timeout or 0.0
-        )
+        rollback = await prepare_rollback_to_deploy(call, _require_deploy(call), keep_secrets=body.keep_secrets)
+        return await submit_rollback(call, rollback, body.timeout or 0.0)
 
     done = await retry_on_stack_change(call, stack, attempt)
     return Response(StackAnswer(name=stack, message="Stack rollback started", **asdict(done)))

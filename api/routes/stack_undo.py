@@ -23,11 +23,14 @@ class StackChangeUndoBody(Struct, frozen=True, forbid_unknown_fields=True, omit_
         deploy: the number of a retained deploy to roll back to instead. Services added since that deploy are kept.
         dry_run: whether to return the changes without making them.
         timeout: works as it does for a deploy.
+        keep_secrets: whether all secrets keep their current values. Otherwise, a warning names those that return to an
+            earlier value.
     """
 
     deploy: Annotated[int, Meta(ge=1, le=2**53)] | None = None
     dry_run: bool = False
     timeout: Timeout | None = None
+    keep_secrets: bool = False
 
 
 async def undo_stack_change(call: Call) -> Response:
@@ -44,7 +47,9 @@ async def undo_stack_change(call: Call) -> Response:
 
     async def attempt() -> StackUndoAnswer:
         chosen = None if body.deploy is None else require_numbered_deploy(call, stack, body.deploy)
-        return await undo_last_stack_change(call, stack, chosen, body.timeout or 0.0, dry_run=body.dry_run)
+        return await undo_last_stack_change(
+            call, stack, chosen, body.timeout or 0.0, dry_run=body.dry_run, keep_secrets=body.keep_secrets
+        )
 
     return Response(await retry_on_stack_change(call, stack, attempt))
 

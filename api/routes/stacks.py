@@ -88,10 +88,13 @@ class StackRevertBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defa
             since.
         failed: the apps and jobs that have failed. The rollback happens only if the deploy changed a listed app or job
             that worked before. An empty list means that the deploy itself failed.
+        keep_secrets: whether all secrets keep their current values. Otherwise, a warning names those that return to an
+            earlier value.
     """
 
     checkpoint: str | None = None
     failed: list[str] | None = None
+    keep_secrets: bool = False
 
 
 def _may_see_stack(context: ReadContext, name: str) -> bool:
@@ -197,10 +200,14 @@ async def revert_stack(call: Call) -> Response:
     The data in volumes stays as it is. Without `failed`, a second request undoes the first rollback.
     """
     body = await call.decode_body(StackRevertBody) if await call.has_body() else StackRevertBody()
+    if body.keep_secrets and body.failed is not None:
+        raise InvalidRequest("keep_secrets: expected only without `failed`, which restores the exact previous version")
     require_visible_stack_apps(call)
     name = call.path["stack_name"]
     call.identity.authorise_in_namespace(RequiredPermission(Access.OPERATE, "apps:update"), name)
-    done = await retry_on_stack_change(call, name, lambda: undo_last_deploy(call, name, body.checkpoint, body.failed))
+    done = await retry_on_stack_change(
+        call, name, lambda: undo_last_deploy(call, name, body.checkpoint, body.failed, keep_secrets=body.keep_secrets)
+    )
     if done is None:
         return Response(StackAnswer(name=name, message="There was nothing to roll back", objects=[], warnings=[]))
     return Response(StackAnswer(name=name, message="Stack rollback started", **asdict(done)))

@@ -61,6 +61,7 @@ from consensus.model.stack_checkpoint import FailedDeploy, ReplacedObjects, Stac
 from consensus.model.stack_deploy import DeploySource, StackDeploy, StackDeployStatus
 from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.security.delegates import has_node_privileges
+from consensus.queries.stacks.rollback_targets import would_leave_only_databases
 from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys
 from consensus.queries.stacks.stack_drift import list_stack_objects
 from consensus.queries.stacks.stack_state import find_current_deploy
@@ -83,7 +84,12 @@ class CheckpointRollback(Struct, frozen=True):
 
 
 async def prepare_checkpoint_rollback(
-    call: Call, known: StackCheckpoint, failed: Sequence[str] | None, row: StackDeploy | None = None
+    call: Call,
+    known: StackCheckpoint,
+    failed: Sequence[str] | None,
+    row: StackDeploy | None = None,
+    *,
+    keep_secrets: bool = False,
 ) -> CheckpointRollback:
     """Plan a rollback to a checkpoint. Raises ApiError.
 
@@ -98,8 +104,9 @@ async def prepare_checkpoint_rollback(
         replaced = await trio.to_thread.run_sync(keep_rotated_secrets_and_configs, state, stack, replaced, undone)
     if is_by_person := failed is None or (row is not None and row.is_queued_rollback):
         replaced = keep_started_services(state, stack, replaced)
-    if failed is None:
-        settings = await plan_settings_rollback(call, stack, replaced)
+    keep_secrets = keep_secrets or (row is not None and row.is_queued_rollback and row.source.keeps_secrets)
+    if failed is None or keep_secrets:
+        settings = await plan_settings_rollback(call, stack, replaced, keep_secrets=keep_secrets)
     elif is_by_person or state.feature_level < STORED_SOURCES or not isinstance(undone := row or undone, StackDeploy):
         settings = await plan_exact_settings_restore(call, stack, replaced)
     else:
@@ -133,7 +140,7 @@ async def prepare_checkpoint_rollback(
         checkpoint = StackCheckpoint(
             stack=stack, id=make_checkpoint_id(), before=before or ReplacedObjects(), failure=failure
         )
-    files = await plan_restore_files(call, stack, known.before.files_version)
+    files = await plan_restore_files(call, stack, known.before.files_version, keep_secrets=keep_secrets)
     return CheckpointRollback(plan, warnings, {**files, **settings.operations}, SetStackCheckpoint(stack, checkpoint))
 
 
@@ -156,7 +163,7 @@ def _add_last_good_one_shot_specs(state: State, stack: str, before: ReplacedObje
 
 
 async def undo_last_deploy(
-    call: Call, stack: str, checkpoint: str | None, failed: list[str] | None
+    call: Call, stack: str, checkpoint: str | None, failed: list[str] | None, *, keep_secrets: bool = False
 ) -> DeployResult | None:
     """Roll the stack back to its checkpoint. Returns None if there is nothing to roll back. Raises ApiError."""
     known = call.state.last_deploys.get(stack)
@@ -172,31 +179,30 @@ async def undo_last_deploy(
     is_foreign = known is not None and call.identity.run is not None and not known.is_of_run
     if known is None or is_foreign or (failed and not known.before.caused_any_failure(failed)):
         return None
-    rollback = await prepare_checkpoint_rollback(call, known, failed)
+    rollback = await prepare_checkpoint_rollback(call, known, failed, keep_secrets=keep_secrets)
+    source = DeploySource(kind="rollback", keeps_secrets=keep_secrets)
     plan, row, record = rollback.plan, None, rollback.record
     of_layers = await warn_of_layer_data(call, plan) if failed is None else []
     if is_migration_running(plan) or (failed is None and awaits_restore(plan)):
-        return replace(await _queue_rollback(call, known, plan), warnings=of_layers)
+        return replace(await _queue_rollback(call, known, plan, source), warnings=[*of_layers, *rollback.warnings])
     records: list[AnyCommand] = [record, *plan_rendering_write(plan)]
     if plan.state.feature_level >= STACK_DEPLOYS:
         row = make_deploy_record(plan, call.author, DeploySource(), mode="immediate", warnings=tuple(rollback.warnings))
         # Only a requested rollback can be undone.
         own = "" if record.checkpoint is None or failed is not None else record.checkpoint.id
-        records.append(
-            make_begin_deploy_command(plan, replace(row, source=DeploySource(kind="rollback"), checkpoint=own))
-        )
+        records.append(make_begin_deploy_command(plan, replace(row, source=source, checkpoint=own)))
     call.is_recovery = failed is not None
     done = await execute_plan(call, plan.changes, rollback.files, records)
     warnings = [*of_layers, *rollback.warnings, *done.warnings, *_list_outdated_job_warnings(call, plan)]
     return DeployResult(done.objects, warnings, deploy=None if row is None else row.number)
 
 
-async def _queue_rollback(call: Call, known: StackCheckpoint, plan: DeployPlan) -> DeployResult:
+async def _queue_rollback(call: Call, known: StackCheckpoint, plan: DeployPlan, source: DeploySource) -> DeployResult:
     """Queue the rollback for the leader, which plans it again once the running migration or restore ends."""
     await dry_run_plan(call, plan.changes, applied=False)
     row = make_deploy_record(plan, call.author, DeploySource(), mode="immediate", status=StackDeployStatus.QUEUED)
     pending = [each for each in plan.changes if each.kind in MEMBER_KINDS and each.verb != "none"]
-    row = replace(row, source=DeploySource(kind="rollback"), checkpoint=known.id)
+    row = replace(row, source=source, checkpoint=known.id)
     await execute_plan(call, [], {}, [make_begin_deploy_command(plan, row, pending)])
     return DeployResult(list(map(describe_object_change, plan.changes)), [], deploy=row.number)
 
@@ -209,9 +215,12 @@ class DeployRollback(Struct, frozen=True):
     settings: RestoredSettings
     warnings: list[str]
     files: Mapping[str, Operation]
+    keeps_secrets: bool
 
 
-async def prepare_rollback_to_deploy(call: Call, row: StackDeploy, *, restores_added: bool = False) -> DeployRollback:
+async def prepare_rollback_to_deploy(
+    call: Call, row: StackDeploy, *, restores_added: bool = False, keep_secrets: bool = False
+) -> DeployRollback:
     """Plan a rollback to a deploy in the stack's history. Raises ApiError.
 
     If `restores_added` is set, services that were added or removed through the stack's settings since that deploy are
@@ -219,9 +228,16 @@ async def prepare_rollback_to_deploy(call: Call, row: StackDeploy, *, restores_a
     """
     state, stack = call.state, row.stack
     call.identity.authorise_in_namespace(VIEW_ENV, stack)
+    if would_leave_only_databases(state, row):
+        raise Conflict(
+            f"deploy {row.number} of stack {stack!r} had only databases, so a rollback to it would delete the other"
+            f" services; `hivemind stack history {stack} --all` lists the later deploys"
+        )
     cap_permissions_at_data_authors(call, stack, row.objects)
     objects = keep_started_services(state, stack, mark_newer_objects_deleted(state, stack, row.objects))
-    settings = await plan_settings_rollback(call, stack, objects, row, restores_added=restores_added)
+    settings = await plan_settings_rollback(
+        call, stack, objects, row, restores_added=restores_added, keep_secrets=keep_secrets
+    )
     plan, warnings = await trio.to_thread.run_sync(
         partial(
             plan_rollback,
@@ -242,8 +258,8 @@ async def prepare_rollback_to_deploy(call: Call, row: StackDeploy, *, restores_a
         *settings.warnings,
         *await trio.to_thread.run_sync(list, warn_of_lost_routes(state, stack, plan.changes)),
     ]
-    files = await plan_restore_files(call, stack, row.objects.files_version)
-    return DeployRollback(row, plan, settings, warnings, files)
+    files = await plan_restore_files(call, stack, row.objects.files_version, keep_secrets=keep_secrets)
+    return DeployRollback(row, plan, settings, warnings, files, keep_secrets)
 
 
 async def submit_rollback(
@@ -251,7 +267,13 @@ async def submit_rollback(
 ) -> DeployResult:
     """Submit a rollback as an atomic deploy with the caller's permissions. Raises ApiError."""
     row, plan, more = rollback.row, rollback.plan, {**rollback.files, **rollback.settings.operations}
-    source = DeploySource(kind="rollback", restores=row.number, commit=row.source.commit, template=row.source.template)
+    source = DeploySource(
+        kind="rollback",
+        restores=row.number,
+        commit=row.source.commit,
+        template=row.source.template,
+        keeps_secrets=rollback.keeps_secrets,
+    )
     submission = SubmitOptions(atomic=True, timeout_s=timeout_s, source=source)
     if dry_run:
         await dry_run_plan(call, plan.changes, more, applied=not must_queue_deploy(plan, submission))

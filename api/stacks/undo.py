@@ -8,22 +8,30 @@ from msgspec.structs import asdict, replace
 
 from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.loss_warnings import warn_of_unmounted_volumes
-from api.deploy_engine.rollback_settings import list_changed_variables, list_volume_mounts, merge_rollback_settings
+from api.deploy_engine.rollback_settings import (
+    list_changed_variables,
+    list_secret_variable_names,
+    list_volume_mounts,
+    merge_rollback_settings,
+)
 from api.deploy_engine.route_guards import format_route
 from api.deploy_engine.settings_store import load_own_settings, load_settings_version
 from api.dispatch.call import Call
+from api.formats.compose.stored.rendered_specs import collect_deployed_objects
 from api.http.errors import Conflict
 from api.stacks.compose_deploy import StackAnswer
-from api.stacks.rollbacks import prepare_rollback_to_deploy, submit_rollback
+from api.stacks.rollbacks import DeployRollback, prepare_rollback_to_deploy, submit_rollback
 from api.views.stack_history import describe_history_entry, describe_version_origin
 from consensus.apply.manual_changes import list_changed_fields, map_manual_changes
 from consensus.apply.name_resolution import to_user_facing_spec
+from consensus.model.app_spec import AppSpec
 from consensus.model.restore import Restore
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import StackSettings
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.stacks.git_stacks import find_stack_pipeline, list_runs_newest_first
+from consensus.queries.stacks.rollback_targets import has_only_databases
 from consensus.queries.stacks.stack_deploys import list_deploys
 from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from consensus.queries.stacks.stack_state import find_current_deploy
@@ -40,7 +48,7 @@ class StackUndoAnswer(StackAnswer, frozen=True, kw_only=True):
         restores: the number of the deploy that the stack is rolled back to.
         undoes: a sentence that describes the change being undone.
         changes: the code, variables and fields that the rollback changes.
-        keeps: the databases, volumes, domains and services that the rollback leaves unchanged.
+        keeps: the databases, volumes, domains, services and secrets that the rollback leaves unchanged.
         skips: newer deploys that were skipped, because they changed only things that a rollback keeps.
     """
 
@@ -52,13 +60,15 @@ class StackUndoAnswer(StackAnswer, frozen=True, kw_only=True):
 
 
 async def undo_last_stack_change(
-    call: Call, stack: str, chosen: StackDeploy | None, timeout_s: float, *, dry_run: bool
+    call: Call, stack: str, chosen: StackDeploy | None, timeout_s: float, *, dry_run: bool, keep_secrets: bool
 ) -> StackUndoAnswer:
     """Roll back to the `chosen` deploy, or by default to the deploy before the last change. Raises ApiError."""
     state = call.state
-    undone, target = _find_deploy_to_undo_and_previous(call, stack) if chosen is None else (None, chosen)
+    undone, target = (
+        _find_deploy_to_undo_and_previous(call, stack, keep_secrets=keep_secrets) if chosen is None else (None, chosen)
+    )
     today = load_own_settings(call, stack)
-    rollback = await prepare_rollback_to_deploy(call, target, restores_added=chosen is None)
+    rollback = await prepare_rollback_to_deploy(call, target, restores_added=chosen is None, keep_secrets=keep_secrets)
     settings = rollback.settings.settings or today
     planned = rollback.plan.changes
     old = {each.name: each.before for each in planned if isinstance(each.before, WorkloadSpec)}
@@ -76,7 +86,7 @@ async def undo_last_stack_change(
         restores=target.number,
         undoes=undoes,
         changes=list(_describe_rollback_changes(state, target, planned, today, settings)),
-        keeps=list(_describe_kept_objects(settings, rollback.settings.kept)),
+        keeps=list(_describe_kept_objects(state, rollback, settings)),
         skips=skips,
         **asdict(replace(done, warnings=[*done.warnings, *warnings])),
     )
@@ -92,7 +102,7 @@ def _warn_about_running_builds(state: State, stack: str) -> Iterator[str]:
             )
 
 
-def _find_deploy_to_undo_and_previous(call: Call, stack: str) -> tuple[StackDeploy, StackDeploy]:
+def _find_deploy_to_undo_and_previous(call: Call, stack: str, *, keep_secrets: bool) -> tuple[StackDeploy, StackDeploy]:
     """Return the deploy to undo and the deploy that preceded it. Raises Conflict if there is no clear choice."""
     rows, current = list_deploys(call.state, stack), find_current_deploy(call.state, stack)
     if current is None:
@@ -104,7 +114,11 @@ def _find_deploy_to_undo_and_previous(call: Call, stack: str) -> tuple[StackDepl
     if rows and rows[-1].status not in _SETTLED_STATUSES:
         undone = rows[-1]
     while target is not None and (
-        undone is None or (undone.status in _SETTLED_STATUSES and _are_changes_kept_by_rollback(call, target, undone))
+        undone is None
+        or (
+            undone.status in _SETTLED_STATUSES
+            and _are_changes_kept_by_rollback(call, target, undone, keep_secrets=keep_secrets)
+        )
     ):
         if restores and (restores[-1].position or ()) > (target.number, 0):
             undone = None
@@ -118,15 +132,17 @@ def _find_deploy_to_undo_and_previous(call: Call, stack: str) -> tuple[StackDepl
             f"the last change of stack {stack!r} is the restore {restores[-1].number}. `hivemind backup undo {stack}`"
             f" reverts it with its data, and `hivemind stack history {stack} --all` lists the deploys for --to"
         )
-    if undone is None or target is None or not _has_non_database_services(call, target):
+    if undone is None or target is None or has_only_databases(target.objects):
         raise Conflict(
             f"stack {stack!r} has no earlier version of its code or settings from before its last change; `hivemind"
             f" stack history {stack} --all` lists the deploys for --to. Rollbacks keep databases, volumes and domains,"
             " which `database rm`, `unset` and `domain rm` remove"
+            + ". With --keep-secrets, a change of only secrets does not count"
+            * keep_secrets
         )
     if reason := _explain_nothing_to_undo(history[-1], undone) or _explain_undeployed_settings(call, rows[-1]):
         # Otherwise `deploy || rollback` would also revert the last good change.
-        command = f"hivemind rollback {stack} --stack --to {target.number}"
+        command = f"hivemind rollback {stack} --stack --to {target.number}{' --keep-secrets' * keep_secrets}"
         raise Conflict(f"{reason}; to undo {_format_deploy_title(call, undone)}, run `{command}`")
     return undone, target
 
@@ -159,11 +175,13 @@ def _explain_undeployed_settings(call: Call, newest: StackDeploy) -> str:
     return f"{reason}; `hivemind set` and `unset` revert it" if names else ""
 
 
-def _are_changes_kept_by_rollback(call: Call, before: StackDeploy, row: StackDeploy) -> bool:
+def _are_changes_kept_by_rollback(call: Call, before: StackDeploy, row: StackDeploy, *, keep_secrets: bool) -> bool:
     """Return whether the deploy `row` changed only things that a rollback to `before` would keep."""
     old, new = before.objects.rendering, row.objects.rendering
     if old is not None and new is not None:
-        has_same_code = old.source == new.source
+        # The source also records the versions of its secrets, and the changed secrets that wait for a build.
+        ignored = {name: getattr(old.source, name) for name in ("secrets", "deferred") if keep_secrets}
+        has_same_code = old.source == replace(new.source, **ignored)
     else:
         has_same_code = bool(row.source.settings) and before.source.commit == row.source.commit
     if not (has_same_code or row.changes_nothing):
@@ -172,18 +190,9 @@ def _are_changes_kept_by_rollback(call: Call, before: StackDeploy, row: StackDep
     if earlier is None or later is None:
         return False
     restored, _ = merge_rollback_settings(
-        earlier, later, StoredSource() if old is None else old.source, restores_added=True
+        earlier, later, StoredSource() if old is None else old.source, restores_added=True, keep_secrets=keep_secrets
     )
     return all(getattr(restored, name) == getattr(later, name) for name in ("all_variables", "services", "build"))
-
-
-def _has_non_database_services(call: Call, row: StackDeploy) -> bool:
-    """Return whether a deploy has any service other than added databases.
-
-    A database may be added before the first deploy of the files. Rolling back to that point would delete the site.
-    """
-    settings = load_settings_version(call, row.stack, row.objects.settings_version) or StackSettings()
-    return any(spec and name not in settings.databases for name, spec in (row.objects.apps | row.objects.jobs).items())
 
 
 def _format_deploy_title(call: Call, row: StackDeploy) -> str:
@@ -217,9 +226,20 @@ def _list_changed_spec_fields(state: State, planned: PlannedChange) -> list[str]
     return sorted({*fields, *["image"] * (before.pinned_image != after.pinned_image)})
 
 
-def _describe_kept_objects(settings: StackSettings, kept: frozenset[str]) -> Iterator[str]:
+def _describe_kept_objects(state: State, rollback: DeployRollback, settings: StackSettings) -> Iterator[str]:
+    """Yield what the stack still has after the rollback. A setting is omitted if the rollback removes its service."""
+    specs = collect_deployed_objects(state, rollback.row.stack).specs
+    planned = [each for each in rollback.plan.changes if each.kind in ("app", "job")]
+    deleted = {each.name for each in planned if each.verb == "delete"}
+    specs = {name: spec for name, spec in specs.items() if name not in deleted} | rollback.plan.wanted.specs
+    served = {route.key for spec in specs.values() if isinstance(spec, AppSpec) for route in spec.routes}
     yield from (f"database {name}, with its data and password" for name in settings.databases)
-    yield from (f"service {name}" for name in sorted(kept - settings.databases.keys()))
+    yield from (f"service {name}" for name in sorted(rollback.settings.kept - settings.databases.keys() - deleted))
     for name, each in sorted(settings.services.items()):
-        yield from (f"volume {one.value['name']} at {one.path[1]} in {name}" for one in list_volume_mounts(each))
-        yield from (f"domain {format_route(route)}{', with its guards' * route.is_guarded}" for route in each.routes)
+        volumes = list_volume_mounts(each) if name in specs else ()
+        yield from (f"volume {one.value['name']} at {one.path[1]} in {name}" for one in volumes)
+        routes = (route for route in each.routes if route.key in served)
+        yield from (f"domain {format_route(route)}{', with its guards' * route.is_guarded}" for route in routes)
+    if rollback.keeps_secrets:
+        names = ", ".join(list_secret_variable_names(settings))
+        yield f"the current values of all secrets{f', including {names}' * bool(names)}"

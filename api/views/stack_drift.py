@@ -151,7 +151,7 @@ def _find_secrets_read_at_s(state: State, pipeline: Pipeline) -> float:
     run = next((each for each in list_runs_newest_first(state, pipeline) if each.has_deployed), None)
     at_s = next((row.created_at_s for row in rows if run and row.source.run_id == run.id), deployed.at_s)
     reader, target = find_deploy_that_read_secrets(rows, current.number, find_rendering(state, stack))
-    if reader is not None and (target != current.number or reader.source.settings):
+    if reader is not None and (target != current.number or reader.source.settings or reader.source.keeps_secrets):
         at_s = reader.created_at_s
     # A restore writes the secrets together with the services that use them.
     return max([at_s, *(row.swapped_at_s or 0.0 for row in list_restores(state, stack))])

@@ -16,6 +16,7 @@ from consensus.model.pipeline_run import PipelineRun, PipelineRunStatus
 from consensus.model.restore import Restore, RestoreKind, RestoreStatus
 from consensus.model.stack_deploy import DeploySource, ObjectChange, StackDeploy, StackDeployStatus
 from consensus.queries.stacks.git_stacks import find_commit, find_stack_pipeline
+from consensus.queries.stacks.rollback_targets import has_only_databases
 from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
@@ -136,7 +137,7 @@ def _describe_deploy(
         message=item.message or of_run,
         is_final=item.is_final,
         current=is_current,
-        can_roll_back=has_worked and not is_current,
+        can_roll_back=has_worked and not is_current and not has_only_databases(row.objects),
         author=item.author,
         created_at=item.created_at if run is None else format_utc(run.created_at_s),
         finished_at=item.finished_at,

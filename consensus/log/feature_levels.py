@@ -573,6 +573,8 @@ PAUSES = 9
 """Stacks record the services that a user has paused, and automatic deploys leave these stopped."""
 BUILD_SETTINGS = 8
 """From this level on, a stack's settings can specify how it is built. Older nodes would drop that."""
+KEPT_SECRETS = 9
+"""From this level on, a rollback can keep the current secrets. An older leader would drop that from a queued one."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -819,6 +821,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (StackDeploy, "follows_restore"): OPERATIONS,
     (Restore, "has_stopped"): OPERATIONS,
     (DeploySource, "settings"): STACK_SETTINGS,
+    (DeploySource, "keeps_secrets"): KEPT_SECRETS,
     (ReplacedObjects, "settings_version"): STACK_SETTINGS,
     **{(kind, "rendering"): STORED_SOURCES for kind in (ReplacedObjects, StackContents)},
     (StackContents, "pauses"): PAUSES,

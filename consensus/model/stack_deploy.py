@@ -61,6 +61,7 @@ class DeploySource(Struct, frozen=True, kw_only=True, omit_defaults=True):
         restores: the number of the deploy that a rollback restores; 0 for the state before the last deploy.
         settings: for a settings change, the names of the changed settings. The other fields then describe the code that
             is running.
+        keeps_secrets: whether a rollback leaves all secrets at their current values.
     """
 
     kind: SourceKind = "files"
@@ -70,6 +71,7 @@ class DeploySource(Struct, frozen=True, kw_only=True, omit_defaults=True):
     template: str = ""
     restores: int = 0
     settings: tuple[str, ...] = ()
+    keeps_secrets: bool = False
 
 
 class SavedDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):

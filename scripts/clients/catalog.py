@@ -78,9 +78,11 @@ def client_types(routes: Iterable[Route[Any]], names: Names, *, with_bodies: boo
 def is_spelled_out(kind: type[Struct]) -> bool:
     """Whether operations take the fields of this body as parameters, because there are only one or two.
 
-    `PasswordBody` had two when its Go method was released.
+    `PasswordBody` and `StackRevertBody` had two when their Go methods were released.
     """
-    return kind.__name__ == "PasswordBody" or (kind.__name__.endswith("Body") and len(kind.__struct_fields__) <= 2)
+    return kind.__name__ in ("PasswordBody", "StackRevertBody") or (
+        kind.__name__.endswith("Body") and len(kind.__struct_fields__) <= 2
+    )
 
 
 def _client_type(name: str, kinds: Mapping[type[Struct], list[Use]], nouns: Mapping[str, str]) -> ClientType:

@@ -23,7 +23,6 @@ from api.deploy_engine.render.stack import RenderResult
 from api.deploy_engine.rendering import apply_isolation_and_databases, choose_settings_to_store, make_rendering_record
 from api.deploy_engine.route_guards import format_route
 from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.secret_substitution import map_secret_references
 from api.deploy_engine.settings_patch import StackSettingsChange
 from api.deploy_engine.settings_store import load_settings_version
 from api.deploy_engine.variable_secrets import find_referenced_secrets
@@ -39,7 +38,6 @@ from consensus.apply.manual_changes import strip_cluster_filled_fields, unpin_se
 from consensus.apply.stack_objects import list_stack_members
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import format_for_command, strip_namespace
-from consensus.model.secret_references import PREFIX
 from consensus.model.spec_merge import Path, list_differing_paths, make_route_key
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeployStatus
@@ -54,7 +52,6 @@ from consensus.store.tables import list_rows_by_label
 
 _DataKey = tuple[str, str]
 """Identifies a secret or a config file as (table, name)."""
-_INLINED_VALUE_REASON = "the services got its value as text, which only a deploy of the files replaces"
 
 
 async def render_settings_change(
@@ -103,7 +100,7 @@ async def render_settings_change(
     unproven = {name: spec for name, spec in wanted.apps.items() if name in merge.unapplied or name not in running.apps}
     cap_permissions_at_data_authors(call, stack, ReplacedObjects(apps=dict(unproven)))
 
-    deferred = dict(new.deferred) | await _find_unupdatable_secrets(stored, present, changed)
+    deferred = dict(new.deferred) | await stored.find_unupdatable_secrets(present, changed)
     source = replace(
         previous.source, deferred=tuple(sorted({*previous.source.deferred, *deferred.keys() - new.deferred.keys()}))
     )
@@ -185,19 +182,6 @@ def _renders_same_objects(old: RenderResult, new: RenderResult) -> bool:
     return all(
         getattr(old.objects, name) == getattr(new.objects, name) for name in ("apps", "jobs", "secrets", "configs")
     )
-
-
-async def _find_unupdatable_secrets(
-    stored: StoredStackRenderer, present: StackSettings, changed: StackSettings
-) -> dict[str, str]:
-    """Return the changed secret variables that cannot be updated everywhere they are used, each with the reason."""
-    before, after = (map_secret_references(each.secret_variables) for each in (present, changed))
-    names = [name.removeprefix(PREFIX) for name, value in before.items() if after.get(name) != value]
-    readings = await stored.read_with_old_and_new_variables(changed) if names else None
-    in_builds, shown = ((), stored.source.revealed) if readings is None else (readings.in_builds, readings.interpreted)
-    return {name: "it is a build argument" for name in names if name in in_builds} | {
-        name: _INLINED_VALUE_REASON for name in names if name in shown or PREFIX + name in stored.source.frozen
-    }
 
 
 class _ManualChangeMerger:

@@ -17,6 +17,7 @@ from api.deploy_engine.rendering import apply_isolation_and_databases, choose_se
 from api.deploy_engine.rollback_settings import (
     list_changed_settings,
     list_changed_variables,
+    list_unset_secret_variables,
     list_volume_mounts,
     merge_rollback_settings,
 )
@@ -39,16 +40,19 @@ from api.formats.compose.stored.legacy_stack_import import import_legacy_rollbac
 from api.formats.compose.stored.rendered_specs import collect_deployed_objects, load_source_and_rendered_specs
 from api.formats.compose.stored.stored_files import load_files
 from api.formats.compose.stored.stored_stack import StoredStackRenderer
+from api.http.errors import translate_refusal
 from api.specs.secret_comparison import secret_has_value
+from api.stacks.settings.rollback_secrets import keep_current_secrets, warn_of_reverted_secrets
 from api.views.stack import find_stack_files_secret
 from consensus.apply.manual_changes import list_changed_fields
-from consensus.log.feature_levels import STACK_SETTINGS, STORED_SOURCES
+from consensus.log.feature_levels import KEPT_SECRETS, STACK_SETTINGS, STORED_SOURCES
 from consensus.model.namespace import strip_namespace
 from consensus.model.spec_merge import make_route_key, merge_three_way
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_rendering import Rendering, Unapplied
 from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings, Variable
+from consensus.outcomes import refuse_feature_level
 from consensus.queries.security.version_authors import find_author_permission_level
 from consensus.queries.stacks.stack_deploys import (
     find_deploy_that_read_secrets,
@@ -71,6 +75,7 @@ class RestoredSettings(Struct, frozen=True):
         settings: the settings that `operations` store for a user-requested rollback; None if the stack has no settings.
         secrets: the generated secrets that are reset to the earlier values of their variables.
         kept: the services added through settings that stay as they currently are.
+        earlier: the settings that the rollback target was deployed with; None if `settings` is.
     """
 
     objects: ReplacedObjects
@@ -80,16 +85,47 @@ class RestoredSettings(Struct, frozen=True):
     settings: StackSettings | None = None
     secrets: Mapping[str, ComposeContent] = {}
     kept: frozenset[str] = frozenset()
+    earlier: StackSettings | None = None
 
 
 async def plan_settings_rollback(
-    call: Call, stack: str, objects: ReplacedObjects, row: StackDeploy | None = None, *, restores_added: bool = False
+    call: Call,
+    stack: str,
+    objects: ReplacedObjects,
+    row: StackDeploy | None = None,
+    *,
+    restores_added: bool = False,
+    keep_secrets: bool = False,
 ) -> RestoredSettings:
     """Compute the objects and settings that a user-requested rollback restores. Raises ApiError.
 
     The stack definition, settings and manual changes are restored from `objects`. Some settings keep their current
-    values; `merge_rollback_settings` decides which. `row` is the deploy to roll back to, if known.
+    values; `merge_rollback_settings` decides which. `row` is the deploy to roll back to, if known. With
+    `keep_secrets`, every secret keeps its current value. Otherwise, a warning names those that do not.
     """
+    if keep_secrets and call.state.feature_level < KEPT_SECRETS:
+        raise translate_refusal(refuse_feature_level(call.state.feature_level, KEPT_SECRETS))
+    restored = await _restore_settings(
+        call, stack, objects, row, restores_added=restores_added, keep_secrets=keep_secrets
+    )
+    today = load_settings_for_next_deploy(call, stack)
+    settings = restored.settings or today
+    if not keep_secrets:
+        reverted = warn_of_reverted_secrets(call, stack, restored.objects, settings, today)
+        return replace(restored, warnings=[*restored.warnings, *reverted])
+    kept = await keep_current_secrets(call, stack, restored.objects, restored.earlier or today, settings)
+    return replace(restored, objects=kept.objects, secrets=kept.writes, warnings=[*restored.warnings, *kept.warnings])
+
+
+async def _restore_settings(
+    call: Call,
+    stack: str,
+    objects: ReplacedObjects,
+    row: StackDeploy | None,
+    *,
+    restores_added: bool,
+    keep_secrets: bool,
+) -> RestoredSettings:
     if not _uses_stored_settings(call.state, stack):
         return RestoredSettings(objects)
     if (earlier := await _load_rollback_target_settings(call, stack, objects)) is None:
@@ -99,7 +135,9 @@ async def plan_settings_rollback(
     limit_permissions_to_settings_author(call, stack, earlier, objects.settings_version)
     limit_permissions_to_settings_author(call, stack, today)
     target = objects.rendering or await import_legacy_rollback_target(call.copy_for_next_command(), stack, objects, row)
-    settings, kept = merge_rollback_settings(earlier, today, target.source, restores_added=restores_added)
+    settings, kept = merge_rollback_settings(
+        earlier, today, target.source, restores_added=restores_added, keep_secrets=keep_secrets
+    )
     previous = await load_source_and_rendered_specs(call, stack)
     stored = StoredStackRenderer(call.copy_for_next_command(), stack, target.source, objects.files_version)
     rendered = await stored.render_with_fallback(settings)
@@ -132,13 +170,16 @@ async def plan_settings_rollback(
     warnings += (
         f"secret {name} no longer has its version from that deploy, so its variables may get its current value"
         for name in unrestored
+        if not keep_secrets
     )
+    if keep_secrets and (unset := list_unset_secret_variables(earlier, settings)):
+        warnings.append(f"these secret variables were removed since, and stay unset: {', '.join(unset)}")
     warnings += map(str, rendered.unused)
     operations, secrets = (
         plan_settings_update(call, stack, settings),
         _list_secrets_to_reset(call, stack, objects, settings),
     )
-    return RestoredSettings(objects, operations, warnings, frozenset(sized), settings, secrets, kept)
+    return RestoredSettings(objects, operations, warnings, frozenset(sized), settings, secrets, kept, earlier)
 
 
 def _with_secret_values_of_deploy(

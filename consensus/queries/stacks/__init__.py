@@ -15,6 +15,7 @@ owned_objects.py           finds the objects that are deleted with a stack: thos
 pauses.py                  the services that a user has stopped individually, which automatic deploys leave stopped
 pipeline_queue.py          per-tenant concurrency limit for pipeline runs: decides which runs must queue behind others
 previews.py                decides each pull request preview's next step, and derives its pipeline
+rollback_targets.py        decides which deploys of a stack's history can be rolled back to
 stack_deploys.py           lookups for a stack's deploys, and for the checkpoints, specs and settings that they refer to
 stack_drift.py             drift detection: finds the changes made to a stack since its git commit was deployed
 stack_history.py           merges a stack's deploys, restores, and builds without a deploy into one ordered history

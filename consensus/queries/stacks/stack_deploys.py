@@ -110,13 +110,15 @@ def find_deploy_that_read_secrets(
     """Return the deploy that read the secret variables of deploy `number`, and the number that rollbacks led to.
 
     A deploy that changes only settings rereads a secret only if the stack's stored definition, in `rendering`, still
-    refers to it. A rollback uses the values that its target read. The deploy is None if it has been pruned.
+    refers to it. So does a rollback that keeps the secrets. Any other rollback uses the values that its target read.
+    The deploy is None if it has been pruned.
     """
     follows = rendering is not None and not rendering.source.frozen
     for row in reversed(rows):
-        if row.number > number or (row.source.settings and not follows) or row.status is StackDeployStatus.ROLLED_BACK:
+        is_partial = bool(row.source.settings) or row.source.keeps_secrets
+        if row.number > number or (is_partial and not follows) or row.status is StackDeployStatus.ROLLED_BACK:
             continue
-        if not row.source.restores:
+        if not row.source.restores or row.source.keeps_secrets:
             return row, number
         number = row.source.restores
     return None, number

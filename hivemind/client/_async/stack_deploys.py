@@ -27,12 +27,14 @@ class AsyncStackDeployMethods(AsyncOperations):
             await self.post(f"/stacks/{path_part(name)}/deploys/{path_part(number)}/cancel"), models.StackDeployDetail
         )
 
-    async def redeploy_stack(self, name: str, number: str, *, timeout: float | None = None) -> models.Stack:
+    async def redeploy_stack(
+        self, name: str, number: str, *, timeout: float | None = None, keep_secrets: bool | None = None
+    ) -> models.Stack:
         """Roll a stack back to a retained deploy.
 
         That deploy's version is applied as a new atomic deploy. The data in volumes is unchanged.
         """
-        body = given({"timeout": timeout})
+        body = given({"timeout": timeout, "keep_secrets": keep_secrets})
         return typed(
             await self.post(f"/stacks/{path_part(name)}/deploys/{path_part(number)}/redeploy", body), models.Stack
         )

@@ -27,10 +27,12 @@ class SyncStackDeployMethods(SyncOperations):
             self.post(f"/stacks/{path_part(name)}/deploys/{path_part(number)}/cancel"), models.StackDeployDetail
         )
 
-    def redeploy_stack(self, name: str, number: str, *, timeout: float | None = None) -> models.Stack:
+    def redeploy_stack(
+        self, name: str, number: str, *, timeout: float | None = None, keep_secrets: bool | None = None
+    ) -> models.Stack:
         """Roll a stack back to a retained deploy.
 
         That deploy's version is applied as a new atomic deploy. The data in volumes is unchanged.
         """
-        body = given({"timeout": timeout})
+        body = given({"timeout": timeout, "keep_secrets": keep_secrets})
         return typed(self.post(f"/stacks/{path_part(name)}/deploys/{path_part(number)}/redeploy", body), models.Stack)

@@ -84,13 +84,18 @@ class SyncStackMethods(SyncOperations):
         return typed(self.post(f"/stacks/{path_part(name)}/compose", body), models.Compose)
 
     def revert_stack(
-        self, name: str, *, checkpoint: str | None = None, failed: Sequence[str] | None = None
+        self,
+        name: str,
+        *,
+        checkpoint: str | None = None,
+        failed: Sequence[str] | None = None,
+        keep_secrets: bool | None = None,
     ) -> models.Stack:
         """Roll back the apps, jobs and network policies that the last deploy has changed.
 
         The data in volumes stays as it is. Without `failed`, a second request undoes the first rollback.
         """
-        body = given({"checkpoint": checkpoint, "failed": failed})
+        body = given({"checkpoint": checkpoint, "failed": failed, "keep_secrets": keep_secrets})
         return typed(self.post(f"/stacks/{path_part(name)}/revert", body), models.Stack)
 
     def stop_stack(self, name: str) -> models.Stack:

@@ -15,7 +15,7 @@ class StackUndo(Struct, frozen=True, kw_only=True):
         restores: the number of the deploy that the stack is rolled back to.
         undoes: a sentence that describes the change being undone.
         changes: the code, variables and fields that the rollback changes.
-        keeps: the databases, volumes, domains and services that the rollback leaves unchanged.
+        keeps: the databases, volumes, domains, services and secrets that the rollback leaves unchanged.
         skips: newer deploys that were skipped, because they changed only things that a rollback keeps.
     """
 

@@ -169,10 +169,12 @@ async def plan_file_storage(
     )
 
 
-async def plan_restore_files(call: Call, stack: str, version: int) -> Mapping[str, Operation]:
+async def plan_restore_files(
+    call: Call, stack: str, version: int, *, keep_secrets: bool = False
+) -> Mapping[str, Operation]:
     """Return the API requests that restore this version of the files, keyed by display name.
 
-    Returns {} if the version no longer exists.
+    With `keep_secrets`, the files get the current decrypted values. Returns {} if the version no longer exists.
     """
     row = find_stack_files_secret(call.state, stack)
     if row is None or version not in row.versions:
@@ -182,6 +184,13 @@ async def plan_restore_files(call: Call, stack: str, version: int) -> Mapping[st
         row.labels.get(EXTERNAL_LABEL, "").split(),
         find_author_permission_level(call.state, row, version),
     )
+    if keep_secrets and isinstance(files, FilesWithDecryptedValues):
+        current = await load_decrypted_values(call, stack)
+        kept = {name: current.get(name, value) for name, value in files.decrypted.items()}
+        if kept != files.decrypted:
+            # The new version has two authors, and is stored with the lower of their permissions.
+            limit_to_author_permissions(call, row, stack, version)
+            files, rights = replace(files, decrypted=kept), None
     return (await plan_file_storage(call, stack, files, external=external, rights=rights)).operations
 
 

@@ -34,6 +34,8 @@ from consensus.model.secret_references import PREFIX
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings
 
+_INLINED_VALUE_REASON = "the services got its value as text, which only a deploy of the files replaces"
+
 
 class StoredStackRenderer:
     """A stack's stored source and its compose files, which are parsed lazily and cached per set of variables.
@@ -96,6 +98,18 @@ class StoredStackRenderer:
         """Return whether the loaded files use database variables that are new or changed since their deploy."""
         new = {name for name, text in settings.database_variables.items() if self.source.variables.get(name) != text}
         return self._files is not None and bool(select_used_database_variables(self._files, new))
+
+    async def find_unupdatable_secrets(self, present: StackSettings, changed: StackSettings) -> dict[str, str]:
+        """Return the changed secret variables that cannot be updated everywhere they are used, each with the reason."""
+        before, after = (map_secret_references(each.secret_variables) for each in (present, changed))
+        names = [name.removeprefix(PREFIX) for name, value in before.items() if after.get(name) != value]
+        readings = await self.read_with_old_and_new_variables(changed) if names else None
+        in_builds, shown = (
+            ((), self.source.revealed) if readings is None else (readings.in_builds, readings.interpreted)
+        )
+        return {name: "it is a build argument" for name in names if name in in_builds} | {
+            name: _INLINED_VALUE_REASON for name in names if name in shown or PREFIX + name in self.source.frozen
+        }
 
     async def read_with_old_and_new_variables(self, settings: StackSettings) -> ParsedStackFiles | None:
         """Parse the files with their original variables and with those in `settings`, and compare the results.

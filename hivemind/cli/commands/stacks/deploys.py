@@ -14,6 +14,7 @@ from hivemind.cli.commands.backups.clones import roll_back_stack_with_data
 from hivemind.cli.commands.backups.options import point_option
 from hivemind.cli.commands.backups.status import warn_of_unprotected_data
 from hivemind.cli.commands.stacks import git
+from hivemind.cli.commands.stacks.keep_secrets import keep_secrets_option, post_rollback
 from hivemind.cli.commands.volumes.losses import add_yes_option
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.duration_type import DurationType
@@ -346,6 +347,7 @@ def history(session: Session, name: str | None, manual: bool) -> list[Row]:
 @click.option(
     "--exact", is_flag=True, help="With --to: restore a git deploy's images and variables, without git or a build."
 )
+@keep_secrets_option
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the deploy.")
 @make_timeout_option()
 @click.option(
@@ -362,6 +364,7 @@ def rollback(
     commit: str | None,
     number: int | None,
     exact: bool,
+    keep_secrets: bool,
     detach: bool,
     timeout: float,
     with_data: bool,
@@ -373,7 +376,8 @@ def rollback(
     """Roll a stack back to its previous deploy, or to an earlier one.
 
     A second rollback undoes the first. A git stack redeploys an earlier COMMIT (default: the previous one) with the
-    current variables, until the next push. --to N --exact also restores its variables.
+    current variables, until the next push. --to N --exact also restores its variables. --keep-secrets
+    restores the commit's deploy as --exact does, but not its secrets.
 
     Volume data is kept, unless you add --with-data to undo a migration too. `backup undo` reverses that.
 
@@ -383,6 +387,11 @@ def rollback(
         raise click.UsageError(f"--exact needs --to N; `hivemind stack history {name} --all` lists the deploys")
     if with_data and commit is not None:
         raise click.UsageError("expected --to N instead of COMMIT with --with-data; `stack history` lists both")
+    if with_data and keep_secrets:
+        raise click.UsageError(
+            "--keep-secrets cannot be combined with --with-data, because the earlier data may need its passwords and"
+            " keys; set the secrets again afterwards"
+        )
     if with_data:
         choice = {"to": number, "point": point, "partial": is_partial}
         roll_back_stack_with_data(session, name, choice, dry_run=dry_run, detach=detach, yes=yes)
@@ -395,7 +404,10 @@ def rollback(
     stack = {} if commit is not None else _fetch_stack(session, name)
     if number is not None and stack.get("last_deploy") is None:
         raise _make_no_deploys_error(name)
-    if number is not None and stack.get("source") is not None and not exact:
+    if keep_secrets and number is None and (commit is not None or stack.get("source") is not None):
+        # A new build would read the secrets in the commit's files.
+        number, commit = _find_deploy_of_commit(session, name, commit), None
+    if number is not None and stack.get("source") is not None and not (exact or keep_secrets):
         commit = session.ask(lambda client: client.get(make_deploys_api_path(name, number)))["source"]["commit"]
     if commit is not None or (number is None and stack.get("source") is not None):
         # Older servers, which return no `summary`, do not accept the deploy number.
@@ -405,8 +417,26 @@ def rollback(
     if number is not None:
         path, body = f"{make_deploys_api_path(name, number)}/redeploy", {"timeout": timeout}
     with warn_if_submission_interrupted(session, name):
-        response = session.ask(lambda client: client.post(path, body))
+        response = post_rollback(session, path, body, keep_secrets=keep_secrets)
     for text in response["warnings"]:
         warn(text)
     mode = DeployMode(atomic=number is not None, watched=not detach, timeout_s=timeout)
     show_deploy_changes(session, await_deploy_if_requested(session, SubmittedDeploy(name, response), mode), mode)
+
+
+def _find_deploy_of_commit(session: Session, name: str, commit: str | None) -> int:
+    """Return the newest successful deploy of `commit`, or by default of a commit other than the one deployed last."""
+    deploys = fetch_all_rows(session.with_namespace(name), make_deploys_api_path(name), "deploys")
+    commits = [(each["source"]["commit"], each) for each in deploys if each["source"]["commit"]]
+    good = {own: each["number"] for own, each in reversed(commits) if each["status"] == "succeeded"}
+    if commit is None:
+        found = sorted(number for own, number in good.items() if own != commits[0][0])[-1:]
+    else:
+        found = [number for own, number in good.items() if len(commit) >= 4 and own.startswith(commit.lower())]
+    if len(found) != 1:
+        wanted = "an earlier commit" if commit is None else f"exactly one commit that begins with {commit!r}"
+        raise click.ClickException(
+            f"--keep-secrets needs a retained deploy of {wanted}; `hivemind stack history {name} --all` lists the"
+            " deploys for --to"
+        )
+    return int(found[0])

@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from hivemind.cli.commands.stacks.deploys import await_deploy_if_requested, warn_if_submission_interrupted
+from hivemind.cli.commands.stacks.keep_secrets import keep_secrets_option, post_rollback
 from hivemind.cli.commands.volumes.losses import add_yes_option, may_ask
 from hivemind.cli.compat.translation_rules import strip_kubectl_kind
 from hivemind.cli.connection.session import Session, pass_session
@@ -27,6 +28,7 @@ from hivemind.terminal.printing import print_in_output_format
 )
 @click.option("--stack", "is_stack", is_flag=True, help="Roll back the stack, even if an app has the same name.")
 @click.option("--dry-run", is_flag=True, help="Only show what would change.")
+@keep_secrets_option
 @add_yes_option
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the deploy.")
 @click.option("--timeout", type=DurationType(), default=900.0, show_default=True, help="Time to wait for the deploy.")
@@ -37,6 +39,7 @@ def rollback(
     to: int | None,
     is_stack: bool,
     dry_run: bool,
+    keep_secrets: bool,
     yes: bool,
     detach: bool,
     timeout: float,
@@ -44,6 +47,8 @@ def rollback(
     """Undo the last change of a stack's code or settings, without a build.
 
     Added databases, volumes, domains and their guards stay, and so does all data. A second rollback undoes the first.
+    Secrets return to their earlier values, unless you add --keep-secrets.
+
     If an app has this name, the command is short for `hivemind app rollback`, unless you add --stack.
     """
     name, *others = strip_kubectl_kind(names)
@@ -52,10 +57,18 @@ def rollback(
     has_kind = name != names[0]
     if is_stack or not (has_kind or _refers_to_app(session, name)):
         _roll_back_stack(
-            session, resolve_stack_name(name), to, dry_run=dry_run, yes=yes, detach=detach, timeout_s=timeout
+            session,
+            resolve_stack_name(name),
+            to,
+            dry_run=dry_run,
+            keep_secrets=keep_secrets,
+            yes=yes,
+            detach=detach,
+            timeout_s=timeout,
         )
-    elif dry_run:
-        raise click.UsageError(f"--dry-run is for stacks, but {name!r} is an app; add --stack for a stack of that name")
+    elif dry_run or keep_secrets:
+        flag = "--dry-run" if dry_run else "--keep-secrets"
+        raise click.UsageError(f"{flag} is for stacks, but {name!r} is an app; add --stack for a stack of that name")
     else:
         # Imported lazily, because the flags of `app update` are slow to import.
         from hivemind.cli.commands.apps.update import roll_back_app
@@ -93,12 +106,20 @@ def _resource_exists(session: Session, path: str) -> bool:
 
 
 def _roll_back_stack(
-    session: Session, stack: str, to: int | None, *, dry_run: bool, yes: bool, detach: bool, timeout_s: float
+    session: Session,
+    stack: str,
+    to: int | None,
+    *,
+    dry_run: bool,
+    keep_secrets: bool,
+    yes: bool,
+    detach: bool,
+    timeout_s: float,
 ) -> None:
     def post(*, dry_run: bool) -> dict[str, Any]:
         body = {"deploy": to, "dry_run": dry_run, "timeout": timeout_s}
         try:
-            return dict(session.ask(lambda client: client.post(f"/stacks/{path_part(stack)}/undo", body)))
+            return post_rollback(session, f"/stacks/{path_part(stack)}/undo", body, keep_secrets=keep_secrets)
         except ApiError as error:
             if error.status == 404 and "nothing at this path" in error.message:
                 error.args = (f"this needs version 0.8.0 on the nodes; use `hivemind stack rollback {stack}`",)
@@ -107,13 +128,13 @@ def _roll_back_stack(
     is_shown = False
     if to is None and not dry_run and may_ask(yes=yes) and (plan := post(dry_run=True))["skips"]:
         # Confirm first, because the user may have meant the newest change, which a rollback keeps.
-        _print_rollback_plan(plan)
+        _print_rollback_plan(plan, keep_secrets=keep_secrets)
         click.confirm("Continue?", abort=True, err=True)
         is_shown = True
     with warn_if_submission_interrupted(session, stack):
         response = post(dry_run=dry_run)
     if not is_shown:
-        _print_rollback_plan(response)
+        _print_rollback_plan(response, keep_secrets=keep_secrets)
     if response["deploy"] is not None:
         response = await_deploy_if_requested(
             session, SubmittedDeploy(stack, response), DeployMode(watched=not detach, timeout_s=timeout_s)
@@ -126,12 +147,14 @@ def _roll_back_stack(
         click.echo(f"Stack {stack} is {'being ' * detach}rolled back to deploy {response['restores']}.")
 
 
-def _print_rollback_plan(plan: dict[str, Any]) -> None:
+def _print_rollback_plan(plan: dict[str, Any], *, keep_secrets: bool) -> None:
     print_note(plan["undoes"])
     if skips := ", ".join(map(str, plan["skips"])):
         print_note(
             f"Newer deploys ({skips}) have changed only what a rollback keeps. To undo those, use `database add` or"
             " `database rm`, `unset` for volumes, and `domain rm`."
+            + " For secrets, omit --keep-secrets."
+            * keep_secrets
         )
     for heading, lines in (("Changes", plan["changes"]), ("Keeps", plan["keeps"])):
         for line in (f"{heading}:", *(f"  {each}" for each in lines)) if lines else ():

@@ -10,6 +10,9 @@ type StackChangeUndo struct {
 	DryRun bool `json:"dry_run,omitempty"`
 	// Timeout: works as it does for a deploy.
 	Timeout *float64 `json:"timeout,omitempty"`
+	// KeepSecrets: whether all secrets keep their current values. Otherwise, a warning names those that return to an
+	// earlier value.
+	KeepSecrets bool `json:"keep_secrets,omitempty"`
 }
 
 // StackUndo is the result of rolling back a whole stack.
@@ -28,7 +31,7 @@ type StackUndo struct {
 	Undoes string `json:"undoes"`
 	// Changes: the code, variables and fields that the rollback changes.
 	Changes []string `json:"changes"`
-	// Keeps: the databases, volumes, domains and services that the rollback leaves unchanged.
+	// Keeps: the databases, volumes, domains, services and secrets that the rollback leaves unchanged.
 	Keeps []string `json:"keeps"`
 	// Skips: newer deploys that were skipped, because they changed only things that a rollback keeps.
 	Skips []int `json:"skips"`
