@@ -1,6 +1,6 @@
 """Generates example shell commands for a database that was added with `hivemind database add`.
 
-The commands connect to the database, import a dump and change the password.
+The commands connect to the database, import a dump, empty the database for that, and change the password.
 """
 
 from __future__ import annotations
@@ -12,7 +12,15 @@ from consensus.model.database_connections import LOGINS, Engine
 _LOCAL_PORT_OFFSET = 10_000
 """The offset of a forwarded local port from the database's default port, which may be in use locally."""
 # Only root may import triggers and views that name another definer.
-_MARIADB_ROOT_CLIENT = "sh -c 'MYSQL_PWD=$MYSQL_ROOT_PASSWORD exec mariadb -u root app'"
+_MARIADB_ROOT_CLIENT = "MYSQL_PWD=$MYSQL_ROOT_PASSWORD exec mariadb -u root app"
+# Dropping the database instead would fail while clients are connected. Dollar quoting keeps the statement one word in a
+# shell's single quotes.
+_POSTGRES_RESET = (
+    "DO $$DECLARE s name; BEGIN FOR s IN SELECT nspname FROM pg_namespace "
+    "WHERE nspname !~ $q$^pg_|^information_schema$q$ LOOP EXECUTE format($q$DROP SCHEMA %I CASCADE$q$, s); END LOOP; "
+    "CREATE SCHEMA public; END$$"
+)
+_RESET_PURPOSE = "if tables already exist: delete ALL data in this database, then import again"
 
 
 class DatabaseCommand(Struct, frozen=True):
@@ -38,10 +46,15 @@ def list_example_commands(stack: str, name: str, engine: Engine) -> list[Databas
         imports = {
             "import an SQL dump": "psql -U postgres -v ON_ERROR_STOP=1 --single-transaction -f - < dump.sql",
             "import a pg_dump -Fc archive": "pg_restore -U postgres -d postgres --no-owner --no-acl -1 < dump.pgdump",
+            _RESET_PURPOSE: f"psql -U postgres -c '{_POSTGRES_RESET}'",
         }
     elif engine == "mariadb":
         client = f"mariadb -h 127.0.0.1 -P {port} -u app -p app"
-        console, imports = _MARIADB_ROOT_CLIENT, {"import an SQL dump": f"{_MARIADB_ROOT_CLIENT} < dump.sql"}
+        console = f"sh -c '{_MARIADB_ROOT_CLIENT}'"
+        imports = {
+            "import an SQL dump": f"{console} < dump.sql",
+            _RESET_PURPOSE: f"sh -c '{_MARIADB_ROOT_CLIENT} -e \"DROP DATABASE app; CREATE DATABASE app\"'",
+        }
     else:
         client = f"redis-cli -h 127.0.0.1 -p {port} --askpass"
         console, imports = "redis-cli", {"import a file of commands": "redis-cli --pipe < dump.redis"}

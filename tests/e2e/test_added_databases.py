@@ -179,10 +179,25 @@ def test_the_shown_commands_work_and_a_new_password_reaches_the_real_server(tmp_
             )
             before = describe(engine)
             commands = {each["purpose"]: each["command"] for each in before["commands"]}
-            run(commands.get("import an SQL dump") or commands["import a file of commands"])
+            if engine == "redis":
+                run(commands["import a file of commands"])
+            else:
+                (reset,) = (line for purpose, line in commands.items() if "delete ALL data" in purpose)
+                migration = "CREATE TABLE notes (n int PRIMARY KEY); CREATE VIEW newer AS SELECT n FROM notes;"
+                migration += " CREATE SCHEMA audit;" * (engine == "postgres")
+                for _ in range(2):  # The migration works again only if the reset has left nothing behind.
+                    run(
+                        commands["open a console"].replace("-it", "-i")
+                        + " -v ON_ERROR_STOP=1" * (engine == "postgres"),
+                        migration,
+                    )
+                    assert "already exists" in run(f"! ({commands['import an SQL dump']})")
+                    run(reset)
+                run(commands["import an SQL dump"])
             if engine == "postgres":
                 run("hivemind exec postgres -n shop -- pg_dump -U postgres -Fc > dump.pgdump")
-                run(commands["open a console"].replace("-it", "-i"), "DROP TABLE notes;\n")
+                assert "already exists" in run(f"! ({commands['import a pg_dump -Fc archive']})")
+                run(reset)
                 run(commands["import a pg_dump -Fc archive"])
             run(commands["change the password"])
             check_login(engine, commands, before["password"])
