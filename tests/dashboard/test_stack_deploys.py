@@ -137,3 +137,34 @@ def test_a_cluster_with_older_nodes_still_deploys_after_a_warning(open_page, clu
     expect(page.locator(".plan")).to_contain_text("this deploy is applied all at once")
     page.get_by_role("button", name="Deploy", exact=True).click()
     expect(page.locator(".rollout")).to_contain_text("Deploy succeeded")
+
+
+def test_a_rollback_keeps_the_secrets_unless_that_is_deselected(open_page, cluster, stack, tmp_path):
+    def run(*words):
+        assert (done := cluster.cli(1, *words)).returncode == 0, done.stderr
+
+    for version in (1, 2):
+        (tmp_path / "compose.yaml").write_text(json.dumps({"services": {"web": service(version)}}))
+        run("stack", "deploy", stack, "-f", str(tmp_path / "compose.yaml"))
+        if version == 1:
+            run("env", "set", "-n", stack, "--service", "web", "--secret", "TOKEN=leaked")
+    run("env", "set", "-n", stack, "--service", "web", "--secret", "TOKEN=rotated")
+    page = open_page(f"stacks/{stack}")
+    page.get_by_role("button", name="Roll back", exact=True).click()
+    dialog = page.get_by_role("dialog")
+    keep = dialog.get_by_label("Keep the current secrets")
+    expect(keep).to_be_checked()
+    expect(dialog).to_contain_text("--keep-secrets")
+    keep.uncheck()
+    expect(dialog).to_contain_text("these secrets return to an earlier value: TOKEN of web")
+    assert "leaked" not in dialog.inner_text()
+    keep.check()
+    expect(dialog).to_contain_text("returns to deploy 2")
+    assert not faults(page)
+    dialog.get_by_role("button", name="Roll back").click()
+    expect(page.get_by_text(f"Rolling back {stack}")).to_be_visible()
+    run("stack", "wait", stack)
+    assert read_versions(cluster, stack) == {"web": "1"}
+    with cluster.client(1) as client:
+        plan = client.post(f"/api/stacks/{stack}/undo", json={"deploy": 2, "dry_run": True}).json()["data"]
+    assert "variables: TOKEN of web" in plan["changes"]

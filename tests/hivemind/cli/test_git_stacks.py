@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import msgspec
 import pytest
 
 from hivemind.terminal.notes_and_exit_codes import ExitCode
@@ -93,3 +94,17 @@ async def test_a_webhook_that_is_made_on_a_node_says_that_its_address_is_local(h
         made = await hivemind(*command)
         assert "http://127.0.0.1:4483/api/cicd/webhooks/" in made.stdout
         assert "replace http://127.0.0.1:4483 with" in made.stderr
+
+
+@pytest.mark.parametrize("command", ["rollback", "stack rollback"])
+async def test_a_node_without_keep_secrets_refuses_the_rollback(hivemind: Any, monkeypatch: Any, command: str) -> None:
+    class OlderBody(msgspec.Struct, forbid_unknown_fields=True):
+        deploy: int | None = None
+        dry_run: bool = False
+        timeout: float | None = None
+
+    monkeypatch.setattr("api.routes.stack_undo.StackChangeUndoBody", OlderBody)
+    monkeypatch.setattr("api.routes.stacks.StackRevertBody", OlderBody)
+    monkeypatch.setattr("hivemind.cli.commands.stacks.deploys._fetch_stack", lambda *_: {})
+    done = await hivemind(*command.split(), "shop", "--keep-secrets", *["--stack"] * (command == "rollback"))
+    assert (bool(done.exit_code), "needs version 0.9.0 on all nodes" in done.stderr) == (True, True), done.stderr

@@ -190,14 +190,24 @@ async def _deploy_files(call: Call, project: Project, options: Sequence[str]) ->
     await call.follow_deploy(await call.send(body | ({"prune": True} if prunes else {})))
 
 
-@_command("rollback", f"POST {_STACK}/revert", effect=Effect.DEPLOYS)
+_ROLLBACK_FLAGS = ("", "", "keep-secrets")
+
+
+def _make_rollback_body(call: Call) -> dict[str, bool] | None:
+    return {"keep_secrets": True} if call.operation.keeps_secrets else None
+
+
+@_command("rollback", f"POST {_STACK}/revert", effect=Effect.DEPLOYS, choices=_ROLLBACK_FLAGS)
 async def _roll_back(call: Call) -> None:
     call.operation.is_atomic = False
-    await call.follow_deploy(await call.send())
+    await call.follow_deploy(await call.send(_make_rollback_body(call)))
 
 
 @_command(
-    "redeploy", f"POST {_STACK}/deploys/{{number}}/redeploy", effect=Effect.DEPLOYS, choices=("first", "previous")
+    "redeploy",
+    f"POST {_STACK}/deploys/{{number}}/redeploy",
+    effect=Effect.DEPLOYS,
+    choices=("first", "previous", "first keep-secrets"),
 )
 async def _redeploy(call: Call) -> None:
     """`stack rollback --to` the first or the previous successful deploy."""
@@ -205,15 +215,15 @@ async def _redeploy(call: Call) -> None:
     removed_s = max((each.began_s for each in operations if each.name == "rm" and each.status == "done"), default=0)
     good = [each for each in operations if (each.name, each.status) == ("deploy", "succeeded")]
     good = call.require([each for each in good if each.began_s > removed_s], "successful deploy")
-    target = good[0] if call.arguments == ("first",) else good[-2:][0]
+    target = good[0] if "first" in call.arguments else good[-2:][0]
     call.operation.version, call.operation.target = target.version, target
-    await call.follow_deploy(await call.send(number=target.number))
+    await call.follow_deploy(await call.send(_make_rollback_body(call), number=target.number))
 
 
-@_command("undo-change", f"POST {_STACK}/undo", effect=Effect.DEPLOYS)
+@_command("undo-change", f"POST {_STACK}/undo", effect=Effect.DEPLOYS, choices=_ROLLBACK_FLAGS)
 async def _undo_change(call: Call) -> None:
     """`hivemind rollback`. The response says to which deploy it returns."""
-    response, operation = await call.send(), call.operation
+    response, operation = await call.send(_make_rollback_body(call)), call.operation
     deploys = (each for each in reversed(call.user.record.list_operations(Effect.DEPLOYS)) if each is not operation)
     target = next((each for each in deploys if each.number == response["restores"]), None)
     operation.data_at_s = None if target is None else target.ended_s

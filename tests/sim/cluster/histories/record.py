@@ -123,6 +123,10 @@ class Operation:
         return self.step[0]
 
     @property
+    def keeps_secrets(self) -> bool:
+        return "keep-secrets" in self.step
+
+    @property
     def is_open(self) -> bool:
         return self.ended_s == math.inf
 

@@ -44,6 +44,9 @@ def list_possible_values(record: Record, key: Key, at_s: float) -> Values:
                 restored = {new if old and new else old for old in values for new in restored} | (
                     restored if operation.name == "rollback-data" else set()
                 )
+            if operation.keeps_secrets:
+                pairs = itertools.product(values, restored)
+                restored = {now if any(it and it.is_secret for it in (now, old)) else old for now, old in pairs}
             values = restored if is_certain and not _overlaps_change(record, key, operation) else values | restored
     return values
 

@@ -110,11 +110,14 @@ def _matches(record: Record, project: Project, servers: list[Container]) -> bool
     webs = {(each.service, each.version) for each in servers if each.role == "web"}
     passwords = {each.password for each in servers}
     is_manual = bool(record.list_operations(Effect.CHANGES_SECRET))
+    kept = (each.began_s for each in record.operations if each.keeps_secrets and each.status != "refused")
+    versions = {project.version}.union(*(list_possible_versions(record, at_s) for at_s in kept))
+    expected = {record.projects[version].password for version in versions}
     return (
         databases == [(project.db, project.db_version, project.volume)]
         and webs == {(project.web, project.version)}
         and len(passwords) == 1
-        and (passwords == {project.password} or (is_manual and passwords.pop().startswith("manual")))
+        and (passwords <= expected or (is_manual and passwords.pop().startswith("manual")))
     )
 
 

@@ -67,6 +67,7 @@ SLOW_REGRESSIONS = [
     "1 plain empty; set stack-variable; deploy; settle; set no-stack-variable",
     "1 plain+; secret-update; settle; backup; settle; deploy; settle; restore; own-source",
     "1 plain+; deploy secret; settle; rollback; own-source",
+    "1 plain git; set secret; settle; deploy secret; settle; set secret; settle; undo-change keep-secrets; own-source",
     "1 pooled; volume-rm force; restart; own-source",
     "1 plain+; deploy db rename; wait 1; deploy no-migration",
     "1 plain; deploy db rename migration; wait 1; deploy no-migration",
