@@ -20,7 +20,7 @@ from hivemind.cli.connection.saved_contexts import get_context, load_contexts, r
 from hivemind.cli.error_handling import LIST_NAMESPACES, translate_deploy_errors
 from hivemind.client import Basic, Token
 from hivemind.client.continuity import Continuity
-from hivemind.terminal.notes_and_exit_codes import print_note
+from hivemind.terminal.notes_and_exit_codes import print_note, warn
 
 if TYPE_CHECKING:
     from socket import socket
@@ -148,6 +148,16 @@ class Session(Struct, frozen=True):
     def format_name_for_command(self, name: str) -> str:
         """Format `name` for use in a suggested command, adding ``-n`` if this command was given a namespace."""
         return name if self.namespace is None or "/" in name else f"{name} -n {self.namespace}"
+
+    @property
+    def flagged_namespace(self) -> str | None:
+        """The namespace from --namespace, or None. Unlike HIVEMIND_NAMESPACE, it overrides the current project."""
+        return self.namespace if self.namespace_by_flag else None
+
+    def warn_of_ignored_namespace(self, reason: str) -> None:
+        """Say that --namespace has no effect, for a command whose user could expect one."""
+        if self.namespace_by_flag:
+            warn(f"--namespace is ignored: {reason}")
 
     def with_namespace_of_spec(self, spec: Mapping[str, Any]) -> Session:
         """Return a session for the namespace of the resource that `spec` describes.

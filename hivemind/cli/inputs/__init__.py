@@ -6,5 +6,6 @@ option_groups.py            combines click options that several commands share
 password_input.py           reads passwords from a prompt or standard input, to keep them out of the shell history
 secret_options.py           flags that take the path of a file containing a secret
 duration_type.py            the duration type of timeout flags
+trailing_command.py         commands that take a target and a command line, with flags and ``--`` between them
 spec_file.py                reads request bodies from YAML and JSON files, in any common text encoding
 """

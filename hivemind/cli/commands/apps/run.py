@@ -10,6 +10,7 @@ import click
 
 from hivemind.cli.commands.apps.deploy import deploy, deploy_app
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.trailing_command import IS_DELIMITED_KEY, EntrypointCommand
 from hivemind.cli.specs.app_spec import make_deploy_body
 from hivemind.terminal.notes_and_exit_codes import print_note
 
@@ -29,7 +30,7 @@ _UNSUPPORTED_FLAG_HINTS = {
 """Maps unsupported flags of ``docker run`` to a hint about what to use instead."""
 
 
-class _RunCommand(click.Command):
+class _RunCommand(EntrypointCommand):
     """The command class of `run`, which explains unsupported Docker flags.
 
     As in Docker, ``-h NAME`` sets the hostname. Without a value, ``-h`` prints the help, as it does for other commands.
@@ -48,7 +49,7 @@ class _RunCommand(click.Command):
             return super().parse_args(ctx, ["--help"])
 
 
-@click.command(cls=_RunCommand, context_settings={"allow_interspersed_args": False, "help_option_names": ["--help"]})
+@click.command(cls=_RunCommand, context_settings={"help_option_names": ["--help"]})
 @click.option("--hostname", "-h", help="Host name in the container.")
 @click.option("--pull", type=click.Choice(["always", "missing"]), hidden=True, expose_value=False)
 @click.option("--expose", multiple=True, hidden=True, expose_value=False)
@@ -72,7 +73,7 @@ def run(
     """Run IMAGE as an app. ARGS are passed to the container's command.
 
     The app is named after its image by default. It runs until you stop or delete it; with --rm or -it, this command
-    returns the container's exit code instead. Options come before IMAGE.
+    returns the container's exit code instead. Options come before IMAGE, or between IMAGE and --.
 
     \b
     hivemind run --name shop -p 8080:80 nginx:1.29
@@ -82,10 +83,8 @@ def run(
     Short for `hivemind app deploy --name NAME --image IMAGE -- ARGS`.
     """
     flags = {flag for each in run.params for flag in each.opts if isinstance(each, click.Option)}
-    if args and args[0].partition("=")[0] in flags:
+    if args and args[0].partition("=")[0] in flags and not click.get_current_context().meta.get(IS_DELIMITED_KEY):
         print_note(f"note: {args[0]} is an argument of the container's command, because it comes after the image")
-    # kubectl has "--" between the image and the arguments.
-    args = args[1:] if args[:1] == ("--",) else args
     if not (interactive or terminal or remove) or options["detach"]:
         if remove:
             argument = session.format_name_for_command(name or _derive_name_from_image(image))

@@ -92,6 +92,7 @@ def verify(session: Session, stacks: Sequence[str], point: str | None, detach: b
 
     Each stack is restored as an isolated clone, started, checked and deleted. Exits 1 if a test fails or is skipped.
     """
+    stacks = stacks or [each for each in [session.flagged_namespace] if each]
     queued = session.ask(lambda client: client.post("/backups/verify", {"stacks": list(stacks), "point": point}))
     if detach:
         print_in_output_format(session.output, queued)

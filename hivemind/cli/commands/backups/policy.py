@@ -147,6 +147,8 @@ def set_settings(
     selects = bool(exclude or no_exclude or include or no_include)
     if not (given or selects):
         raise click.UsageError("expected a setting to change, such as --schedule")
+    if stack is None:
+        session.warn_of_ignored_namespace("without STACK, this changes the cluster's backup settings")
     if stack is None and (selects or given & {"max_freeze", "images"}):
         raise click.UsageError("--exclude, --include, --images, their opposites and --max-freeze need a STACK")
     if stack is not None and given - {"schedule", "max_freeze", "images"}:

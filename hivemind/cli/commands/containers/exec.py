@@ -8,35 +8,12 @@ from collections.abc import Sequence
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.trailing_command import TrailingCommand
 from hivemind.cli.specs.env_options import apply_env_flags
 from hivemind.cli.templates.logs import container_option
 
 
-class _ExecCommand(click.Command):
-    """A command that also accepts flags after the container's name, as kubectl does: ``web-1 -it -- sh``."""
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        command = self._find_positional_args(ctx, args)[1:]
-        if command and command[0].startswith("-") and command[0] != "--":
-            place = len(args) - len(command) - 1
-            others = [*args[:place], *command]
-            last = len(others) - len(self._find_positional_args(ctx, others))
-            args = [*others[:last], args[place], *others[last:]]
-        return super().parse_args(ctx, args)
-
-    def _find_positional_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Return the positional arguments: the container, followed by the command."""
-        found = self.make_parser(ctx).parse_args(args=list(args))[0]
-        first, rest = found.get("container_id"), found.get("command")
-        return [*([first] if isinstance(first, str) else []), *(rest if isinstance(rest, tuple | list) else ())]
-
-
-@click.command(
-    "exec",
-    cls=_ExecCommand,
-    short_help="Run a command in a container.",
-    context_settings={"allow_interspersed_args": False},
-)
+@click.command("exec", cls=TrailingCommand, short_help="Run a command in a container.")
 @click.option("--stdin", "-i", "interactive", is_flag=True, help="Pass standard input to the command.")
 @click.option("--tty", "-t", "terminal", is_flag=True, help="Allocate a pseudo-TTY.")
 @click.option("--user", "-u", help="User name or ID (default: the container's).")
@@ -69,8 +46,6 @@ def exec_command(
 
     Example: hivemind container exec -it web.1.d05bb500bb sh -c "ls -l"
     """
-    # Users may write -- before COMMAND. Click does not remove it, because options may not follow arguments here.
-    command = command[1:] if command[:1] == ("--",) else command
     if detach:
         raise click.UsageError(f"start it in the background instead: hivemind exec {container_id} sh -c 'COMMAND &'")
     on_terminal = sys.stdin.isatty() and sys.stdout.isatty()

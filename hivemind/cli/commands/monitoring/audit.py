@@ -30,6 +30,7 @@ _COLUMNS = {
 @pass_session
 def audit(session: Session, user: str | None, outcome: str | None, limit: int) -> None:
     """Show the audit log, newest first: who did what, from where, and the outcome."""
+    session.warn_of_ignored_namespace("the audit log covers the whole cluster")
     query = {"user": user, "outcome": outcome, "limit": limit}
     print_in_output_format(
         session.output, session.ask(lambda client: client.get("/audit", **query))["records"], _COLUMNS

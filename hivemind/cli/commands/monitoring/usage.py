@@ -36,16 +36,24 @@ _MIN_STEP_S = 15
 
 @click.command(short_help="Show recent CPU, memory and network usage.")
 @click.argument("app", required=False)
-@click.option("--by", type=click.Choice(["node", "app", "container"]), help="Group the rows by this (default: node).")
+@click.option(
+    "--by",
+    type=click.Choice(["node", "app", "container"]),
+    help="Group the rows by this (default: node; with -n, app).",
+)
 @click.option("--node", help="Only usage on this node.")
 @click.option("--since", default="1h", callback=parse_time_option, help="Start time, at most 6h ago (default: 1h).")
 @as_list_command(_COLUMNS, readable=lambda row: _format_usage_row(row))
 def usage(session: Session, app: str | None, by: str | None, node: str | None, since: str) -> list[Row]:
-    """Show recent CPU, memory and network usage of all nodes, or of an app's containers.
+    """Show recent CPU, memory and network usage of all nodes, a namespace's apps, or an app's containers.
 
     Requests are those to app domains; `--by app` breaks them down. CPU is in cores. The nodes record this history;
     `hivemind top` shows current container usage.
     """
+    if by == "node":
+        session.warn_of_ignored_namespace("a node's usage includes all namespaces")
+    elif by is None and app is None and session.namespace_by_flag:
+        by = "app"
     step_s = _MIN_STEP_S
     if since.replace(".", "", 1).isdecimal():
         step_s = max(step_s, math.ceil((time.time() - float(since)) / _WIDTH))

@@ -191,7 +191,7 @@ def wait(session: Session, name: str | None, number: int | None, timeout: float)
         print_stack_urls,
     )
 
-    name = resolve_stack_name(name or ".")
+    name = resolve_stack_name(name or session.flagged_namespace or ".")
     own, number = session.with_namespace(name), number or _fetch_newest_deploy_number(session, name)
     with exit_if_deploy_unsuccessful():
         deploy = follow_deploy(own, name, number, timeout)
@@ -218,7 +218,7 @@ def cancel(session: Session, name: str | None, number: int | None, detach: bool,
         print_result_and_require_success,
     )
 
-    name = resolve_stack_name(name or ".")
+    name = resolve_stack_name(name or session.flagged_namespace or ".")
     own, number = session.with_namespace(name), number or _fetch_newest_deploy_number(session, name)
     canceled = session.ask(lambda client: client.post(f"{make_deploys_api_path(name, number)}/cancel"))
     if canceled["status"] == "failed":
@@ -317,7 +317,7 @@ def history(session: Session, name: str | None, manual: bool) -> list[Row]:
     each. Otherwise, a git stack lists its runs, and in a table also its settings changes. NAME defaults to the current
     compose project.
     """
-    name = resolve_stack_name(name or ".")
+    name = resolve_stack_name(name or session.flagged_namespace or ".")
     own, stack = session.with_namespace(name), _fetch_stack(session, name)
     params = click.get_current_context().params
     if params["all"] and stack.get("summary") is not None:

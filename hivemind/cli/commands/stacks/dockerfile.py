@@ -26,7 +26,7 @@ def dockerfile(session: Session, name: str | None, save: bool) -> None:
     from api.formats.detection.recipe import DEFAULT_DOCKERIGNORE
     from api.formats.text_files import decode_file
 
-    stack = resolve_stack_name(name or ".")
+    stack = resolve_stack_name(name or session.flagged_namespace or ".")
     inputs = fetch_stack_variables(session, stack)
     generated = generate_compose_project(stack, Path.cwd(), Path.read_bytes, inputs, {})
     if not generated.recipe.dockerfile:

@@ -14,18 +14,30 @@ import click
 
 from hivemind.cli.commands.stacks.run_flags import RUN_OPTIONS, RunFlags
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.trailing_command import EntrypointCommand
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.deploying.compose_files import find_default_compose_files, resolve_stack_name
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
 
-_SETTINGS = {"allow_interspersed_args": False}
 _FILE = click.Path(path_type=Path)
 _NO_SUCH_ROUTE = ("there is nothing at this path", "/prepare-run")
 _PATHS = {"secret": "/security/secrets", "config-file": "/config-files"}
 
 
-@click.command(context_settings=_SETTINGS)
+class _ServiceCommand(EntrypointCommand):
+    """A command that also accepts its namespace after the service, as `exec` does: ``web -n shop rake``."""
+
+    def takes_flags_after_target(
+        self, ctx: click.Context, before: dict[str, Any], after: dict[str, Any] | None, *, is_delimited: bool
+    ) -> bool:
+        # In `-n shop web -n 5` and `--entrypoint head web -n 5`, the last flag is the container's.
+        given = before | (ctx.find_root().obj or {})
+        is_open = not any(isinstance(given.get(name), str) for name in ("namespace", "entrypoint"))
+        return is_delimited or (is_open and after is not None and isinstance(after.get("namespace"), str))
+
+
+@click.command(cls=_ServiceCommand)
 @RUN_OPTIONS
 @click.option("--no-deps", is_flag=True, hidden=True, expose_value=False)
 @pass_session
@@ -34,6 +46,8 @@ def run(session: Session, **options: Any) -> None:
 
     The container has the service's image, variables, volumes and networks, but no ports. --namespace selects the stack
     (default: the current compose project). To use the local files instead, run `hivemind compose run`.
+
+    Options come before SERVICE, or between SERVICE and --, as in `hivemind stack run web -n shop -- ls -l`.
     """
     flags, own = RunFlags(**options), session.with_namespace(session.namespace or resolve_stack_name("."))
     sys.exit(
@@ -43,7 +57,7 @@ def run(session: Session, **options: Any) -> None:
     )
 
 
-@click.command("compose-run", hidden=True, context_settings=_SETTINGS)
+@click.command("compose-run", hidden=True, cls=_ServiceCommand)
 @RUN_OPTIONS
 @click.option("--no-deps", is_flag=True, help="Do not start or update its dependencies.")
 @click.option("--build", is_flag=True, help="Rebuild the images (default: only if their files changed).")
@@ -78,7 +92,7 @@ def compose_run(
     from hivemind.progress.deploy_changes import wait_for_app_change
     from hivemind.progress.events import print_event
 
-    flags, name = RunFlags(**options), session.namespace if session.namespace_by_flag else None
+    flags, name = RunFlags(**options), session.flagged_namespace
     flags.make_one_off_spec({})  # Validate the flags before anything is built or started.
     interactive = flags.interactive or flags.has_terminal or _has_pending_stdin()
     if remove_orphans:

@@ -252,6 +252,7 @@ def deploy(
     project, source = read_project(
         name, files, profiles, env_files, session, report=print_event, check=check, application=application
     )
+    _warn_if_namespace_differs(session, project.name)
     project = whole = stack_services.override_replica_counts(project, scale)
     if only:
         project, prune = stack_services.select_services(project, only, with_needed=not no_deps), False
@@ -275,6 +276,12 @@ def deploy(
             adopt=adopt,
         )
     deploys.show_deploy_changes(session, deploys.await_deploy_if_requested(session, submission, mode), mode)
+
+
+def _warn_if_namespace_differs(session: Session, stack: str) -> None:
+    # Following the flag would give existing scripts a second stack, with empty volumes.
+    if session.namespace != stack:
+        session.warn_of_ignored_namespace(f"the stack is {stack}; the argument NAME chooses another")
 
 
 def _make_compose_adoption_preparer(
@@ -356,6 +363,7 @@ def diff(
     """Show what a deploy would change, with old and new values."""
     check = _make_compose_adoption_preparer(session, env_files, build, adopt=adopt, allow_disconnect=allow_disconnect)
     project, _ = read_project(name, files, profiles, env_files, session, report=print_event, check=check)
+    _warn_if_namespace_differs(session, project.name)
     choices = FolderConflictChoices(make_deploy_command_line(name, files, profiles, env_files, prune=prune))
     show_changes(
         session, dry_run_project(session, project, choices, print_event, prune=prune, build=build, adopt=adopt)
@@ -370,7 +378,7 @@ def survival(session: Session, name: str | None) -> None:
 
     NAME defaults to the current compose project.
     """
-    name = resolve_stack_name(name or ".")
+    name = resolve_stack_name(name or session.flagged_namespace or ".")
     answer = session.ask(lambda client: client.get(f"/stacks/{path_part(name)}/survival"))
     print_failure_impact(session.output, answer, is_qualified=False)
 
@@ -386,7 +394,7 @@ def _add_lifecycle_command(verb: str, path: str, text: str) -> None:
     )
     @pass_session
     def command(session: Session, name: str | None, detach: bool, timeout: float) -> None:
-        name = resolve_stack_name(name or ".")
+        name = resolve_stack_name(name or session.flagged_namespace or ".")
         answer = session.ask(lambda client: client.post(path.format(name=path_part(name))))
         for change in () if detach else answer["objects"]:
             wait_for_app_change(replace(session, namespace=name), change, timeout)
@@ -402,7 +410,8 @@ _add_lifecycle_command("restart", "/stacks/{name}/restart", "Replace all contain
 @as_list_command(_COLUMNS, readable=_add_summary_columns, qualified=True, optional=("COMMIT", "SYNC", "MESSAGE"))
 def ls(session: Session) -> list[dict[str, Any]]:
     """List stacks."""
-    return fetch_all_rows(session, "/stacks", "stacks")
+    rows = fetch_all_rows(session, "/stacks", "stacks")
+    return [row for row in rows if session.flagged_namespace in (None, row["name"])]
 
 
 @stack.command()
@@ -410,7 +419,7 @@ def ls(session: Session) -> list[dict[str, Any]]:
 @pass_session_with_name_output
 def info(session: Session, name: str | None) -> None:
     """Show a stack's services (default: the current compose project)."""
-    name = resolve_stack_name(name or ".")
+    name = resolve_stack_name(name or session.flagged_namespace or ".")
     answer = session.ask(lambda client: client.get(f"/stacks/{path_part(name)}"))
     cause = typed(answer["cause"], FailureCause) if session.output == "table" and answer.get("cause") else None
     if session.output == "table" and answer.get("source"):
@@ -488,7 +497,7 @@ def rm(session: Session, name: Sequence[str], volumes: bool) -> None:
         warn(f"the secrets and config files of {name} are kept, because the server is older than 0.7.0")
         return (await client.request("DELETE", path, params=params)).data
 
-    stacks = [resolve_stack_name(each) for each in name or ["."]]
+    stacks = [resolve_stack_name(each) for each in name or [session.flagged_namespace or "."]]
     run_for_each_name(
         session, stacks, work, before_output=make_deleted_volume_reporter(session, stacks if volumes else ())
     )
@@ -504,7 +513,7 @@ def logs(session: Session, name: str | None, service: Sequence[str], entry: str 
 
     Without NAME, or with ., the stack is the current compose project.
     """
-    name = resolve_stack_name(name or ".")
+    name = resolve_stack_name(name or session.flagged_namespace or ".")
     own = replace(session, namespace=name)
     if entry is not None:
         from hivemind.cli.commands.apps.pipeline import print_run_or_history_log
