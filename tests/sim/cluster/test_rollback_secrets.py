@@ -189,6 +189,48 @@ def test_stack_rollback_keeps_or_names_the_secrets_in_the_files(shop, git, is_gi
         assert shop.read("SOPS") == ["new-SOPS"]
 
 
+@soak
+@pytest.mark.parametrize("values", [("old-key", "new-key"), ("a", "b")], ids=["reference", "too short to hide"])
+def test_an_earlier_config_file_and_a_cron_job_get_the_current_secret(shop, values):
+    def deploy(version):
+        shop.write(version, configs=[{"source": "conf", "target": "/run/secrets/conf"}])
+        configs = {"conf": {"content": f"version {version}: ${{KEY}}"}}
+        shop.file.write_text(json.dumps(json.loads(shop.file.read_text()) | {"configs": configs}))
+        shop.run("stack", "deploy", shop.name, "-f", shop.file)
+
+    shop.env("set", "--secret", f"KEY={values[0]}")
+    deploy(1)
+    shop.run("set", "tick", "-n", shop.name, "--extends", "web", "--schedule", "@yearly", "--", "migrate", "tick")
+    deploy(2)
+    shop.env("set", "--secret", f"KEY={values[1]}")
+    shop.run("rollback", shop.name, KEEP)
+    assert shop.read("VERSION", "KEY", "conf", service="files") == ["1", values[1], f"version 1: {values[1]}"]
+    STARTS.clear()
+    shop.run("job", "trigger", "tick", "-n", shop.name)
+    wait_until(lambda: STARTS, 60, "the job's run")
+    assert shop.read("VERSION", "KEY", service="migrate") == ["1", values[1]]
+
+
+@soak
+def test_a_secret_of_manifests_from_git_is_kept(shop, git):
+    for version in (1, 2):
+        key = {"name": "KEY", "valueFrom": {"secretKeyRef": {"name": "keys", "key": "key"}}}
+        container = {"name": "web", "image": BOX["image"], "imagePullPolicy": "Never", "command": ["serve", "web"]}
+        container["env"] = [{"name": "VERSION", "value": str(version)}, key]
+        web = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}}
+        web["spec"] = {"template": {"spec": {"containers": [container]}}}
+        keys = {
+            "apiVersion": "v1",
+            "kind": "Secret",
+            "metadata": {"name": "keys"},
+            "stringData": {"key": f"k{version}"},
+        }
+        shop.push(git, "--type", "kubernetes", files={"web.yaml": json.dumps(web), "keys.yaml": json.dumps(keys)})
+    assert list_named(shop.run("rollback", shop.name, "--dry-run")) == {"secret keys.key"}
+    shop.run("rollback", shop.name, KEEP)
+    assert shop.read("VERSION", "KEY") == ["1", "k2"]
+
+
 def test_a_queued_rollback_keeps_the_secrets(shop):
     shop.env("set", "--secret", "KEY=old-key")
     shop.deploy(1)

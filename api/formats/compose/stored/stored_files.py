@@ -180,10 +180,8 @@ async def plan_restore_files(
     if row is None or version not in row.versions:
         return {}
     files = await _load_stored_files(call, stack, version)
-    external, rights = (
-        row.labels.get(EXTERNAL_LABEL, "").split(),
-        find_author_permission_level(call.state, row, version),
-    )
+    external = row.labels.get(EXTERNAL_LABEL, "").split()
+    rights: AuthorRights | None = find_author_permission_level(call.state, row, version)
     if keep_secrets and isinstance(files, FilesWithDecryptedValues):
         current = await load_decrypted_values(call, stack)
         kept = {name: current.get(name, value) for name, value in files.decrypted.items()}
