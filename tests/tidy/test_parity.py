@@ -48,6 +48,10 @@ EXCEPTIONS = {
     "Go: POST /volumes/{volume_name}/snapshots: labels": "the released method has no parameter; Client.Do sends it",
     "Go: POST /stacks/{stack_name}/restores/undo: number": "the released method has no parameter; Client.Do sends it",
     "Go: POST /stacks/{stack_name}/rollback: deploy": "the released method has no parameter; Client.Do sends it",
+    **dict.fromkeys(
+        (f"Go: POST /stacks/{{stack_name}}/{each}: keep_secrets" for each in ("revert", "deploys/{number}/redeploy")),
+        "the released method has no parameter; UndoStackChange has the field",
+    ),
     "Go: POST /variables/parse: keep": "the released method has no parameter; Client.Do sends it",
     "GraphQL: Container.unchecked": "its `health` is `none` then",
     "GraphQL: Container.index": "it follows from the id: report.1.… is the part 0",
