@@ -10,9 +10,9 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from consensus.model.secret_references import MIN_SECRET_LENGTH
+from consensus.model.secret_references import DECRYPTED_PREFIX, MIN_SECRET_LENGTH
 
-NAME_PREFIX = "DECRYPTED_"
+NAME_PREFIX = DECRYPTED_PREFIX
 """Prefix that keeps these variables' names distinct from a stack's other secret variables."""
 
 

@@ -12,6 +12,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from consensus.model.expansion_limits import get_expansion_budget
 
 PREFIX = "HIVEMIND_SECRET_"
+DECRYPTED_PREFIX = "DECRYPTED_"
+"""Follows `PREFIX` in the references to values that were decrypted from a stack's files."""
 REFERENCE = re.compile(rf"\$\(({PREFIX}\w+)\)")
 VARIABLES_SECRET = "hivemind.variables"
 """The name of the secret, in ``.env`` format, that holds the values for the references in a namespace's files."""

@@ -10,6 +10,7 @@ from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
 from consensus.model.namespace import strip_namespace
+from consensus.model.secret_references import DECRYPTED_PREFIX, PREFIX
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import Rendering
@@ -113,7 +114,9 @@ def find_deploy_that_read_secrets(
     refers to it. So does a rollback that keeps the secrets. Any other rollback uses the values that its target read.
     The deploy is None if it has been pruned.
     """
-    follows = rendering is not None and not rendering.source.frozen
+    follows = rendering is not None and all(
+        name.startswith(PREFIX + DECRYPTED_PREFIX) for name in rendering.source.frozen
+    )
     for row in reversed(rows):
         is_partial = bool(row.source.settings) or row.source.keeps_secrets
         if row.number > number or (is_partial and not follows) or row.status is StackDeployStatus.ROLLED_BACK:

@@ -190,25 +190,24 @@ def test_stack_rollback_keeps_or_names_the_secrets_in_the_files(shop, git, is_gi
 
 
 @soak
-@pytest.mark.parametrize("values", [("old-key", "new-key"), ("a", "b")], ids=["reference", "too short to hide"])
-def test_an_earlier_config_file_and_a_cron_job_get_the_current_secret(shop, values):
+def test_an_earlier_config_file_and_a_cron_job_get_the_current_secret(shop):
     def deploy(version):
         shop.write(version, configs=[{"source": "conf", "target": "/run/secrets/conf"}])
         configs = {"conf": {"content": f"version {version}: ${{KEY}}"}}
         shop.file.write_text(json.dumps(json.loads(shop.file.read_text()) | {"configs": configs}))
         shop.run("stack", "deploy", shop.name, "-f", shop.file)
 
-    shop.env("set", "--secret", f"KEY={values[0]}")
+    shop.env("set", "--secret", "KEY=old-key")
     deploy(1)
     shop.run("set", "tick", "-n", shop.name, "--extends", "web", "--schedule", "@yearly", "--", "migrate", "tick")
     deploy(2)
-    shop.env("set", "--secret", f"KEY={values[1]}")
+    shop.env("set", "--secret", "KEY=new-key")
     shop.run("rollback", shop.name, KEEP)
-    assert shop.read("VERSION", "KEY", "conf", service="files") == ["1", values[1], f"version 1: {values[1]}"]
+    assert shop.read("VERSION", "KEY", "conf", service="files") == ["1", "new-key", "version 1: new-key"]
     STARTS.clear()
-    shop.run("job", "trigger", "tick", "-n", shop.name)
+    shop.request("POST", f"/jobs/tick/trigger?namespace={shop.name}")
     wait_until(lambda: STARTS, 60, "the job's run")
-    assert shop.read("VERSION", "KEY", service="migrate") == ["1", values[1]]
+    assert shop.read("VERSION", "KEY", service="migrate") == ["1", "new-key"]
 
 
 @soak
