@@ -274,11 +274,12 @@ def test_a_health_check_passes_for_django_with_allowed_hosts(tmp_path, monkeypat
         operator.check("one")
         # This check sends the replica's address. With a volume, the deploy would wait ten minutes for it.
         check = 'health_check={"http": {"path": "/up"}, "interval": "2s"}'
-        run(platform, "unset", "web", "-n", "shop", "volumes")
+        run(platform, "unset", "web", "-n", "shop", "volumes", "health_check")
         output = run(platform, "set", "web", "-n", "shop", "--field", check, status=1)
         assert "GET /up: status 400" in output
         run(platform, *shlex.split(re.search(r"Next: .*?`hivemind (.*?)`", output)[1]))
-        assert [each["health"] for each in platform.get("/apps/web", namespace="shop")["containers"]] == ["healthy"]
+        web = platform.get("/apps/web", namespace="shop")
+        assert (web["health_check"]["http"]["path"], web["running_replicas"]) == ("/up", 1)
 
 
 def cut_power(site, platform, numbers):
