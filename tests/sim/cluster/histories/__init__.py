@@ -12,6 +12,7 @@
 | `record` | what all of these have seen |
 | `versions`, `saved` | the model: which version and which settings the stack may have |
 | `data`, `migrations`, `availability`, `settings`, `settled`, `own_source` | the invariants |
+| `pauses` | the invariant for paused services |
 | `left_rows` | the check for rows that outlive their stack |
 
 The model and the invariants import nothing from the product. To add an operation, add a command with its `Effect`.

@@ -10,7 +10,8 @@ from typing import Any
 import trio
 
 from tests.sim.cluster.histories.migrations import check_backup
-from tests.sim.cluster.histories.project import DATABASES, STACK, Project
+from tests.sim.cluster.histories.pauses import get_extension
+from tests.sim.cluster.histories.project import DATABASES, EXTENSIONS, STACK, Project
 from tests.sim.cluster.histories.record import Effect, Operation
 from tests.sim.cluster.histories.settings import CHOICES, COMMON_VALUES, make_change, make_request
 from tests.sim.cluster.histories.user import User
@@ -18,7 +19,7 @@ from tests.sim.cluster.histories.user import User
 CLONE = "staging"
 PASSPHRASE = "correct horse"
 SCHEDULE = "nightly"
-DEPLOY_OPTIONS = ("now", "prune")
+DEPLOY_OPTIONS = ("now", "prune", "webhook")
 REPOSITORY = "https://git.example/shop"
 ROLES = ("data", "data", "web", "migration", "leader", "spare")
 
@@ -155,7 +156,7 @@ _CONNECT = f"PUT {_STACK}/source"
 async def _deploy(call: Call) -> None:
     """The arguments are edits of the project, and the `DEPLOY_OPTIONS`: `now` for an immediate deploy, and `prune`.
 
-    A push has no options: it is atomic, and prunes.
+    A push is atomic, and prunes. With `webhook`, the git server starts its run instead of the user.
     """
     user = call.user
     project = user.project = user.project.edit(each for each in call.arguments if each not in DEPLOY_OPTIONS)
@@ -177,6 +178,8 @@ async def _deploy_files(call: Call, project: Project, options: Sequence[str]) ->
         user.commits[user.repository.push(project.make_commit())] = project.version
         if await user.get(_PIPELINE, consistent="true") is None:
             await call.follow_run(await call.send_to(_CONNECT, {"repository_url": REPOSITORY}))
+        elif "webhook" in options:
+            await call.follow_run(await _deliver_push(call))
         else:
             await call.follow_run(await call.send_to(f"POST {_PIPELINE}/trigger"))
         return
@@ -188,6 +191,17 @@ async def _deploy_files(call: Call, project: Project, options: Sequence[str]) ->
     is_unrelated = bool(present) and present.isdisjoint((project.db, project.web, project.volume))
     prunes = "prune" in options or is_unrelated
     await call.follow_deploy(await call.send(body | ({"prune": True} if prunes else {})))
+
+
+async def _deliver_push(call: Call) -> Any:
+    """Create a webhook, and report the newest commit to it."""
+    user, hook = call.user, await call.send_to(f"POST {_PIPELINE}/webhook")
+    call.operation.is_automatic = True
+    event = {"ref": "refs/heads/main", "after": user.repository.head}
+    path = hook["path"].removeprefix("/api")
+    response = await user.request("POST", path, event, {"namespace": None}, token=hook["secret"])
+    call.require(response.is_ok and response.data["run_id"], f"run for the push: {response.message}")
+    return response.data
 
 
 _ROLLBACK_FLAGS = ("", "", "keep-secrets")
@@ -269,6 +283,20 @@ async def _clone(call: Call) -> None:
 _add_request("stop", f"POST {_STACK}/stop", effect=Effect.STOPS)
 _add_request("start", f"POST {_STACK}/start", effect=Effect.STARTS)
 _add_request("restart", f"POST {_STACK}/restart", effect=Effect.STARTS | Effect.RESTARTS)
+
+
+@_command("pause", "POST /apps/{app_name}/stop", "POST /jobs/{name}/suspend", choices=tuple(EXTENSIONS))
+async def _pause(call: Call) -> None:
+    service = call.require(await get_extension(call.user, call.arguments[0]), "such service")
+    call.operation.subject_created_at = service["created_at"]
+    await _send_to_extension(call)
+
+
+@_command("resume", "POST /apps/{app_name}/start", "POST /jobs/{name}/resume", choices=tuple(EXTENSIONS))
+async def _send_to_extension(call: Call) -> None:
+    """Send the command's first route for a worker, or its second for a cron job."""
+    (name,), routes = call.arguments, COMMANDS[call.operation.name].routes
+    await call.send_to(routes[bool(EXTENSIONS[name])], query={"namespace": STACK}, app_name=name, name=name)
 
 
 # Git

@@ -24,6 +24,8 @@ _PREREQUISITES = {
     **dict.fromkeys(("volume-restore", "schedule-run", "schedule-verify", "schedule-rm"), ("schedule",)),
     "undo-change": ("deploy", "set"),
     "start": ("stop",),
+    "pause": ("set",),
+    "resume": ("pause",),
     "database-password": ("set",),
     "activate": ("drain", "cordon", "leave"),
     "volume-rollback": ("snapshot",),
@@ -65,10 +67,24 @@ _THEMES: Mapping[str, Collection[str]] = {
     ),
     "variables": ("set", "deploy", "deploy-again", "undo-change", *_NEEDS_GIT),
     "faults": ("deploy", "restore", "drain"),
+    "pauses": (
+        "pause",
+        "resume",
+        "deploy",
+        "set",
+        "rollback",
+        "undo-change",
+        "cancel",
+        "stop",
+        "start",
+        "backup",
+        "restore",
+    ),
     "volumes": [name for name, each in COMMANDS.items() if any("volume" in route for route in each.routes)]
     + ["stop", "start", "schedule", "kept-restore", "kept-rm"],
 }
 """Each history draws from one set of commands. A few commands meet in more ways than many (swarm testing)."""
+_PAUSED = "set worker; settle; set cron; settle; pause worker; pause cron; deploy webhook; settle"
 _INVERSES = {"deploy": "rollback", "stop": "start", "schedule": "volume-restore", "snapshot": "volume-rollback"}
 _INVERSES |= dict.fromkeys(_RESTORES, "undo") | {"set": "undo-change"}
 """People often undo what they have just done."""
@@ -106,6 +122,7 @@ def draw_history(seed: int, nodes: int | None = None) -> History:
     start = rng.choice(STARTS) if rng.random() < (0.4 if "set" in _THEMES[theme] else 0.1) else ""
     names = [name for name in _THEMES[theme] if _fits(name, nodes, is_git=is_git)]
     steps = list(_draw_needs(rng)) if start == "needy" else []
+    steps += parse_steps(_PAUSED) if theme == "pauses" else ()
     for _ in range(rng.randint(3, 6)):
         is_in_phase = bool(steps) and steps[-1][0] == "until"
         is_fault = rng.random() < ((0.9 if is_in_phase else 0.2) if theme == "faults" else 0.05 * nodes)
@@ -174,7 +191,8 @@ def _draw_command(rng: random.Random, names: Sequence[str], earlier: list[Step])
         return (name, *rng.choice(COMMANDS[name].choices).split())
     edits = rng.choices(list(EDITS), [_EDIT_WEIGHTS.get(each, 1) for each in EDITS], k=rng.randint(1, 3))
     option = rng.random()
-    return (name, *dict.fromkeys(edits), *(["now"] if option < 0.1 else ["prune"] if option > 0.8 else []))
+    options = ["now"] if option < 0.1 else ["prune"] if option > 0.8 else ["webhook"] if option > 0.4 else []
+    return (name, *dict.fromkeys(edits), *options)
 
 
 def _draw_fault(rng: random.Random, nodes: int) -> Step:

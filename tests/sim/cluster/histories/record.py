@@ -92,6 +92,8 @@ class Operation:
         number: of its deploy or restore.
         version: the one that a deploy installs, if the user knows it.
         reads_files: whether it deploys the files of `version`, from the folder or from git.
+        is_automatic: whether a webhook has started its run.
+        subject_created_at: when the service that it pauses was created.
         run_id: of the run that it has started.
         target: the deploy that a rollback returns to, if the user has chosen it.
         data_at_s: the reported time of the data that it restores.
@@ -109,6 +111,8 @@ class Operation:
     number: int | None = None
     version: int | None = None
     reads_files: bool = False
+    is_automatic: bool = False
+    subject_created_at: str = ""
     run_id: str = ""
     target: Operation | None = None
     change: Change | None = None

@@ -7,6 +7,7 @@ import math
 
 import trio
 
+from tests.sim.cluster.histories.pauses import find_broken_pause
 from tests.sim.cluster.histories.project import DATABASES, EXTENSIONS, STACK, Project
 from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
 from tests.sim.cluster.histories.settings import find_lost_setting, find_stale_extension
@@ -41,7 +42,7 @@ async def find_untruth(user: User) -> Complaint | None:
     reported = {each["kind"] for each in stack.get("unapplied", ())}
     if wanted not in (None, *(stored.get(name) for name in ("web", "front"))) and not reported & {"commit", "update"}:
         return "status-is-true", f"the commit of version {wanted} is not deployed, and the status does not say so"
-    if (complaint := await find_lost_setting(user, stack)) is not None:
+    if (complaint := await find_lost_setting(user, stack) or await find_broken_pause(user, stack)) is not None:
         return complaint
     if not is_up or may_be_mixed(record, trio.current_time()):
         return None

@@ -40,9 +40,9 @@ EXEMPT = {
 @pytest.mark.slow
 def test_every_write_is_drawn_or_exempt():
     writes = {f"{each.method} {each.path}" for each in all_routes() if each.method != "GET"}
-    writes = {each for each in writes if each.split()[1].startswith(AREAS)}
+    required = {each for each in writes if each.split()[1].startswith(AREAS)}
     drawn = {route for command in COMMANDS.values() for route in command.routes}
-    assert sorted(writes - drawn) == sorted(EXEMPT), "add a command to commands.py, or an exemption with its reason"
+    assert sorted(required - drawn) == sorted(EXEMPT), "add a command to commands.py, or an exemption with its reason"
     assert drawn <= writes
 
 
@@ -83,6 +83,7 @@ def test_a_wrong_text_is_refused(text, message):
         "saved",
         "settings",
         "own_source",
+        "pauses",
     ],
 )
 def test_the_model_imports_nothing_from_the_product(module):

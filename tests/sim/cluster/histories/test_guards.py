@@ -22,6 +22,11 @@ def empty(*_, **__):
 
 
 GUARDS = {
+    "api.deploy_engine.pauses:select_pauses_for_run": (
+        lambda *_: frozenset(),
+        "pause-holds",
+        "1 plain git; set worker; settle; pause worker; settle; deploy webhook",
+    ),
     "consensus.queries.stacks.operation_claims:_list_migrations": (
         empty,
         "migration-keeps-database",

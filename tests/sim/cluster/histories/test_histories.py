@@ -37,6 +37,7 @@ REGRESSIONS = [
     "1 plain; deploy secret broken; own-source",
 ]
 SLOW_REGRESSIONS = [
+    "1 plain git; set worker; settle; set cron; settle; pause worker; pause cron; deploy webhook; settle; undo-change",
     "1 plain git; set build; deploy; settle; backup; settle; set no-build; deploy broken; settle; restore; own-source",
     "1 plain; set database; settle; backup; settle; database-password redis; wait 3; deploy broken; settle; restore",
     "3 copies; set postgres; settle; deploy; settle; database-password pg; wait 3; power-off leader; wait 30; rollback",

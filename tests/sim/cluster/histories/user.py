@@ -63,10 +63,11 @@ class User:
         self._epoch_s = time.time() - trio.current_time()
 
     async def request(
-        self, method: str, path: str, body: Any = None, query: Mapping[str, Any] | None = None
+        self, method: str, path: str, body: Any = None, query: Mapping[str, Any] | None = None, *, token: str = ""
     ) -> Response:
-        """Send a request, and repeat it at a working node while its result is unknown."""
+        """Send a request, and repeat it at a working node while its result is unknown. `token` signs a webhook."""
         headers = {} if method == "GET" else {"Idempotency-Key": f"request-{next(self._keys)}"}
+        headers |= {"X-Gitlab-Token": token} if token else {}
         content = {"content": body} if isinstance(body, bytes) else {"json": body}
         scope = {"namespace": STACK} if path.startswith(_IN_NAMESPACE) else {}
         params = {name: value for name, value in {**scope, **(query or {})}.items() if value is not None}
