@@ -14,6 +14,9 @@ from api.views.stack import find_stack_files_secret
 from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.apply.stack_objects import list_succeeded_one_shots, map_stopped_replica_counts
 from consensus.commands import SetStackCheckpoint
+from consensus.model.added_database import find_added_database_volume
+from consensus.model.app_spec import AppSpec
+from consensus.model.job import JobSpec
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.queries.stacks.stack_deploys import (
@@ -69,6 +72,19 @@ def make_checkpoint(
     else:
         return None
     return replace(found, is_open=first is not None, coming_ports={} if first is None else first.coming_ports)
+
+
+def deploys_first_code(plan: DeployPlan) -> bool:
+    """Return whether a deploy adds the first other service to a stack that has only added databases.
+
+    It counts as the stack's first deploy: a rollback would only delete the services that settings can still repair.
+    """
+
+    def is_code(spec: object) -> bool:
+        return isinstance(spec, JobSpec) or (isinstance(spec, AppSpec) and find_added_database_volume(spec) is None)
+
+    has_code = any(is_code(spec) for _, spec in list_stack_objects(plan.state, plan.stack))
+    return not has_code and any(map(is_code, plan.wanted.workloads))
 
 
 def _is_checkpoint_of_failed_runs(state: State, stack: str) -> bool:

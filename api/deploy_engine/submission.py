@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.checkpoints import (
+    deploys_first_code,
     make_adoption_checkpoint,
     make_checkpoint,
     make_checkpoint_id,
@@ -43,7 +44,7 @@ from api.http.errors import (
     translate_refusal,
 )
 from consensus.apply.stack_change_blockers import StackChangeBlockers, find_blockers
-from consensus.commands import AdvanceStackDeploy, AnyCommand
+from consensus.commands import AdvanceStackDeploy, AnyCommand, SetStackCheckpoint
 from consensus.log.feature_levels import STACK_DEPLOYS
 from consensus.model.compose_adoption import Adoption
 from consensus.model.operation import OperationStage, OperationStep
@@ -250,9 +251,13 @@ async def submit_deploy(
     else:
         now, first = await validate_and_split_plan(call, plan, has_stages=submission.has_stages)
         pending = [] if first is None else first.deferred
-    record = partial(_make_checkpoint, call, plan, submission, now, first, is_queued=is_queued)
-    checkpoint = await trio.to_thread.run_sync(record)
-    records: list[AnyCommand] = [*plan_checkpoint_write(state, stack, checkpoint)]
+    records: list[AnyCommand]
+    if submission.adoption is None and deploys_first_code(plan):
+        checkpoint, records = None, [SetStackCheckpoint(stack, None)] if stack in state.last_deploys else []
+    else:
+        record = partial(_make_checkpoint, call, plan, submission, now, first, is_queued=is_queued)
+        checkpoint = await trio.to_thread.run_sync(record)
+        records = [*plan_checkpoint_write(state, stack, checkpoint)]
     deferred, number = [] if first is None else first.deferred, None
     needs_row = _needs_deploy_record(plan, submission, more)
     if is_recorded and not is_queued and (needs_row or plan.wanted.rendering != find_rendering(state, stack)):

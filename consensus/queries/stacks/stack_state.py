@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from consensus.model.added_database import find_added_database_volume
 from consensus.model.app import App
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_deploy import Migration, MigrationStatus, StackDeploy, StackDeployStatus
@@ -16,6 +17,14 @@ def find_current_deploy(state: State, stack: str) -> CurrentDeploy | None:
     """Return the version that the stack should run, or None if no deploy has succeeded or below feature level 7."""
     row = state.stack_states.get(stack)
     return None if row is None else row.current
+
+
+def has_deployed_code(state: State, stack: str) -> bool:
+    """Return whether a deploy has succeeded with any service other than added databases."""
+    if (current := find_current_deploy(state, stack)) is None:
+        return False
+    apps = filter(None, current.objects.apps.values())
+    return any(current.objects.jobs.values()) or any(find_added_database_volume(spec) is None for spec in apps)
 
 
 def have_all_replicas_completed(state: State, app: App) -> bool:

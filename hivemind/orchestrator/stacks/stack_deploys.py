@@ -19,7 +19,9 @@ from consensus.model.compose_adoption import Adoption
 from consensus.model.deployment import DeploymentStatus, FailedReplica
 from consensus.model.namespace import strip_namespace
 from consensus.model.node import NodeStatus
+from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeployStatus
+from consensus.model.stack_rendering import Rendering
 from consensus.queries.apps.dependencies import is_app_stopped, list_awaited_apps
 from consensus.queries.backups.deploy_recovery_points import advise_data_rollback
 from consensus.queries.backups.restores import explain_stop_by_restore
@@ -31,6 +33,7 @@ from consensus.queries.stacks.stack_deploys import (
     list_deploys,
     list_desired_replicas,
 )
+from consensus.queries.stacks.stack_state import find_current_deploy, has_deployed_code
 from consensus.queries.volumes.copy_records import is_member
 from consensus.queries.volumes.volume_groups import find_volume_group
 from consensus.store.state import State
@@ -165,7 +168,7 @@ def make_rollback_or_fail_command(
         return _make_advance_command(row, StackDeployStatus.ROLLING_BACK, reason, failures)
     if row.source.kind == "rollback" and (advice := advise_data_rollback(state, row.stack)):
         reason += f". If the newer version has migrated the data, {advice}"
-    elif find_rollback_checkpoint(state, row) is not None:
+    elif find_rollback_checkpoint(state, row) is not None and not _has_only_failed_code(state, row):
         reason += f"; `hivemind stack rollback {row.stack}` restores the previous version"
     return _make_advance_command(row, StackDeployStatus.FAILED, reason, failures)
 
@@ -223,11 +226,7 @@ def _decide_after_service_failures(
         _join_failure_messages(failures) + _describe_lost_nodes(state, row),
         find_rollback_checkpoint(state, row),
     )
-    if (
-        checkpoint is None
-        or row.mode != "atomic"
-        or checkpoint.before.caused_any_failure([each.name for each in failed])
-    ):
+    if checkpoint is None or row.mode != "atomic" or _has_broken_stack(state, row, checkpoint.before, failed):
         return make_rollback_or_fail_command(state, row, reason, failures)
     if wait is not None:
         # A service that the deploy has changed may yet fail, too.
@@ -236,6 +235,37 @@ def _decide_after_service_failures(
         return make_rollback_or_fail_command(state, row, reason, failures)
     message = f"{reason}; the rest of the deploy stays in place, because it has not broken a working service"
     return _make_advance_command(row, StackDeployStatus.FAILED, message, failures)
+
+
+def _has_broken_stack(
+    state: State, row: StackDeploy, before: ReplacedObjects, failed: Sequence[ServiceProgress]
+) -> bool:
+    """Return whether the `failed` services make the version `before` the deploy better than the deploy's own.
+
+    Until the stack's files have been deployed successfully, that takes a service that has worked. A rollback would
+    otherwise discard the files or the setting from which the user repairs the first deploy.
+    """
+    names = {each.name for each in failed}
+    current = find_current_deploy(state, row.stack)
+    if _has_only_failed_code(state, row) or (current is not None and _lacks_files(current.objects.rendering)):
+        # A service in a crash loop may have been running at the moment at which `before` was recorded.
+        earlier = [each for each in list_deploys(state, row.stack) if each.number < row.number]
+        if earlier and earlier[-1].status is StackDeployStatus.FAILED:
+            names -= {each.name for each in earlier[-1].failures}
+        if not row.source.settings:
+            names = {name for name in names if before.apps.get(name) or before.jobs.get(name)}
+    return before.caused_any_failure(names)
+
+
+def _has_only_failed_code(state: State, row: StackDeploy) -> bool:
+    """Return whether the stack began with a failed deploy, and no deploy of code has succeeded since."""
+    earlier = (each for each in list_deploys(state, row.stack) if each.number < row.number)
+    return not has_deployed_code(state, row.stack) and any(each.status is StackDeployStatus.FAILED for each in earlier)
+
+
+def _lacks_files(rendering: Rendering | None) -> bool:
+    """Return whether all services of a version were added through settings."""
+    return rendering is not None and not (rendering.source.apps or rendering.source.jobs)
 
 
 def _describe_lost_nodes(state: State, row: StackDeploy) -> str:
