@@ -47,7 +47,7 @@ def apply_domain_flags(body: dict[str, Any], domains: Iterable[str]) -> None:
     if routes:
         body["routes"] = [{**known.get((each["domain"], each.get("path", "/")), {}), **each} for each in routes]
         _add_missing_route_ports(body, routes)
-        if not body.get("ports"):
+        if not body.get("ports") and not all(each.get("redirect") for each in body["routes"]):
             example = f"{routes[0]['domain']}=80"
             raise click.UsageError(
                 f"--domain: expected the port of the container with it or in --port, as in {example}"
