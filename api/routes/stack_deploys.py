@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from msgspec import Struct
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from api.deploy_engine.execution import DeployResult, dry_run_plan
 from api.deploy_engine.submission import Timeout, retry_on_stack_change
@@ -15,11 +15,12 @@ from api.resources.route import Route
 from api.routes.stacks import require_visible_stack_apps
 from api.stacks.compose_deploy import StackAnswer
 from api.stacks.rollbacks import prepare_checkpoint_rollback, prepare_rollback_to_deploy, submit_rollback
+from api.views.stack import LazyStackView, apps_by_stack
 from api.views.stack_deploy import StackDeployDetail, StackDeployItem, make_stack_deploy_detail, make_stack_deploy_item
 from consensus.authorization.access import Access, RequiredPermission
 from consensus.commands import AdvanceStackDeploy
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus, make_deploy_id
-from consensus.queries.stacks.stack_deploys import find_rollback_checkpoint, list_deploys
+from consensus.queries.stacks.stack_deploys import find_newest_deploy, find_rollback_checkpoint, list_deploys
 
 
 class StackRedeployBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -109,9 +110,15 @@ def require_numbered_deploy(call: Call, stack: str, number: int) -> StackDeploy:
 
 def _make_deploy_response(call: Call, row: StackDeploy) -> Response:
     shows_logs = call.identity.get_allowed_namespaces(RequiredPermission(Access.VIEW, "logs:read")).holds(row.stack)
-    return Response(
-        make_stack_deploy_detail(call.state, row, call.now_s, call.deps.deploy_watch_s, shows_logs=shows_logs)
-    )
+    state, now_s, watch_s = call.state, call.now_s, call.deps.deploy_watch_s
+    detail = make_stack_deploy_detail(state, row, now_s, watch_s, shows_logs=shows_logs)
+    if row.status.is_final and row is find_newest_deploy(state, row.stack):
+        apps = apps_by_stack(state).get(row.stack, ())
+        # The deploy's `source` names its variables anyway.
+        stack = LazyStackView(state, row.stack, apps, now_s, watch_s, shows_logs=shows_logs, shows_variables=True)
+        outage = stack.outage if row.status is StackDeployStatus.SUCCEEDED else ""
+        detail = replace(detail, outage=outage, next_steps=stack.next_steps)
+    return Response(detail)
 
 
 ROUTES = (

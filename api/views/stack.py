@@ -17,10 +17,12 @@ from api.views.domain import make_route_url
 from api.views.durable_responses import DurabilityView, make_durability_view
 from api.views.job import JobItem, list_stack_jobs, make_job_item
 from api.views.lazy_mapping import LazyMapping
+from api.views.next_step import NextStep
 from api.views.stack_deploy import StackDeploySummary, summarise_newest_deploy
 from api.views.stack_drift import StackManualChange, StackUnapplied, describe_manual_changes, describe_unapplied_changes
 from api.views.stack_failure_cause import StackFailureCause, describe_stack_failure_cause
 from api.views.stack_git_source import StackSource, describe_git_source
+from api.views.stack_next_steps import choose_stack_steps, explain_outage
 from api.views.stack_summary import HEALTHY_APP_STATUSES, StackSummary, SummaryInputs, summarise_stack
 from api.views.stack_topology import StackMember, describe_topology
 from api.views.struct_fields import extract_struct_fields
@@ -109,6 +111,9 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
         cause: the root cause if its last deploy or build has failed; null while another deploy or build is in progress.
         paused: the apps and scheduled jobs that a user has stopped individually. Pushes, settings changes and rollbacks
             leave them stopped.
+        outage: why its site, or a part of it, is not running; empty if it runs.
+        next_steps: the steps that lead to a healthy stack, in order. Empty if it is healthy, or an operation is in
+            progress.
     """
 
     services: list[AppItem]
@@ -123,6 +128,8 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
     cause: StackFailureCause | None = None
     topology: list[StackMember] = field(default_factory=list)
     paused: list[str] = field(default_factory=list)
+    outage: str = ""
+    next_steps: list[NextStep] = field(default_factory=list)
 
 
 _MAX_URLS = 10
@@ -386,9 +393,21 @@ class LazyStackView:
 
     @cached_property
     def summary(self) -> StackSummary:
-        return summarise_stack(
-            self._state, SummaryInputs(**extract_struct_fields(SummaryInputs, self)), self._now_s, self._watch_s
+        return summarise_stack(self._state, self._summary_inputs, self._now_s, self._watch_s)
+
+    @cached_property
+    def next_steps(self) -> list[NextStep]:
+        return choose_stack_steps(
+            self._state, self._summary_inputs, shows_logs=self._shows_logs, shows_variables=self._shows_variables
         )
+
+    @cached_property
+    def outage(self) -> str:
+        return explain_outage(self._state, self._summary_inputs)
+
+    @cached_property
+    def _summary_inputs(self) -> SummaryInputs:
+        return SummaryInputs(**extract_struct_fields(SummaryInputs, self))
 
     @cached_property
     def _unfinished_compose_adoption(self) -> StackDeploy | None:

@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from api.views.container import format_optional_time
 from api.views.deployment import FailedReplicaItem, deployment_message, describe_failed_replicas
+from api.views.next_step import NextStep
 from api.views.stack_failure_cause import (
     StackFailureCause,
     advise_on_database_errors_in_logs,
@@ -161,6 +162,9 @@ class StackDeployDetail(StackDeployItem, frozen=True, kw_only=True):
         adoption: null unless the deploy takes over a running compose project.
         migrations: empty for a deploy that has failed before the upgrade to version 0.7.0.
         cause: the root cause of its failure; null unless it has failed or is being rolled back.
+        outage: why the site is not running although the deploy has succeeded; otherwise empty.
+        next_steps: the steps that lead to a healthy stack, in order. Like `outage`, they describe the present, so only
+            the stack's newest deploy has them, once it has ended.
     """
 
     services: list[StackDeployService]
@@ -169,6 +173,8 @@ class StackDeployDetail(StackDeployItem, frozen=True, kw_only=True):
     adoption: StackDeployAdoption | None = None
     migrations: list[StackDeployMigration] = []
     cause: StackFailureCause | None = None
+    outage: str = ""
+    next_steps: list[NextStep] = []
 
 
 def summarise_newest_deploy(state: State, stack: str, now_s: float, watch_s: float) -> StackDeploySummary | None:

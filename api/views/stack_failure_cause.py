@@ -137,7 +137,7 @@ def describe_stack_failure_cause(
     state: State, stack: str, *, shows_logs: bool, shows_variables: bool
 ) -> StackFailureCause | None:
     """Return the cause of the stack's unresolved failure; None if it has none."""
-    entry = _find_current_failure(state, stack)
+    entry = find_current_failure(state, stack)
     if entry is None:
         return None
     return _make_failure_cause(
@@ -149,7 +149,7 @@ def describe_deploy_failure_cause(state: State, row: StackDeploy, *, shows_logs:
     """Return the cause of a deploy's failure; None if it has not failed."""
     if row.status not in UNSUCCESSFUL:
         return None
-    entry = _find_current_failure(state, row.stack)
+    entry = find_current_failure(state, row.stack)
     if entry is not None and entry.row is row:
         return _make_failure_cause(state, row.stack, entry, is_unresolved=True, shows_logs=shows_logs)
     return _make_failure_cause(
@@ -160,7 +160,7 @@ def describe_deploy_failure_cause(state: State, row: StackDeploy, *, shows_logs:
 def find_failed_deploy_behind_alert(state: State, alert: Alert) -> AlertCause | None:
     """Return the failed deploy or build that caused an alert, or None if the alert has no such cause."""
     stack = find_resource_namespace(state, alert.resource) if alert.topic[0] in _CONSEQUENCES else None
-    entry = None if stack is None else _find_current_failure(state, stack)
+    entry = None if stack is None else find_current_failure(state, stack)
     cause = None if entry is None else find_root_cause(state, entry)
     if (
         stack is None
@@ -184,7 +184,8 @@ def is_failure_superseded(state: State, stack: str, entry: HistoryEntry) -> bool
     return is_undone and any(make_app_item(state, app).status == "failed" for app in apps)
 
 
-def _find_current_failure(state: State, stack: str) -> HistoryEntry | None:
+def find_current_failure(state: State, stack: str) -> HistoryEntry | None:
+    """Return the failed deploy or build that explains the stack's status, if any."""
     entry = find_unresolved_failure(state, stack)
     return None if entry is None or is_failure_superseded(state, stack, entry) else entry
 
@@ -201,7 +202,7 @@ def _make_failure_cause(
     if (cause := find_root_cause(state, entry)) is None:
         return None
     row = entry.row if isinstance(entry.row, StackDeploy) else None
-    site = _compute_site_status(state, stack) if is_unresolved else None
+    site = compute_site_status(state, stack) if is_unresolved else None
     variables = _list_discarded_variables(row)
     subject = ", ".join(variables) if shows_variables else "the variables"
     discarded = f"The change of {subject} was discarded." if variables else ""
@@ -242,7 +243,7 @@ def _list_discarded_variables(row: StackDeploy | None) -> list[str]:
     return [each.removeprefix("variable ") for each in names] if is_all else []
 
 
-def _compute_site_status(state: State, stack: str) -> Site:
+def compute_site_status(state: State, stack: str) -> Site:
     """Return whether the stack's domains are served, or its published ports if it has no domain."""
     apps = [state.apps[key] for key in state.get_indexed_keys(secondary_indexes.APPS_BY_STACK, stack)]
     routes = ((app, route) for app in apps for route in app.spec.routes if route.redirect is None)

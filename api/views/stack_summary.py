@@ -82,7 +82,7 @@ class SummaryInputs(Struct, frozen=True, kw_only=True):
 
 def summarise_stack(state: State, stack: SummaryInputs, now_s: float, watch_s: float) -> StackSummary:
     entries = list_history_entries(state, stack.name)
-    if (active := _find_entry_in_progress(entries)) is not None:
+    if (active := find_entry_in_progress(entries)) is not None:
         item = _describe_with_first_failure(state, active, now_s, watch_s)
         verb = "is being rolled back" if item.status == "rolling_back" else "is in progress"
         summary = _make_summary(
@@ -111,7 +111,7 @@ def summarise_stack(state: State, stack: SummaryInputs, now_s: float, watch_s: f
 
 def _add_pauses(state: State, summary: StackSummary, stack: SummaryInputs, stopped_status: str | None) -> StackSummary:
     """Add the stack's paused services to the summary. If it reports no problem, it gets `stopped_status`."""
-    names, is_one = _format_name_list(stack.paused), len(stack.paused) == 1
+    names, is_one = format_name_list(stack.paused), len(stack.paused) == 1
     fact = f"{names} {'is' if is_one else 'are'} paused"
     commands = " and ".join(format_resume_command(state, stack.name, name) for name in stack.paused[:_MAX_NAMED])
     advice = f"{commands} {'resumes it' if is_one else 'resume them'}"
@@ -204,11 +204,11 @@ def _summarise_idle_stack(state: State, stack: SummaryInputs, failed: StackHisto
         retry = "" if is_named else f"; {suggest_deploy_command(state, stack.name)} runs the pipeline again"
         return _make_summary(status, "bad", f"{running}, but {_describe_failure(failed)}{retry}", failed)
     if stack.failed_updates:
-        return _make_summary("deploy_failed", "bad", f"the update of {_format_name_list(stack.failed_updates)} failed")
+        return _make_summary("deploy_failed", "bad", f"the update of {format_name_list(stack.failed_updates)} failed")
     return _summarise_git_problems(state, stack, version) or _make_summary("running", "good", f"{version} is running")
 
 
-def _find_entry_in_progress(entries: Sequence[HistoryEntry]) -> HistoryEntry | None:
+def find_entry_in_progress(entries: Sequence[HistoryEntry]) -> HistoryEntry | None:
     """Return the history entry that is in progress, if any.
 
     A restore takes precedence over a deploy, and a deploy over the builds that wait for it.
@@ -223,7 +223,7 @@ def _summarise_non_running_stack(stack: SummaryInputs, failed: StackHistoryEntry
         for each in stack.services
         if each.status not in HEALTHY_APP_STATUSES
     ]
-    facts = [_format_name_list(unwell), stack.message, "" if failed is None else _describe_failure(failed)]
+    facts = [format_name_list(unwell), stack.message, "" if failed is None else _describe_failure(failed)]
     tone: Tone = "bad" if failed or stack.status in ("failed", "degraded") else "busy" if unwell else "quiet"
     empty = "nothing is deployed yet"
     if stack.source is None and stack.status == "empty":
@@ -245,7 +245,7 @@ def _summarise_git_problems(state: State, stack: SummaryInputs, version: str) ->
     if source.rolled_back:
         return _make_summary("rolled_back", "warning", f"{version} is running after a rollback or restore; {remedy}")
     if source.drifted:
-        changed = _format_name_list([each.name for each in source.drift])
+        changed = format_name_list([each.name for each in source.drift])
         return _make_summary("drifted", "warning", f"{version} is running, with manual changes to {changed}; {remedy}")
     if source.ignored_file is not None:
         reason = source.ignored_file.describe(stack.name)
@@ -279,7 +279,7 @@ def _format_reason_suffix(item: StackHistoryEntry) -> str:
     return f": {item.message.partition(chr(10))[0]}" if item.message else ""
 
 
-def _format_name_list(names: Sequence[str]) -> str:
+def format_name_list(names: Sequence[str]) -> str:
     more = f" and {len(names) - _MAX_NAMED} more" if len(names) > _MAX_NAMED else ""
     return ", ".join(names[:_MAX_NAMED]) + more
 

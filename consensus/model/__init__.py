@@ -99,6 +99,7 @@ cluster.py                     the cluster's identity and secrets; setting.py: i
 clone.py                       isolated copies of stacks
 feature_level_upgrade.py       records when the cluster reached each feature level
 namespace.py                   namespaces; tenant.py: the tenants that they belong to
+variable_errors.py             finds the environment variables that a program's log complains about
 user.py                        users, API keys and revoked tokens; access.py: roles and groups
 second_factor.py               two-factor authentication
 login_provider.py              OpenID Connect providers, and their users

@@ -58,7 +58,13 @@ def advise_disabling_tls(service: str, lines: Sequence[str]) -> str:
 
 def advise_adding_database(stack: str, variable: str) -> str:
     """Return advice on how to give a stack the database URL `variable`, which is a key of `URL_ENGINES`."""
-    if (engine := URL_ENGINES[variable]) == "mongo":
+    if (command := make_add_database_command(stack, variable)) is None:
         return f"`hivemind env set -n {stack} --secret {variable}` saves the URL of your MongoDB server"
-    flag = "" if variable in _PORTS else f" --variable {variable}"
-    return f"`hivemind database add {engine} -n {stack}{flag}` adds a database and sets {variable}"
+    return f"`hivemind {' '.join(command)}` adds a database and sets {variable}"
+
+
+def make_add_database_command(stack: str, variable: str) -> tuple[str, ...] | None:
+    """Return the CLI arguments that add a database with its URL in `variable`; None if its engine is unsupported."""
+    if (engine := URL_ENGINES[variable]) == "mongo":
+        return None
+    return ("database", "add", engine, "-n", stack, *(() if variable in _PORTS else ("--variable", variable)))

@@ -43,8 +43,18 @@ class DeployFailure(Struct, frozen=True, kw_only=True):
     advice: str = ""
 
 
-class NextStep(Struct, frozen=True):
+class Advice(Struct, frozen=True):
     text: str
+
+
+class NextStep(Struct, frozen=True, kw_only=True):
+    """A recommended step: a `command` to run, or else a task that a person completes with `template`."""
+
+    text: str
+    command: tuple[str, ...] | None = None
+    template: tuple[str, ...] | None = None
+    is_alternative: bool = False
+    loses: str = ""
 
 
 class FailureCause(Struct, frozen=True, kw_only=True):
@@ -61,7 +71,7 @@ class FailureCause(Struct, frozen=True, kw_only=True):
     blocked: tuple[str, ...] = ()
     also_failed: tuple[str, ...] = ()
     outcome: str = ""
-    next_step: NextStep
+    next_step: Advice
 
 
 class DeploySource(Struct, frozen=True):
@@ -80,6 +90,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True):
         message: what the deploy is waiting for, or why it has failed.
         current: whether this is the newest successful deploy, and no restore has replaced it.
         cause: the root cause. None unless the deploy has failed, and in responses from nodes before version 0.8.0.
+        outage: why the site is not running although the deploy has succeeded.
     """
 
     number: int
@@ -96,6 +107,8 @@ class StackDeploy(Struct, frozen=True, kw_only=True):
     failures: tuple[DeployFailure, ...] = ()
     adoption: AdoptionProgress | None = None
     cause: FailureCause | None = None
+    outage: str = ""
+    next_steps: tuple[NextStep, ...] = ()
 
     @property
     def paused_services(self) -> list[ServiceProgress]:

@@ -12,6 +12,7 @@ deployment_progress.py   waits for an app's deployment and its new replicas, or 
 diagnosis.py             explains why an app's containers are not serving
 events.py                prints the progress events that the deploy library reports
 client_driven_deploy.py  coordinates a stack deploy on an older cluster (below feature level 6)
+next_steps.py            prints the steps that the cluster recommends
 polling.py               polls the API until a condition holds
 restore_progress.py      waits for the restore of a stack
 helm_hook_progress.py    waits for the hooks of a Helm release

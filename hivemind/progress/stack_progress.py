@@ -24,6 +24,7 @@ from hivemind.progress.app_progress import warn_if_app_with_domain_exited
 from hivemind.progress.connection import OutputConnection
 from hivemind.progress.diagnosis import print_app_diagnosis
 from hivemind.progress.events import print_event
+from hivemind.progress.next_steps import print_next_steps
 from hivemind.progress.root_cause import print_failure_details, print_next_step
 from hivemind.progress.service_status_lines import lowercase_first_letter, open_service_status_display
 from hivemind.terminal.notes_and_exit_codes import ExitCode, exit_with_note_on_ctrl_c, print_note, warn
@@ -136,6 +137,9 @@ def print_result_and_require_success(stack: str, deploy: StackDeploy, kept_edits
                 " script that runs `docker compose up`. After checking the site, run `docker compose down` in its"
                 " folder, which keeps its data."
             )
+        if deploy.outage:
+            print_note(deploy.outage)
+        print_next_steps(deploy.next_steps)
         return
     if deploy.status == "superseded":
         reason = f"{subject} was {deploy.message}"
@@ -160,6 +164,8 @@ def print_result_and_require_success(stack: str, deploy: StackDeploy, kept_edits
             click.echo(f"Rolled back stack {stack} to the previous deploy.", err=True)
     if cause is not None:
         print_next_step(stack, cause if deploy.adoption is None else replace(cause, outcome=""))
+    # The report of a failure must stay short. `stack info` lists the alternatives, too.
+    print_next_steps([each for each in deploy.next_steps if not each.is_alternative])
     raise DeployUnsuccessful(deploy.message)
 
 

@@ -34,7 +34,7 @@ _TITLES: Mapping[str, str] = {
     "observability": "Exports to other systems, and receivers of alerts.",
     "nodes": "Nodes, services, volumes, network policies, and the health of all.",
 }
-_HOMES: Mapping[str, str] = {"StackFailureCause": "apps", "StackNextStep": "apps"}
+_HOMES: Mapping[str, str] = {"StackFailureCause": "apps", "StackNextStep": "apps", "NextStep": "apps"}
 """The modules of new classes that would cause a circular import in the module of their noun."""
 _INIT = '''"""The answers of the API as frozen values. Fields that only newer servers have are ignored.
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shlex import quote
+import shlex
 
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
@@ -41,25 +41,43 @@ def explain_unserved_domain(state: State, stack: str, domain: Unapplied) -> str:
     own, subject = find_row_by_name(state, "apps", stack, service), f"the saved domain {domain.name} is not served"
     if own is None and service in rendering.apps:
         return f"{subject}, because {service} was deleted manually; {suggest_deploy_command(state, stack)} restores it"
-    fixes = [f"`hivemind domain rm {quote(domain.name)} {service} -n {stack}` removes it"]
-    if (target := own or _guess_renamed_app(state, stack, rendering)) is not None:
-        route, name = (
-            quote(domain.name + _choose_route_port_suffix(state, target.spec, domain)),
-            strip_namespace(target.name),
-        )
-        fixes.insert(0, f"`hivemind domain add {route} {name} -n {stack} --save` serves it from {name}")
+    fixes = [
+        f"`hivemind {shlex.join(each)}` {f'serves it from {each[3]}' if each[1] == 'add' else 'removes it'}"
+        for each in list_domain_commands(state, stack, domain)
+    ]
     cause = f"there is no service {service}" if own is None else f"it was removed from {service} manually"
     return f"{subject}, because {cause}; {', or '.join(fixes)}"
 
 
-def suggest_deploy_command(state: State, stack: str) -> str:
-    """Return the command that deploys the stack's newest files with all its settings."""
+def list_domain_commands(state: State, stack: str, domain: Unapplied) -> list[tuple[str, ...]]:
+    """Return the CLI arguments that serve an unserved domain, if a service fits, and those that remove it.
+
+    There are none if its service was deleted manually, because a deploy restores that.
+    """
+    rendering, own = find_rendering(state, stack) or Rendering(), find_row_by_name(state, "apps", stack, domain.service)
+    if own is None and domain.service in rendering.apps:
+        return []
+    removal = ("domain", "rm", domain.name, domain.service, "-n", stack)
+    if (target := own or _guess_renamed_app(state, stack, rendering)) is None:
+        return [removal]
+    route = domain.name + _choose_route_port_suffix(state, target.spec, domain)
+    return [("domain", "add", route, strip_namespace(target.name), "-n", stack, "--save"), removal]
+
+
+def make_deploy_command(state: State, stack: str) -> tuple[str, ...]:
+    """Return the CLI arguments that deploy the stack's newest files with all its settings."""
     if find_stack_pipeline(state, stack) is not None:
-        return f"`hivemind pipeline trigger {stack} -n {stack}`"
+        return ("pipeline", "trigger", stack, "-n", stack)
     rendering = find_rendering(state, stack)
     if rendering is not None and rendering.source.template:
-        return f"`hivemind catalog install {rendering.source.template} --name {stack}`"
-    return f"`hivemind stack deploy {stack}` in the project's directory"
+        return ("catalog", "install", rendering.source.template, "--name", stack)
+    return ("stack", "deploy", stack)
+
+
+def suggest_deploy_command(state: State, stack: str) -> str:
+    """Return `make_deploy_command` as part of a message."""
+    command = make_deploy_command(state, stack)
+    return f"`hivemind {' '.join(command)}`" + " in the project's directory" * (command[0] == "stack")
 
 
 def _guess_renamed_app(state: State, stack: str, rendering: Rendering) -> App | None:
@@ -72,14 +90,13 @@ def _guess_renamed_app(state: State, stack: str, rendering: Rendering) -> App | 
 
 
 def _choose_route_port_suffix(state: State, target: AppSpec, domain: Unapplied) -> str:
-    """Return the ``=PORT`` suffix for a route to `target`, or "" if `target` has exactly one port."""
+    """Return the ``=PORT`` suffix for a route to `target`, or "" if it has one port or the route redirects."""
     ports = sorted({port.container_port for port in target.ports if port.protocol == "tcp"})
-    if len(ports) == 1:
-        return ""
     specs = (spec for spec in list_rollback_target_specs(state, target.namespace) if isinstance(spec, AppSpec))
-    earlier = [
-        spec.find_route_port(route) for spec in specs for route in spec.routes if _format_route(route) == domain.name
-    ]
+    routes = [(spec, route) for spec in specs for route in spec.routes if _format_route(route) == domain.name]
+    if len(ports) == 1 or (routes and routes[-1][1].redirect is not None):
+        return ""
+    earlier = [spec.find_route_port(route) for spec, route in routes]
     fitting = (port for port in reversed(earlier) if port is not None and (port in ports or not ports))
     return f"={next(fitting, ports[0] if ports else _HTTP_PORT)}"
 

@@ -409,6 +409,31 @@ class Scaled(Struct, frozen=True, kw_only=True):
     message: str
 
 
+class NextStep(Struct, frozen=True, kw_only=True):
+    """A recommended step. It has either a `command` to run, or a task for a `person`.
+
+    Attributes:
+        action: the operation or page that a user interface can offer for it.
+        text: a sentence without commands.
+        command: the arguments of a `hivemind` command that can run as it is; null if a person must act.
+        person: what a person must do; null if `command` is enough.
+        template: the arguments of the `hivemind` command with which the person completes the step, or null. Words such
+            as `VALUE` and `SERVICE` are placeholders.
+        service: the service that the step is about, or null.
+        is_alternative: whether the step replaces the earlier ones, instead of following them.
+        loses: the data that the step discards; empty if it discards none.
+    """
+
+    action: str
+    text: str
+    command: list[str] | None = None
+    person: str | None = None
+    template: list[str] | None = None
+    service: str | None = None
+    is_alternative: bool = False
+    loses: str = ""
+
+
 class StackNextStep(Struct, frozen=True, kw_only=True):
     """The recommended next step after a failure.
 
@@ -585,6 +610,9 @@ class StackDeployDetail(Struct, frozen=True, kw_only=True):
         adoption: null unless the deploy takes over a running compose project.
         migrations: empty for a deploy that has failed before the upgrade to version 0.7.0.
         cause: the root cause of its failure; null unless it has failed or is being rolled back.
+        outage: why the site is not running although the deploy has succeeded; otherwise empty.
+        next_steps: the steps that lead to a healthy stack, in order. Like `outage`, they describe the present, so only
+            the stack's newest deploy has them, once it has ended.
     """
 
     number: int
@@ -606,6 +634,8 @@ class StackDeployDetail(Struct, frozen=True, kw_only=True):
     adoption: StackDeployAdoption | None = None
     migrations: list[StackDeployMigration] = field(default_factory=list)
     cause: StackFailureCause | None = None
+    outage: str = ""
+    next_steps: list[NextStep] = field(default_factory=list)
 
 
 class Deployment(Struct, frozen=True, kw_only=True):

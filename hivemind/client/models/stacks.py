@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from hivemind.client.models.apps import App, Durability, StackFailureCause
+from hivemind.client.models.apps import App, Durability, NextStep, StackFailureCause
 from hivemind.client.models.jobs import Job
 
 
@@ -329,6 +329,9 @@ class StackDetail(Struct, frozen=True, kw_only=True):
         cause: the root cause if its last deploy or build has failed; null while another deploy or build is in progress.
         paused: the apps and scheduled jobs that a user has stopped individually. Pushes, settings changes and rollbacks
             leave them stopped.
+        outage: why its site, or a part of it, is not running; empty if it runs.
+        next_steps: the steps that lead to a healthy stack, in order. Empty if it is healthy, or an operation is in
+            progress.
     """
 
     name: str
@@ -358,6 +361,8 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     cause: StackFailureCause | None = None
     topology: list[StackMember] = field(default_factory=list)
     paused: list[str] = field(default_factory=list)
+    outage: str = ""
+    next_steps: list[NextStep] = field(default_factory=list)
 
 
 class ComposeFiles(Struct, frozen=True, kw_only=True):

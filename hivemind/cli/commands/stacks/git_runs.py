@@ -12,7 +12,8 @@ from hivemind.cli.commands.apps.pipeline import print_run_or_history_log, report
 from hivemind.cli.connection.session import Session
 from hivemind.client.address import path_part
 from hivemind.client.answers import typed
-from hivemind.deploying.deploy_status import FailureCause, make_deploys_api_path
+from hivemind.deploying.deploy_status import FailureCause, NextStep, make_deploys_api_path
+from hivemind.progress.next_steps import print_next_steps
 from hivemind.progress.root_cause import print_next_step
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 
@@ -47,15 +48,17 @@ def follow_stack_run(session: Session, stack: str, run_id: str) -> None:
         _follow_deploy_and_await_run(session, stack, numbers[0], path)
         return
     run = session.ask(lambda client: client.get(path))
-    if run["status"] != "failed" or (cause := _fetch_failure_cause(session, stack, run_id)) is None:
+    if run["status"] != "failed" or (failure := _fetch_cause_and_steps(session, stack, run_id)) is None:
         report_run_result(run, to_stderr=to_stderr)
         return
+    cause, steps = failure
     # The log has shown the last lines, and the whole report of a failed deploy.
     pointer = f"`hivemind stack info {stack}` shows why {cause.service} has failed"
     reason = pointer if cause.service else run["message"].partition("\n")[0]
     click.ClickException(f"run {run_id}: failed: {reason}").show()
     if cause.deploy is None:
         print_next_step(stack, cause)
+        print_next_steps(steps)
     raise SystemExit(ExitCode.GENERAL)
 
 
@@ -89,7 +92,9 @@ def _follow_deploy_and_await_run(session: Session, stack: str, number: int, run_
     print_stack_urls(session, stack)
 
 
-def _fetch_failure_cause(session: Session, stack: str, run_id: str) -> FailureCause | None:
-    """Return the root cause of a failed run; None if the node is too old to report it, or a newer run exists."""
-    found = session.ask(lambda client: client.get(f"/stacks/{path_part(stack)}")).get("cause")
-    return typed(found, FailureCause) if found and found["run_id"] == run_id else None
+def _fetch_cause_and_steps(session: Session, stack: str, run_id: str) -> tuple[FailureCause, list[NextStep]] | None:
+    """Return a failed run's root cause and next steps; None if the node is too old for that, or a newer run exists."""
+    found = session.ask(lambda client: client.get(f"/stacks/{path_part(stack)}"))
+    if not found.get("cause") or found["cause"]["run_id"] != run_id:
+        return None
+    return typed(found["cause"], FailureCause), typed(found.get("next_steps", []), list[NextStep])

@@ -30,7 +30,7 @@ from hivemind.client.answers import typed
 from hivemind.deploying.compose_adoption import prepare_adoption
 from hivemind.deploying.compose_files import resolve_stack_name
 from hivemind.deploying.connection import fetch_all_rows
-from hivemind.deploying.deploy_status import FailureCause
+from hivemind.deploying.deploy_status import FailureCause, NextStep
 from hivemind.deploying.folder_conflict_choices import FolderConflictChoices, make_deploy_command_line
 from hivemind.deploying.older_node_fallbacks import send_with_optional_param
 from hivemind.deploying.project_deploy import deploy_project, dry_run_project
@@ -38,6 +38,7 @@ from hivemind.deploying.project_files import BuildWithoutComposeOptions, read_pr
 from hivemind.deploying.submission import DeployMode
 from hivemind.progress.deploy_changes import show_changes, wait_for_app_change
 from hivemind.progress.events import print_event
+from hivemind.progress.next_steps import print_next_steps
 from hivemind.progress.root_cause import (
     describe_stack_status_and_reason,
     has_root_cause,
@@ -440,6 +441,8 @@ def info(session: Session, name: str | None) -> None:
         print_note(escape_control_sequences(f"warning: {each['message']}"))
     if session.output == "table" and (status := answer.get("durable_responses")):
         print_note(describe_durable_responses(status))
+    if session.output == "table":
+        print_next_steps(typed(answer.get("next_steps", []), list[NextStep]))
     print_in_output_format(session.output, answer["services"] if session.output == "table" else answer, _APP_COLUMNS)
     print_stack_jobs(session.output, answer)
     for line in (

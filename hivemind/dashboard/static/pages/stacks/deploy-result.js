@@ -68,6 +68,7 @@ export function DeployResult({ stack, deploy }) {
   return html`
     ${services.length > 0 && html`<${ProgressBar} done=${services.length - open.length} total=${services.length} />`}
     ${cause ? html`<${Cause} stack=${stack} cause=${cause} />` : deploy.message && !open.length && html`<p class="summary">${sentence(deploy.message)}</p>`}
+    ${isLast && deploy.status === "succeeded" && stack.outage && html`<p class="summary">${stack.outage}</p>`}
     ${open.length > 0 && html`<ul class="outcome waiting">${open.slice(0, SHOWN).map((one) => html`<${Progress} key=${`${one.kind}/${one.name}`} stack=${stack.name} service=${one} />`)}</ul>`}
     ${open.length > SHOWN && html`<p>and ${open.length - SHOWN} more</p>`}
     ${deploy.warnings.map((/** @type {string} */ text) => html`<${Advice} key=${text} stack=${stack.name} text=${text} />`)}

@@ -16,6 +16,7 @@ import { ServiceNames } from "./cause.js";
 import { CancelDeploy, DeployResult, ProgressBar, headlineOf } from "./deploy-result.js";
 import { findRolledBackDraft } from "./drafts.js";
 import { LastEntry } from "./history.js";
+import { NextSteps } from "./next-steps.js";
 import { shortHash } from "./source.js";
 
 export const SETTLED = ["running", "completed", "scaled_down"];
@@ -107,6 +108,7 @@ function FailedServices({ stack, services, children }) {
   const [headline, tone] = RESULTS.failing;
   return html`<${Panel} title=${html`<span role="status"><${Status} of=${headline} tone=${tone} /></span>`} kind="rollout failed">
     <${Outcomes} stack=${stack} steps=${services.map((service) => ({ service, state: "failing" }))} />
+    <${NextSteps} stack=${stack} />
     ${children}
   <//>`;
 }
@@ -139,7 +141,9 @@ function ServiceStates({ stack, deploy, children }) {
   return html`<${DeployPanel} stack=${stack} deploy=${deploy} headline=${headline} tone=${tone}>
     <${Problem} error=${error} />
     ${state === "deploying" && html`<${ProgressBar} done=${steps.length - open.length} total=${steps.length} />`}
+    ${state === "done" && stack.outage && html`<p class="summary">${stack.outage}</p>`}
     <${Outcomes} stack=${stack} steps=${open} />
+    <${NextSteps} stack=${stack} />
     ${children}
   <//>`;
 }

@@ -77,6 +77,11 @@ type StackDeployDetail struct {
 	Migrations []StackDeployMigration `json:"migrations"`
 	// Cause: the root cause of its failure; null unless it has failed or is being rolled back.
 	Cause *StackFailureCause `json:"cause"`
+	// Outage: why the site is not running although the deploy has succeeded; otherwise empty.
+	Outage string `json:"outage"`
+	// NextSteps: the steps that lead to a healthy stack, in order. Like Outage, they describe the present, so only the
+	// stack's newest deploy has them, once it has ended.
+	NextSteps []NextStep `json:"next_steps"`
 }
 
 // StackDeployService is an app or job that a deploy in progress is waiting for. Ready of its Wanted replicas are

@@ -258,6 +258,11 @@ type StackDetail struct {
 	// Paused: the apps and scheduled jobs that a user has stopped individually. Pushes, settings changes and rollbacks
 	// leave them stopped.
 	Paused []string `json:"paused"`
+	// Outage: why its site, or a part of it, is not running; empty if it runs.
+	Outage string `json:"outage"`
+	// NextSteps: the steps that lead to a healthy stack, in order. Empty if it is healthy, or an operation is in
+	// progress.
+	NextSteps []NextStep `json:"next_steps"`
 }
 
 // StackUnapplied is a change that a user has requested, but that is not applied to the stack's services.
@@ -347,6 +352,27 @@ type StackMember struct {
 	Volumes []string `json:"volumes"`
 	// Nodes: the nodes with its current containers; empty for a job.
 	Nodes []string `json:"nodes"`
+}
+
+// NextStep is a recommended step. It has either a Command to run, or a task for a Person.
+type NextStep struct {
+	// Action: the operation or page that a user interface can offer for it.
+	Action string `json:"action"`
+	// Text: a sentence without commands.
+	Text string `json:"text"`
+	// Command: the arguments of a hivemind command that can run as it is; null if a person must act.
+	Command []string `json:"command"`
+	// Person: what a person must do; null if Command is enough.
+	Person string `json:"person"`
+	// Template: the arguments of the hivemind command with which the person completes the step, or null. Words such as
+	// VALUE and SERVICE are placeholders.
+	Template []string `json:"template"`
+	// Service: the service that the step is about, or null.
+	Service string `json:"service"`
+	// IsAlternative: whether the step replaces the earlier ones, instead of following them.
+	IsAlternative bool `json:"is_alternative"`
+	// Loses: the data that the step discards; empty if it discards none.
+	Loses string `json:"loses"`
 }
 
 // ComposeFiles is the unparsed text of a compose file, with the variables and other files needed to read it.

@@ -1,0 +1,268 @@
+"""Chooses the next steps after a failed deploy or build.
+
+Each step must lead to a new state, in which the first step is a different one. So a step for a person ends with the
+command that deploys the correction, and a failure that predates the current settings is only deployed again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from api.views.next_step import NextStep, PersonTask, StepAction
+from consensus.model.database_connection_errors import (
+    URL_ENGINES,
+    advise_disabling_tls,
+    infer_missing_url_variables,
+    make_add_database_command,
+)
+from consensus.model.failure_advice import CANNOT_RUN_IMAGE
+from consensus.model.namespace import strip_namespace
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
+from consensus.model.stack_rendering import StoredSource
+from consensus.model.stack_settings import SETTINGS_SECRET
+from consensus.model.variable_errors import find_missing_variable, find_rejected_variable
+from consensus.queries.backups.deploy_recovery_points import advise_data_rollback
+from consensus.queries.network.unserved_domains import make_deploy_command
+from consensus.queries.root_causes import RootCause
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.stacks.stack_deploys import find_row_by_name, list_deploys
+from consensus.queries.stacks.stack_history import HistoryEntry
+from consensus.queries.stacks.stack_state import find_current_deploy, has_deployed_code
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+_CONTAINER_STAGES = ("start", "migration", "health_check")
+
+
+def make_deploy_step(state: State, stack: str, text: str) -> NextStep:
+    """Return the step that deploys the stack's newest files. `text` is a sentence without its period."""
+    command = make_deploy_command(state, stack)
+    if command[0] == "pipeline":
+        return NextStep(action="deploy", text=f"{text}.", command=(*command, "--follow"))
+    place = " from the project's directory" * (command[0] == "stack")
+    return NextStep(action="deploy", text=f"{text}{place}.", command=command)
+
+
+def make_correction_step(
+    state: State, stack: str, text: str, person: PersonTask, action: StepAction, service: str = ""
+) -> NextStep:
+    """Return the step in which a person does what `text` says, and then deploys."""
+    pushes = person == "correct_code" and find_stack_pipeline(state, stack) is not None
+    deploy = make_deploy_step(state, stack, f"{text}, then {'push and deploy' if pushes else 'deploy again'}")
+    return NextStep(action=action, text=deploy.text, person=person, template=deploy.command, service=service or None)
+
+
+def choose_steps_after_failure(
+    state: State, stack: str, entry: HistoryEntry, cause: RootCause, *, is_down: bool, shows_variables: bool
+) -> list[NextStep]:
+    """Return the steps after the stack's unresolved failure. `is_down` says whether a service is failing now.
+
+    The steps quote from the logs in `cause`, so the caller removes those if the user may not read them.
+    """
+    return list(_Failure(state, stack, entry, cause).list_steps(is_down=is_down, shows_variables=shows_variables))
+
+
+class _Failure:
+    """The facts of one failed deploy or build."""
+
+    def __init__(self, state: State, stack: str, entry: HistoryEntry, cause: RootCause) -> None:
+        self._state, self._stack, self._entry, self._cause = state, stack, entry, cause
+        self._row = row = entry.row if isinstance(entry.row, StackDeploy) else None
+        self._is_in_place = row is not None and row.status is StackDeployStatus.FAILED and not row.rollback_changes
+        """Whether the stack has kept the failed version, so that a change of settings deploys it again."""
+        self._discarded = () if row is None or self._is_in_place else row.source.settings
+        rendering = None if row is None else row.objects.rendering
+        self._source = StoredSource() if rendering is None else rendering.source
+        objects = ReplacedObjects() if row is None else row.objects
+        self._spec = objects.apps.get(cause.service) or objects.jobs.get(cause.service)
+
+    def list_steps(self, *, is_down: bool, shows_variables: bool) -> Iterator[NextStep]:
+        row = self._row
+        if row is not None and row.adoption is not None and row.adoption.stage != "switched":
+            text = "Correct the cause, then adopt the compose project again from its directory."
+            template = ("stack", "deploy", self._stack, "--adopt")
+            yield NextStep(action="view_logs", text=text, person="investigate", template=template)
+            return
+        if self._has_newer_settings():
+            yield self._deploy("The settings have changed since this failure, so deploy again")
+            return
+        if self._discarded and self._has_carried_failed_files():
+            fact = "This change of settings also deployed the files of a failed deploy"
+            rollbacks = [each for each in self._list_rollbacks() if not each.loses]
+            yield from (replace(each, text=f"{fact}. {each.text}") for each in rollbacks)
+            text = "Or correct those files" if rollbacks else f"{fact}. Correct them"
+            correction = make_correction_step(self._state, self._stack, text, "correct_code", "view_logs")
+            yield replace(correction, is_alternative=bool(rollbacks))
+        if self._discarded:
+            yield self._repeat_settings_change(shows_variables=shows_variables)
+            return
+        has_outage = is_down and row is not None and row.status is StackDeployStatus.FAILED
+        rollbacks = list(self._list_rollbacks()) if has_outage else []
+        if (setting := self._choose_setting_from_logs()) is not None:
+            yield setting
+            if not self._is_in_place:
+                yield self._deploy("Then deploy the new version again")
+            yield from (replace(each, is_alternative=True) for each in rollbacks)
+            return
+        # The fastest way to end an outage comes first, unless it loses data.
+        yield from (each for each in rollbacks if not each.loses)
+        yield self._choose_correction()
+        if self._spec is not None and self._cause.stage in _CONTAINER_STAGES and (step := self._set_variable("NAME")):
+            later = "" if self._is_in_place else ", and then deploy again"
+            yield replace(step, text=f"If a variable is missing or wrong, set it instead{later}.", is_alternative=True)
+        yield from (each for each in rollbacks if each.loses)
+
+    def _deploy(self, text: str) -> NextStep:
+        return make_deploy_step(self._state, self._stack, text)
+
+    def _has_newer_settings(self) -> bool:
+        """Return whether there are settings that the failed version did not have."""
+        row, run = self._row, self._entry.run
+        if row is not None and self._is_in_place and self._source.deferred:
+            return True
+        settings = find_row_by_name(self._state, "secrets", self._stack, SETTINGS_SECRET)
+        tried_at_s = row.finished_at_s if row is not None else run and run.created_at_s
+        return settings is not None and tried_at_s is not None and settings.updated_at_s > tried_at_s
+
+    def _has_carried_failed_files(self) -> bool:
+        """Return whether a change of settings was applied to the files that an earlier deploy has failed with."""
+        current = find_current_deploy(self._state, self._stack)
+        if (
+            current is None
+            or (proven := current.objects.rendering) is None
+            or not has_deployed_code(self._state, self._stack)
+        ):
+            return False
+        later = (each for each in list_deploys(self._state, self._stack) if each.number > current.number)
+        has_failed = any(each.status is StackDeployStatus.FAILED and not each.source.settings for each in later)
+        return has_failed and (proven.source.apps, proven.source.jobs) != (self._source.apps, self._source.jobs)
+
+    def _repeat_settings_change(self, *, shows_variables: bool) -> NextStep:
+        """Return the step after a change of settings that was rolled back, which another deploy would not have."""
+        variables = [each.removeprefix("variable ") for each in self._discarded if each.startswith("variable ")]
+        is_value_at_fault = self._cause.stage in _CONTAINER_STAGES and not self._has_lost_node()
+        if len(variables) < len(self._discarded) or len({each.partition(" of ")[2] for each in variables}) > 1:
+            subject = "the setting or the code that fails with it" if is_value_at_fault else "the cause"
+            text = f"Correct {subject}, then repeat the discarded change of settings."
+            service = self._cause.service or None
+            return NextStep(action="edit_service", text=text, person="correct_setting", service=service)
+        names = [each.partition(" of ")[0] for each in variables] if shows_variables else ["NAME"]
+        advice = "Correct the value" if is_value_at_fault else "Correct the cause"
+        text = f"{advice}, then set {', '.join(names) if shows_variables else 'the variables'} again."
+        return self._make_variable_step(text, names, variables[0].partition(" of ")[2])
+
+    def _has_lost_node(self) -> bool:
+        return "the loss of node" in self._cause.details or " is lost" in self._cause.reason
+
+    def _choose_setting_from_logs(self) -> NextStep | None:
+        """Return the step that supplies the database or variable that the failure names, if it names one."""
+        cause, spec = self._cause, self._spec
+        if cause.stage == "config" and (name := find_missing_variable([cause.reason], ())):
+            return self._make_variable_step(f"Set the variable {name}, which the files require.", [name])
+        if spec is None or cause.stage not in _CONTAINER_STAGES:
+            return None
+        given = {name for name, value in spec.env.items() if value}
+        given.update(mount.env for mount in (*spec.secrets, *spec.configs) if mount.env)
+        for name in (each for each in infer_missing_url_variables(cause.last_lines) if each not in given):
+            if (command := make_add_database_command(self._stack, name)) and not self._has_server(URL_ENGINES[name]):
+                text = f"Add a database, because {cause.service} has no {name}."
+                return NextStep(action="add_database", text=text, command=command, service=cause.service)
+        if name := find_missing_variable(cause.last_lines, given):
+            step = self._set_variable(name, is_missing=True)
+            return step and replace(step, text=f"Set the variable {name}, which {cause.service} lacks.")
+        if name := find_rejected_variable(cause.last_lines, given.intersection(self._source.variables)):
+            return self._make_variable_step(f"Correct the variable {name}, which {cause.service} rejects.", [name])
+        return None
+
+    def _has_server(self, engine: str) -> bool:
+        apps = (self._state.apps[key] for key in list_keys(self._state, "apps", self._stack))
+        return any(engine in app.spec.image or strip_namespace(app.name) == engine for app in apps)
+
+    def _set_variable(self, name: str, *, is_missing: bool = False) -> NextStep | None:
+        """Return the step that gives the failed service a variable, or None if only its files can do that."""
+        source, service = self._source, self._cause.service
+        # A stack variable reaches a compose file's service only if the file refers to it.
+        is_used = source.method == "compose" and self._spec is not None and name in self._spec.env
+        if (source.method == "dockerfile" or is_used) and not (is_missing and source.variables.get(name)):
+            return self._make_variable_step("", [name])
+        exists = any(find_row_by_name(self._state, table, self._stack, service) for table in ("apps", "jobs"))
+        return self._make_variable_step("", [name], service) if exists else None
+
+    def _make_variable_step(self, text: str, names: list[str], service: str = "") -> NextStep:
+        scope = ("--service", service) if service else ()
+        template = ("env", "set", "-n", self._stack, *scope, *(f"{name}=VALUE" for name in names))
+        return NextStep(
+            action="edit_variables", text=text, person="supply_value", template=template, service=service or None
+        )
+
+    def _choose_correction(self) -> NextStep:
+        cause, service = self._cause, self._cause.service
+        if cause.stage == "conflict":
+            return self._deploy("Once the other operation has ended, deploy again")
+        if cause.stage == "cancelled":
+            return self._deploy("When you are ready, deploy again")
+        text, person, action = self._describe_correction()
+        source = self._source
+        is_added = self._spec is not None and source.method and service not in {*source.apps, *source.jobs}
+        if person == "correct_code" and (is_added or not (self._row is None or source.apps or source.jobs)):
+            # The files do not describe this service.
+            text = f"Correct the settings of {service}, which deploys it again."
+            return NextStep(action="edit_service", text=text, person="correct_setting", service=service)
+        return make_correction_step(self._state, self._stack, text, person, action, service)
+
+    def _describe_correction(self) -> tuple[str, PersonTask, StepAction]:
+        cause, service = self._cause, self._cause.service
+        if self._has_lost_node():
+            return "Check the lost node and the data", "investigate", "view_nodes"
+        if CANNOT_RUN_IMAGE in cause.reason:
+            return "Start a node with Docker or Podman", "provide_node", "view_nodes"
+        if "out of memory" in cause.reason:
+            return f"Raise the memory limit of {service}", "correct_code", "edit_service"
+        if "nothing listens on" in cause.reason:
+            return f"Give {service} the port that its program listens on", "correct_code", "edit_service"
+        if advise_disabling_tls(service, cause.last_lines):
+            return f"Let {service} connect to its database without TLS", "correct_code", "edit_variables"
+        match cause.stage:
+            case "clone":
+                return "Check the repository's URL, branch and credentials", "investigate", "edit_source"
+            case "test" | "build":
+                return "Correct the code that fails in the log", "correct_code", "view_logs"
+            case "config":
+                return "Correct the stack's files", "correct_code", "view_logs"
+            case "pull":
+                return f"Correct the image of {service}, or log in to its registry", "correct_code", "registry_login"
+            case "placement":
+                return f"Make a node available for {service}, or lower its requirements", "provide_node", "view_nodes"
+            case "health_check":
+                return f"Correct the code or the health check of {service}", "correct_code", "edit_service"
+            case "migration" | "start":
+                return f"Correct the code or the command of {service}", "correct_code", "view_logs"
+            case _:
+                return "Remove the cause", "investigate", "view_logs"
+
+    def _list_rollbacks(self) -> Iterator[NextStep]:
+        """Yield the ways back to the last working version."""
+        state, stack = self._state, self._stack
+        if (current := find_current_deploy(state, stack)) is None or not has_deployed_code(state, stack):
+            return
+        later = [each for each in list_deploys(state, stack) if each.number >= current.number]
+        has_tried = any(
+            each.source.kind == "rollback" or (each.rollback_changes and each.status is StackDeployStatus.FAILED)
+            for each in later[1:]
+        )
+        if later[0].number == current.number and not has_tried:
+            command = ("rollback", stack, "--stack", "--to", str(current.number))
+            text = f"Roll back to deploy {current.number}, the last one that worked."
+            yield NextStep(action="roll_back", text=text, command=command)
+        elif has_tried and (advice := advise_data_rollback(state, stack)):
+            partial = ("--partial",) * ("--partial" in advice)
+            yield NextStep(
+                action="roll_back_with_data",
+                text="If the new version has migrated the data, you can instead roll back with the data.",
+                command=("stack", "rollback", stack, "--with-data", *partial),
+                is_alternative=True,
+                loses="all writes since the restored snapshot or backup, whose time the command shows first",
+            )

@@ -1,0 +1,226 @@
+"""Chooses the next steps for a stack's status, and explains why its site is not running."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from api.views.failure_steps import choose_steps_after_failure, make_correction_step, make_deploy_step
+from api.views.next_step import NextStep
+from api.views.stack_drift import StackUnapplied
+from api.views.stack_failure_cause import compute_site_status, find_current_failure
+from api.views.stack_summary import SummaryInputs, find_entry_in_progress, format_name_list
+from consensus.model.added_database import find_added_database_volume
+from consensus.model.app import App
+from consensus.model.namespace import strip_namespace
+from consensus.model.restore import Restore
+from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
+from consensus.model.stack_rendering import Unapplied
+from consensus.queries.backups.restores import explain_stop_by_restore
+from consensus.queries.network.unserved_domains import list_domain_commands
+from consensus.queries.root_causes import find_root_cause
+from consensus.queries.stacks.stack_deploys import find_row_by_name, list_desired_replicas
+from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
+from consensus.queries.stacks.stack_rendering import find_rendering
+from consensus.queries.volumes.data_holds import list_apps_under_data_hold
+from consensus.store import secondary_indexes
+from consensus.store.state import State
+
+_FAILING = ("failed", "degraded")
+_WAITING = ("deploying", "suspended")
+
+
+def choose_stack_steps(
+    state: State, stack: SummaryInputs, *, shows_logs: bool, shows_variables: bool
+) -> list[NextStep]:
+    """Return the steps that lead to a healthy stack, in order. There are none while an operation is in progress."""
+    name, entries = stack.name, list_history_entries(state, stack.name)
+    if find_entry_in_progress(entries) is not None:
+        return []
+    if state.is_namespace_suspended(name):
+        text = "Ask an administrator to resume the suspended tenant."
+        return [NextStep(action="view_alerts", text=text, person="investigate")]
+    if explain_stop_by_restore(state, name):
+        return [_restore_again(name, "The stack stays stopped, because its data is incomplete")]
+    repairs = list(_list_repairs(state, stack, shows_logs=shows_logs, shows_variables=shows_variables))
+    # Each repair ends with a deploy, which also brings everything else that is missing.
+    deploys = repairs or list(_list_reasons_to_deploy(state, stack, entries))[:1]
+    settings = (step for each in stack.unapplied for step in _list_setting_repairs(state, name, each))
+    steps = [*_list_prerequisites(state, stack), *deploys, *settings]
+    if entries and isinstance(restore := entries[-1].row, Restore) and restore.status == "failed":
+        steps.append(_restore_again(name, f"Restore {entries[-1].number} has failed"))
+    return steps
+
+
+def explain_outage(state: State, stack: SummaryInputs) -> str:
+    """Return a sentence on why the stack's site is not running, or "" if it runs."""
+    if not _has_code(state, stack.name):
+        return "No site is running, because the stack's files are not deployed."
+    stopped = _list_stopped_services(state, stack)
+    facts = [
+        *(["all services are stopped"] if stack.status == "scaled_down" else (f"{it} is stopped" for it in stopped)),
+        *(f"{each.name} is failing" for each in stack.services if each.status in _FAILING),
+        *(
+            f"{each.name} has not started"
+            for each in stack.services
+            if each.status in _WAITING and not each.running_replicas
+        ),
+        *(f"{name} was deleted" for name in _list_deleted_services(state, stack.name)),
+        *(f"nothing serves {each.name}" for each in stack.unapplied if each.kind == "domain"),
+    ]
+    if compute_site_status(state, stack.name) == "down":
+        return f"The site is down: {format_name_list(facts) or 'no replica serves it'}."
+    return f"The stack is not fully running: {format_name_list(facts)}." if facts else ""
+
+
+def _list_apps(state: State, stack: str) -> list[App]:
+    return [state.apps[key] for key in state.find(secondary_indexes.APPS_BY_STACK, stack)]
+
+
+def _has_code(state: State, stack: str) -> bool:
+    """Return whether the stack has any service other than added databases."""
+    has_jobs = bool(state.get_indexed_keys(secondary_indexes.JOBS_BY_STACK, stack))
+    return has_jobs or any(find_added_database_volume(app.spec) is None for app in _list_apps(state, stack))
+
+
+def _list_stopped_services(state: State, stack: SummaryInputs) -> list[str]:
+    """Return the stopped services that the site needs. A stopped worker is a choice, and not an outage."""
+    apps = _list_apps(state, stack.name)
+    stopped = [app for app in apps if (record := state.stopped_apps.get(app.name)) and not record.by_spec]
+    awaited = {each.app for app in apps if app not in stopped for each in app.spec.depends_on}
+    return [
+        strip_namespace(app.name)
+        for app in stopped
+        if stack.status == "scaled_down"
+        or app.name in awaited
+        or app.spec.routes
+        or any(app.spec.published_container_ports.values())
+        or find_added_database_volume(app.spec) is not None
+    ]
+
+
+def _list_deleted_services(state: State, stack: str) -> list[str]:
+    rendering = find_rendering(state, stack)
+    names = () if rendering is None else sorted(rendering.apps)
+    return [name for name in names if find_row_by_name(state, "apps", stack, name) is None]
+
+
+def _list_prerequisites(state: State, stack: SummaryInputs) -> Iterator[NextStep]:
+    """Yield the steps without which no deploy can make the stack healthy."""
+    name = stack.name
+    for key in (key for key in list_apps_under_data_hold(state) if state.apps[key].spec.namespace == name):
+        text = f"Save the data that {strip_namespace(key)} writes outside its volume, as its alert describes."
+        yield NextStep(action="view_alerts", text=text, person="investigate", service=strip_namespace(key))
+    unplaced = [
+        strip_namespace(app.name)
+        for app in _list_apps(state, name)
+        if any(task.is_unschedulable for task in list_desired_replicas(state, app))
+    ]
+    if unplaced:
+        text = f"Make a node available for {format_name_list(unplaced)}, or lower the requirements."
+        yield NextStep(action="view_nodes", text=text, person="provide_node", service=unplaced[0])
+    stopped = _list_stopped_services(state, stack)
+    if stopped and stack.is_only_paused:
+        # `stack start` would also resume the other paused services.
+        yield NextStep(
+            action="start", text=f"Resume {format_name_list(stopped)}.", command=("start", *stopped, "-n", name)
+        )
+    elif stopped:
+        yield NextStep(action="start", text="Start the stopped services.", command=("stack", "start", name))
+    if stack.source is not None and stack.source.poll_error:
+        text = "Check the repository's URL, branch and credentials."
+        yield NextStep(action="edit_source", text=text, person="investigate")
+
+
+def _list_repairs(state: State, stack: SummaryInputs, *, shows_logs: bool, shows_variables: bool) -> Iterator[NextStep]:
+    """Yield the steps for the stack's failed deploy, or else for the service that is failing."""
+    name, failing = stack.name, [each.name for each in stack.services if each.status in _FAILING]
+    entry = find_current_failure(state, name)
+    if entry is not None and (cause := find_root_cause(state, entry)) is not None:
+        cause = cause if shows_logs else replace(cause, last_lines=())
+        yield from choose_steps_after_failure(
+            state, name, entry, cause, is_down=bool(failing), shows_variables=shows_variables
+        )
+    elif failing:
+        text = f"Find out in its logs why {failing[0]} fails, and correct the code or the setting"
+        yield make_correction_step(state, name, text, "investigate", "view_logs", failing[0])
+    elif stack.message:
+        text = "Find out in the logs why requests fail or are slow, and correct the code or the setting"
+        yield make_correction_step(state, name, text, "investigate", "view_logs")
+
+
+def _list_reasons_to_deploy(state: State, stack: SummaryInputs, entries: Sequence[HistoryEntry]) -> Iterator[NextStep]:
+    """Yield a step for each difference that a deploy of the files removes, the most important first."""
+    name, source, kinds = stack.name, stack.source, {each.kind for each in stack.unapplied}
+    if not _has_code(state, name):
+        yield make_deploy_step(state, name, "Deploy the stack's files")
+    if source is not None and source.rolled_back and "commit" in kinds:
+        # Deploying the newest commit as it is would bring back the fault that was rolled back.
+        text = "The stack runs an earlier commit. To leave it, correct the code"
+        yield make_correction_step(state, name, text, "correct_code", "deploy")
+    if "commit" in kinds:
+        yield make_deploy_step(state, name, "Deploy the newest commit")
+    if (rejected := _find_version_rejected_before_settings_change(entries)) is not None:
+        text = f"Deploy {rejected.number} was rolled back, and the settings have changed since. Deploy its files again"
+        yield make_deploy_step(state, name, text)
+    if deleted := _list_deleted_services(state, name):
+        yield make_deploy_step(state, name, f"To bring back {format_name_list(deleted)}, deploy")
+    if kinds & {"variable", "update", "setting"} or stack.failed_updates:
+        yield make_deploy_step(state, name, "To apply the pending changes, deploy")
+    if source is not None and source.drifted:
+        text = "Add the manual changes that you want to keep to the repository"
+        yield make_correction_step(state, name, text, "correct_code", "deploy")
+
+
+def _find_version_rejected_before_settings_change(entries: Sequence[HistoryEntry]) -> StackDeploy | None:
+    """Return the newest deploy of files if it was rolled back, and only changes of settings have followed it."""
+    for row in (each.row for each in reversed(entries)):
+        if not isinstance(row, StackDeploy):
+            break
+        if not row.source.settings:
+            is_rejected = row.status is StackDeployStatus.ROLLED_BACK and row.source.kind != "rollback"
+            return row if is_rejected and row.failures and row is not entries[-1].row else None
+    return None
+
+
+def _list_setting_repairs(state: State, stack: str, setting: StackUnapplied) -> Iterator[NextStep]:
+    """Yield the steps for a saved setting that has lost its service."""
+    name, service = setting.name, setting.service
+    if setting.kind == "domain":
+        commands = list_domain_commands(state, stack, Unapplied(kind="domain", service=service, name=name))
+        for command in commands:
+            removal = f"{'Or remove' if len(commands) > 1 else 'Remove'} the saved domain {name}."
+            text = f"Serve {name} from {command[3]}." if command[1] == "add" else removal
+            yield NextStep(
+                action="edit_domains",
+                text=text,
+                command=command,
+                service=command[3],
+                is_alternative=command is not commands[0],
+            )
+    elif setting.kind in ("service", "volume"):
+        if setting.kind == "service":
+            text, template = f"Choose the service that {service} extends.", (service, "--extends", "SERVICE")
+        else:
+            text, template = f"Choose the service that mounts volume {name}.", ("SERVICE", "-v", f"{name}:PATH")
+        yield NextStep(
+            action="edit_service", text=text, person="supply_value", template=("set", *template, "-n", stack)
+        )
+        removal_command = ("unset", service, "-n", stack, "--all")
+        yield NextStep(
+            action="edit_service",
+            text=f"Or remove the settings of {service}.",
+            command=removal_command,
+            is_alternative=True,
+        )
+
+
+def _restore_again(stack: str, fact: str) -> NextStep:
+    return NextStep(
+        action="restore",
+        text=f"{fact}. Remove the cause, then restore it again.",
+        person="investigate",
+        template=("backup", "restore", stack),
+        loses="all writes since the recovery point, whose time the command shows first",
+    )

@@ -1,0 +1,115 @@
+"""The steps that the command line prints after a failed deploy repair the stack when they are typed as they stand."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+
+import pytest
+
+pytestmark = pytest.mark.slow
+
+NEEDS = ("MAIL_KEY", "SESSION_KEY")
+
+
+async def web(process):
+    environment = process.read_environment()
+    for name in (name for name in process.argv[1:] if not environment.get(name)):
+        process.print(f"KeyError: '{name}'", "stderr")
+        return 1
+    return await process.serve()
+
+
+class Shop:
+    def __init__(self, cluster, folder):
+        self.cluster, self.file = cluster, folder / "compose.yaml"
+
+    def write(self, *needs, services=("web",), **more):
+        service = {"image": "app:local", "pull_policy": "never", "command": ["web", *needs], "restart": "always"}
+        # Only MAIL_KEY can come from a stack variable.
+        service |= {"environment": {"MAIL_KEY": "${MAIL_KEY:-}"}, "x-hivemind": {"progress_deadline": "10s"}, **more}
+        self.file.write_text(json.dumps({"name": "shop", "services": dict.fromkeys(services, service)}))
+
+    def run(self, line, code=0):
+        done = self.cluster.cli(1, *shlex.split(line))
+        assert code in (None, done.returncode), done.stdout + done.stderr
+        return done.stderr
+
+    def read(self):
+        return json.loads(self.cluster.cli(1, "stack", "info", "shop", "-o", "json").stdout)
+
+    def follow(self, output):
+        """Type the first printed command until none is printed, and return the commands."""
+        typed = []
+        while commands := re.findall(r"^Step 1: .* Run `hivemind (.*)`$", output, re.MULTILINE):
+            typed.append(commands[0])
+            assert len(typed) < 8, typed
+            output = self.run(commands[0].replace("=VALUE", "=value"), code=None)
+        stack = self.read()
+        assert (stack["summary"]["status"], stack["next_steps"], stack["outage"]) == ("running", [], ""), output
+        return typed
+
+
+@pytest.fixture
+def shop(simulate, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    programs = dict.fromkeys(("redis-server", "postgres", "other"), lambda process: process.serve())
+    monkeypatch.setattr("consensus.model.process_engine_support._runs_program_from_image", lambda _: False)
+    return Shop(simulate(nodes=1, programs={"web": web, **programs}), tmp_path)
+
+
+def add_service(shop):
+    spec = {"name": "cache", "image": "app:local", "command": ["other"], "replicas": 1}
+    with shop.cluster.client(1) as client:
+        response = client.patch("/api/stacks/shop/settings", json={"services": {"cache": {"spec": spec}}})
+    assert response.is_success, response.text
+    shop.run("stack wait shop")
+
+
+BEGINNINGS = {
+    "nothing": lambda shop: None,
+    "database": lambda shop: shop.run("database add redis -n shop"),
+    "two databases": lambda shop: [shop.run(f"database add {name} -n shop") for name in ("redis", "postgres")],
+    "service": add_service,
+}
+
+
+@pytest.mark.parametrize("beginning", BEGINNINGS)
+def test_settings_alone_repair_a_first_deploy(shop, beginning):
+    BEGINNINGS[beginning](shop)
+    shop.write(*NEEDS)
+    output = shop.run("stack deploy shop", code=1)
+    assert "Rolled back" not in output
+    assert shop.follow(output) == ["env set -n shop MAIL_KEY=VALUE", "env set -n shop --service web SESSION_KEY=VALUE"]
+    assert {each["name"]: each["status"] for each in shop.read()["services"]}["web"] == "running"
+
+
+def test_a_second_failed_deploy_with_a_new_service_stays_for_its_settings(shop):
+    shop.write("MAIL_KEY")
+    shop.run("stack deploy shop", code=1)
+    shop.write("MAIL_KEY", services=("web", "worker"))
+    output = shop.run("stack deploy shop", code=1)
+    assert "hivemind stack rollback" not in output
+    assert shop.follow(output) == ["env set -n shop MAIL_KEY=VALUE"]
+    assert [each["name"] for each in shop.read()["services"]] == ["web", "worker"]
+
+
+def test_the_steps_lead_from_a_rollback_to_the_new_version(shop):
+    shop.write()
+    assert "Step 1" not in shop.run("stack deploy shop")
+    shop.write("MAIL_KEY", "REDIS_URL")
+    typed = shop.follow(shop.run("stack deploy shop", code=1))
+    deploy = "stack deploy shop"
+    assert typed == ["env set -n shop MAIL_KEY=VALUE", deploy, "database add redis -n shop", deploy]
+
+
+def test_a_success_says_that_the_site_is_not_running(shop):
+    assert "No site is running" in shop.run("database add redis -n shop")
+    shop.write(ports=["28080:80"])
+    shop.run("stack deploy shop")
+    shop.run("stack stop shop")
+    for line in ("env set -n shop MAIL_KEY=value", "stack wait shop"):
+        output = shop.run(line)
+        assert "succeeded.\nThe site is down: all services are stopped.\n" in output
+    assert shop.follow(shop.run("stack info shop")) == ["stack start shop"]
