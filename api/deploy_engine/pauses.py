@@ -30,13 +30,16 @@ def select_pauses_for_run(state: State, stack: str, run_id: str, rendering: Rend
     run = state.pipeline_runs.get(run_id)
     if not run_id or (run is not None and run.reason in USER_RUN_REASONS):
         return frozenset()
-    old, new = ({} if each is None else each.apps for each in (find_rendering(state, stack), rendering))
-    resized = (name for name in old.keys() & new.keys() if _get_size(old[name]) != _get_size(new[name]))
+    old, new = map(_map_replica_counts, (find_rendering(state, stack), rendering))
+    resized = (name for name in old.keys() & new.keys() if old[name] != new[name])
     return frozenset(list_paused_services(state, stack)).difference(resized)
 
 
-def _get_size(spec: AppSpec) -> int | None:
-    return None if spec.is_global else spec.replicas
+def _map_replica_counts(rendering: Rendering | None) -> dict[str, tuple[str, int | None]]:
+    """Return each app's mode, and the replica count that the files or settings specify, if any."""
+    if rendering is None:
+        return {}
+    return {name: (it.mode, None if name in rendering.unsized else it.replicas) for name, it in rendering.apps.items()}
 
 
 def select_pauses_for_rollback(

@@ -69,7 +69,7 @@ def test_a_stack_fails_follows_drifts_and_goes_back(
             expect(page.locator(".rollout")).to_contain_text(f"{first[:10]} {MARKUP}")
             open_tab(page, "Deploys")
             expect(page.locator(".facts").first).to_contain_text(f"{first[:10]} {MARKUP}")
-            client.post("/api/scale", json={"name": "blog/web", "replicas": 0}).raise_for_status()
+            client.post("/api/scale", json={"name": "blog/web", "replicas": 2}).raise_for_status()
             expect(page.get_by_role("table", name="drift")).to_contain_text("replicas")
 
             second = git.push("Scale it", {"deploy/compose.yaml": f"{COMPOSE}    scale: 1\n"})

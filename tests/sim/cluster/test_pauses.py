@@ -172,6 +172,10 @@ def test_a_changed_count_resumes_only_its_service(site):
     assert site.get()["paused"] == ["tick"]
     site.poll(site.write())
     site.check(["tick"])
+    site.pause(["worker"])
+    site.command("scale", "web=0")
+    site.poll(site.write(web={"scale": 1}))
+    site.check(["tick", "worker"])
 
 
 def test_a_push_starts_a_stopped_stack_except_for_its_pauses(site):

@@ -134,10 +134,11 @@ async def test_a_cancelled_run_leaves_its_commit_undeployed(clock, world):
 @pytest.mark.parametrize(
     ("method", "path", "body", "drift"),
     [
-        ("POST", "/scale", {"name": "web", "replicas": 3}, ("web", "changed", ["replicas"])),
-        ("POST", "/apps/api/stop", None, ("api", "changed", ["replicas"])),
-        ("POST", "/apps/web/stop", None, ("web", "changed", ["replicas"])),
-        ("DELETE", "/apps/api", None, ("api", "deleted", [])),
+        ("POST", "/scale", {"name": "web", "replicas": 3}, [("web", "changed", ["replicas"])]),
+        ("POST", f"/stacks/{STACK}/stop", None, [(name, "changed", ["replicas"]) for name in ("api", "web")]),
+        # A push keeps a pause, so it is no drift.
+        ("POST", "/apps/api/stop", None, []),
+        ("DELETE", "/apps/api", None, [("api", "deleted", [])]),
     ],
 )
 async def test_a_settings_change_is_no_drift_and_clears_none(clock, world, method, path, body, drift):
@@ -148,7 +149,8 @@ async def test_a_settings_change_is_no_drift_and_clears_none(clock, world, metho
     await push(world, "a", {"web": service(1), "api": service(1, deploy={"replicas": 2})})
     await change_settings(world)
     assert await list_drift() == []
-    assert (await world.admin.send(method, f"{path}?namespace={STACK}", body))[0] == 200
+    query = "" if path.startswith("/stacks") else f"?namespace={STACK}"
+    assert (await world.admin.send(method, path + query, body))[0] == 200
     await world.wait_idle()
     await change_settings(world)
-    assert await list_drift() == [drift]
+    assert await list_drift() == drift
