@@ -90,6 +90,7 @@ def test_a_stack_survives_a_broken_rename_and_a_cancel_and_returns_to_any_deploy
 
     open_tab(page, "Deploys")
     page.get_by_role("button", name="Roll back to this deploy").click()
+    expect(page.get_by_label("Keep the current secrets")).to_be_checked()
     page.get_by_role("dialog").get_by_role("button", name="Roll back").click()
     page.wait_for_url(f"**/stacks/{stack}")
     open_tab(page, "Deploys")
@@ -139,6 +140,7 @@ def test_a_cluster_with_older_nodes_still_deploys_after_a_warning(open_page, clu
     expect(page.locator(".rollout")).to_contain_text("Deploy succeeded")
 
 
+@pytest.mark.soak
 def test_a_rollback_keeps_the_secrets_unless_that_is_deselected(open_page, cluster, stack, tmp_path):
     def run(*words):
         assert (done := cluster.cli(1, *words)).returncode == 0, done.stderr

@@ -205,7 +205,7 @@ def test_an_earlier_config_file_and_a_cron_job_get_the_current_secret(shop):
     shop.run("rollback", shop.name, KEEP)
     assert shop.read("VERSION", "KEY", "conf", service="files") == ["1", "new-key", "version 1: new-key"]
     STARTS.clear()
-    shop.request("POST", f"/jobs/tick/trigger?namespace={shop.name}")
+    shop.run("job", "run", "tick", "-n", shop.name)
     wait_until(lambda: STARTS, 60, "the job's run")
     assert shop.read("VERSION", "KEY", service="migrate") == ["1", "new-key"]
 
