@@ -111,6 +111,8 @@ async def prepare_checkpoint_rollback(
         settings = await plan_exact_settings_restore(call, stack, replaced)
     else:
         settings = await plan_failed_deploy_settings_revert(call, replaced, undone)
+    if keep_secrets:
+        cap_permissions_at_data_authors(call, stack, settings.objects)
     plan, warnings = await trio.to_thread.run_sync(
         partial(
             plan_rollback,
@@ -238,6 +240,8 @@ async def prepare_rollback_to_deploy(
     settings = await plan_settings_rollback(
         call, stack, objects, row, restores_added=restores_added, keep_secrets=keep_secrets
     )
+    if keep_secrets:
+        cap_permissions_at_data_authors(call, stack, settings.objects)
     plan, warnings = await trio.to_thread.run_sync(
         partial(
             plan_rollback,

@@ -24,12 +24,13 @@ from api.dispatch.call import Call
 from api.formats.compose.stored.stored_stack import StoredStackRenderer
 from api.http.errors import Conflict, InvalidRequest
 from api.specs.secret_comparison import secret_has_value
+from api.specs.stored_input_guard import limit_to_author_permissions
 from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.apply.stack_objects import list_stack_members
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import strip_namespace
-from consensus.model.secret_references import PREFIX
+from consensus.model.secret_references import PREFIX, VARIABLES_SECRET
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_settings import StackSettings
@@ -90,7 +91,7 @@ async def keep_current_secrets(
 
     `earlier` are the settings that `objects` were deployed with, and `settings` those that the rollback stores.
     """
-    state, running = call.state, _RunningSecrets(call.state, stack)
+    running = _RunningSecrets(call.state, stack)
     derived, stale = await _render_derived_secrets(call, stack, objects, earlier, settings)
 
     def convert(service: str, spec: AppSpec) -> AppSpec:
@@ -102,14 +103,18 @@ async def keep_current_secrets(
         return transform_secret_and_config_mounts(spec, keep)
 
     apps = {name: spec and convert(name, spec) for name, spec in objects.apps.items()}
-    writes = {
+    warnings = [f"{name} keeps its earlier value until the next deploy: {reason}" for name, reason in stale.items()]
+    return KeptSecrets(replace(objects, apps=apps), _select_outdated(call, stack, derived), warnings)
+
+
+def _select_outdated(call: Call, stack: str, contents: Mapping[str, ComposeContent]) -> dict[str, ComposeContent]:
+    """Return the secrets that are missing, or whose newest version has another value."""
+    return {
         name: each
-        for name, each in derived.items()
-        if (row := find_secret(state, stack, name)) is None
+        for name, each in contents.items()
+        if (row := find_secret(call.state, stack, name)) is None
         or not secret_has_value(call, row, (each.content or "").encode())
     }
-    warnings = [f"{name} keeps its earlier value until the next deploy: {reason}" for name, reason in stale.items()]
-    return KeptSecrets(replace(objects, apps=apps), writes, warnings)
 
 
 async def _render_derived_secrets(
@@ -121,9 +126,8 @@ async def _render_derived_secrets(
     """
     if objects.rendering is None:
         generated = map_generated_secrets(settings).items()
-        return {
-            name: ComposeContent(content=text) for name, text in generated if find_secret(call.state, stack, name)
-        }, {}
+        used = {name: ComposeContent(content=text) for name, text in generated if find_secret(call.state, stack, name)}
+        return used, {}
     source = objects.rendering.source
     stored = StoredStackRenderer(call.copy_for_next_command(), stack, source, objects.files_version)
     try:
@@ -133,18 +137,19 @@ async def _render_derived_secrets(
             f"the earlier version cannot be deployed with the current secrets: {error.message}. Set what it needs with"
             f" `hivemind env set --secret -n {stack}`, or roll back without --keep-secrets"
         ) from None
+    names = rendered.derived - {make_secret_variable_mount(name).name for name in source.frozen}
+    derived = {
+        name: each for name, each in rendered.objects.secrets.items() if name in names and each.encoding == "text"
+    }
     changed = set(list_changed_secret_variables(earlier, settings))
-    if changed:
+    if earlier.all_variables != settings.all_variables or _select_outdated(call, stack, derived):
         # The earlier files have never passed admission with these values.
         stored.cap_permissions_at_input_authors(call, settings)
+        limit_to_author_permissions(call, find_secret(call.state, stack, VARIABLES_SECRET), stack)
     reasons = {**rendered.deferred, **await stored.find_unupdatable_secrets(earlier, settings)}
     # The secret of a frozen reference keeps the version that runs.
     stale = {name: text for name, text in reasons.items() if name in changed and PREFIX + name not in source.frozen}
-    frozen = {make_secret_variable_mount(name).name for name in source.frozen}
-    contents = rendered.objects.secrets.items()
-    return {
-        name: each for name, each in contents if name in rendered.derived - frozen and each.encoding == "text"
-    }, stale
+    return derived, stale
 
 
 def _list_reverted_mounts(call: Call, stack: str, objects: ReplacedObjects) -> Iterator[DataMount]:

@@ -230,6 +230,20 @@ async def test_an_admin_gives_no_power_to_a_members_undeployed_variable(
     assert "hivemind.settings" in await team.refuse(team.admin, change)
 
 
+async def test_an_admins_rollback_gives_no_power_to_a_members_kept_secret(team: Team) -> None:
+    for file in (
+        'services: {web: {image: "web:1", privileged: "${POWER:-false}"}}',
+        "services: {web: {image: 'web:2'}}",
+    ):
+        read = await team.send(team.admin, ("POST", "/stacks/shop/compose", {"file": file}))
+        await team.send(team.admin, ("PUT", "/stacks/shop", {"compose": read["compose"], "source": {"file": file}}))
+        await team.complete_rollouts()
+    power = {"variables": {"POWER": {"value": "true", "secret": True}}}
+    await team.send(team.member, ("PATCH", "/stacks/shop/settings", power))
+    rollback: Request = ("POST", "/stacks/shop/deploys/1/redeploy", {"keep_secrets": True})
+    assert "hivemind.settings" in await team.refuse(team.admin, rollback)
+
+
 async def test_a_member_still_edits_the_other_services_of_a_stack_with_power(team: Team) -> None:
     await team.send(team.admin, install(bind=True))
     await team.send(team.member, await team.edit_files(team.member, "other:1", "other:2"))
