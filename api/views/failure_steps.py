@@ -173,9 +173,26 @@ class _Failure:
         if name := find_missing_variable(cause.last_lines, given):
             step = self._set_variable(name, is_missing=True)
             return step and replace(step, text=f"Set the variable {name}, which {cause.service} lacks.")
-        if name := find_rejected_variable(cause.last_lines, given.intersection(self._source.variables)):
-            return self._make_variable_step(f"Correct the variable {name}, which {cause.service} rejects.", [name])
+        scopes = self._map_saved_variables()
+        if name := find_rejected_variable(cause.last_lines, given.intersection(scopes)):
+            text = f"Correct the variable {name}, which {cause.service} rejects."
+            return self._make_variable_step(text, [name], scopes[name])
         return None
+
+    def _map_saved_variables(self) -> dict[str, str]:
+        """Return the variables that are known to be saved: the service's own with its name, and the stack's with "".
+
+        The settings are encrypted, so this relies on the source and on the history.
+        """
+        scopes = {name: "" for name, value in self._source.variables.items() if value}
+        kept = (
+            row for row in list_deploys(self._state, self._stack) if row.status is not StackDeployStatus.ROLLED_BACK
+        )
+        for text in (each for row in kept for each in row.source.settings if each.startswith("variable ")):
+            name, _, service = text.removeprefix("variable ").partition(" of ")
+            if service in ("", self._cause.service):
+                scopes[name] = service or scopes.get(name, "")
+        return scopes
 
     def _has_server(self, engine: str) -> bool:
         apps = (self._state.apps[key] for key in list_keys(self._state, "apps", self._stack))
@@ -186,7 +203,7 @@ class _Failure:
         source, service = self._source, self._cause.service
         # A stack variable reaches a compose file's service only if the file refers to it.
         is_used = source.method == "compose" and self._spec is not None and name in self._spec.env
-        if (source.method == "dockerfile" or is_used) and not (is_missing and source.variables.get(name)):
+        if (source.method == "dockerfile" or is_used) and not (is_missing and name in self._map_saved_variables()):
             return self._make_variable_step("", [name])
         exists = any(find_row_by_name(self._state, table, self._stack, service) for table in ("apps", "jobs"))
         return self._make_variable_step("", [name], service) if exists else None

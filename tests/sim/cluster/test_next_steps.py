@@ -18,6 +18,9 @@ async def web(process):
     for name in (name for name in process.argv[1:] if not environment.get(name)):
         process.print(f"KeyError: '{name}'", "stderr")
         return 1
+    for name in (name for name in process.argv[1:] if environment[name] == "wrong"):
+        process.print(f"ValueError: {name} is invalid", "stderr")
+        return 1
     return await process.serve()
 
 
@@ -83,6 +86,20 @@ def test_settings_alone_repair_a_first_deploy(shop, beginning):
     assert "Rolled back" not in output
     assert shop.follow(output) == ["env set -n shop MAIL_KEY=VALUE", "env set -n shop --service web SESSION_KEY=VALUE"]
     assert {each["name"]: each["status"] for each in shop.read()["services"]}["web"] == "running"
+
+
+@pytest.mark.parametrize("scope", ["", "--service web "])
+def test_a_wrong_value_is_corrected_where_it_was_set(shop, scope):
+    shop.write("MAIL_KEY")
+    shop.run("stack deploy shop", code=1)
+    output = shop.run(f"env set -n shop {scope}MAIL_KEY=wrong", code=1)
+    assert shop.follow(output) == [f"env set -n shop {scope}MAIL_KEY=VALUE"]
+
+
+def test_a_variable_that_the_files_override_is_set_for_the_service(shop):
+    shop.write("MAIL_KEY", environment={"MAIL_KEY": ""})
+    typed = shop.follow(shop.run("stack deploy shop", code=1))
+    assert typed[-1] == "env set -n shop --service web MAIL_KEY=VALUE"
 
 
 def test_a_second_failed_deploy_with_a_new_service_stays_for_its_settings(shop):

@@ -69,6 +69,18 @@ async def test_the_logs_of_the_cause_need_their_permission(clock, world):
         assert (response["cause"]["logs"], "last words" in str(response)) == (None, False)
 
 
+async def test_the_next_steps_name_variables_only_to_those_who_may_read_them(clock, world):
+    await world.deploy({"web": service(1, **route())})
+    world.also_broken.add("many")
+    change = {"services": {"web": {"variables": {"VERSION": {"value": "many"}}}}}
+    _, response = await world.admin.send("PATCH", "/stacks/shop/settings", change)
+    await world.wait(response["deploy"])
+    reader = await add_reader(world, "reader", "apps")
+    (own,), (other,) = [(await each.get("/stacks/shop"))["next_steps"] for each in (world.admin, reader)]
+    assert (own["person"], own["template"][-3:]) == ("supply_value", ["--service", "web", "VERSION=VALUE"])
+    assert "VERSION" not in str(other)
+
+
 @pytest.mark.parametrize("is_secret", [False, True])
 async def test_a_failed_change_of_a_variable_is_named_as_discarded(clock, world, is_secret):
     await world.deploy({"web": service(1, **route())})
