@@ -123,6 +123,7 @@ def rewrite_contents_for_clone(contents: StackContents, target: str) -> tuple[St
         completed=contents.completed,
         interrupted=contents.interrupted,
         rendering=rendering,
+        migrations=contents.migrations,
     )
     notes = [
         note

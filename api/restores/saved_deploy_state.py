@@ -67,7 +67,7 @@ def add_deploy_state(state: State, contents: StackContents, objects: ReplacedObj
         interrupted.update(name for name, status in last.items() if status is MigrationStatus.UNKNOWN)
     outdated = _list_superseded_one_shot_services(state, contents, set(() if objects is None else objects.completed))
     applied = row.rendering and replace(row.rendering, unapplied=list_unapplied_changes(state, stack))
-    contents = replace(contents, rendering=applied if objects is None else objects.rendering)
+    contents = replace(contents, rendering=applied if objects is None else objects.rendering, migrations=row.migrations)
     return replace(contents, deploy=saved, completed=tuple(sorted(outdated)), interrupted=tuple(sorted(interrupted)))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Annotated
 
 from msgspec import Meta, Struct
@@ -38,6 +39,7 @@ from consensus.model.image import known_digest
 from consensus.model.namespace import qualify_name, strip_namespace
 from consensus.outcomes import Deployed, Refusal, Scaled
 from consensus.queries.apps.dependencies import count_replicas_before_stop, is_app_stopped
+from consensus.queries.stacks.migrated_data import warn_of_skipped_migrations
 from consensus.store.tables import find_namespace
 
 
@@ -79,13 +81,18 @@ class ScaleBody(Struct, frozen=True, forbid_unknown_fields=True):
     replicas: Annotated[int, Meta(ge=0, le=MAX_REPLICAS)]
 
 
-class ScaleAnswer(Struct, frozen=True):
-    """The result of scaling an app."""
+class ScaleAnswer(Struct, frozen=True, omit_defaults=True):
+    """The result of scaling an app.
+
+    Attributes:
+        warnings: effects of the change that the user may not have intended.
+    """
 
     name: str
     previous_replicas: int
     new_replicas: int
     message: str
+    warnings: list[str] = []
 
 
 class NameBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -206,7 +213,8 @@ async def start_app(call: Call) -> Response:
         replicas = count_replicas_before_stop(call.state, app) or await _infer_replica_count_before_stop(call, app)
     is_known = call.state.feature_level >= ENDING_APPS
     command = StartApp(app.name, max(1, replicas)) if is_known else ScaleApp(app.name, replicas)
-    return await _propose_replica_change(call, command, "Application started successfully")
+    warnings = list(warn_of_skipped_migrations(call.state, [app.name], call.deps.secret_values.open))
+    return await _propose_replica_change(call, command, "Application started successfully", warnings)
 
 
 async def _infer_replica_count_before_stop(call: Call, app: App) -> int:
@@ -220,12 +228,16 @@ async def _infer_replica_count_before_stop(call: Call, app: App) -> int:
     return next(filter(None, numbers), call.state.specs[app.name, app.revision].replicas or 1)
 
 
-async def _propose_replica_change(call: Call, command: ScaleApp | StopApp | StartApp, message: str) -> Response:
+async def _propose_replica_change(
+    call: Call, command: ScaleApp | StopApp | StartApp, message: str, warnings: Sequence[str] = ()
+) -> Response:
     name = command.name
     outcome = await call.propose(command, about=("apps", name))
     if not isinstance(outcome, Scaled):
         raise InternalError(f"unexpected outcome of a scale: {type(outcome).__name__}")
-    return Response(ScaleAnswer(strip_namespace(name), outcome.previous_replicas, outcome.new_replicas, message))
+    return Response(
+        ScaleAnswer(strip_namespace(name), outcome.previous_replicas, outcome.new_replicas, message, list(warnings))
+    )
 
 
 async def restart(call: Call) -> Response:
@@ -238,7 +250,10 @@ async def restart(call: Call) -> Response:
     name = call.resolve_name_to_row_key("apps", body.name)
     if not await _deploy_if_image_tag_moved(call, name):
         await call.propose(RestartApp(name=name), about=("apps", name))
-    return Response(Message(name=strip_namespace(name), message="Application restarted successfully"))
+    warnings = list(warn_of_skipped_migrations(call.state, [name], call.deps.secret_values.open))
+    return Response(
+        Message(name=strip_namespace(name), message="Application restarted successfully", warnings=warnings)
+    )
 
 
 async def _deploy_if_image_tag_moved(call: Call, name: str) -> bool:

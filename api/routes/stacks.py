@@ -57,6 +57,7 @@ from api.views.stack import (
     has_only_settings,
     list_stack_names,
 )
+from consensus.apply.stack_objects import list_stack_members
 from consensus.authorization.access import VIEW_ENV, Access, RequiredPermission
 from consensus.commands import DeleteAdoption, RecordStackStop
 from consensus.log.feature_levels import PAUSES
@@ -69,6 +70,7 @@ from consensus.model.task import Task
 from consensus.queries.apps.dependencies import is_app_stopped, list_ended_replicas
 from consensus.queries.stacks.adoptions import find_adoption_in_progress
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.stacks.migrated_data import warn_of_skipped_migrations
 from consensus.queries.stacks.owned_objects import list_clone_created_keys
 from consensus.queries.stacks.pauses import list_paused_services
 from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
@@ -418,7 +420,13 @@ async def _stop_start_or_restart_apps(
     if steps:
         titles = [*(title for title, _ in steps), *(f"stack {name}" for _ in records)]
         await run_atomically(call, [each for _, each in steps], titles=titles, last=records)
-    return Response(StackAnswer(name=name, message=message, objects=objects, warnings=[]))
+    started = [
+        app.name
+        for app in list_stack_members(call.state, "apps", name)
+        if changes.get(strip_namespace(app.name)) in ("start", "restart")
+    ]
+    warnings = list(warn_of_skipped_migrations(call.state, started, call.deps.secret_values.open))
+    return Response(StackAnswer(name=name, message=message, objects=objects, warnings=warnings))
 
 
 async def get_stack_logs(call: Call) -> Response | RawResponse | StreamedResponse:

@@ -34,6 +34,7 @@ from consensus.commands import BindVolume, CreateVolume, ResetVolume
 from consensus.encoding.timestamp import format_utc
 from consensus.log.feature_levels import HOST_PATH_MOVES
 from consensus.model.backup import BackupSchedule
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.namespace import Name, strip_namespace
 from consensus.model.node import NodeStatus
 from consensus.model.operation import OperationStage
@@ -331,10 +332,11 @@ async def _replace_volume_data(
     cause: str,
     *,
     remark: str = "",
+    migrations: MigrationRecords = (),
 ) -> Response:
     """Write new data with `fill`, switch the volume to it, and return the response.
 
-    `cause` describes the operation, and is stored in the `Undo` record.
+    `cause` describes the operation, and is stored in the `Undo` record. `migrations` are the new data's records.
     """
     title = f"{cause} for volume {strip_namespace(volume.name)}"
     async with (
@@ -352,7 +354,9 @@ async def _replace_volume_data(
             ) from error
         if volume.node_id != node_id or done.engine_name:
             cause = cause if supports_undo(call.state) else ""
-            await call.propose(BindVolume(volume.name, volume.node_id, node_id, done.engine_name, cause=cause))
+            await call.propose(
+                BindVolume(volume.name, volume.node_id, node_id, done.engine_name, cause=cause, migrations=migrations)
+            )
     if not note and any(copy.id not in before for copy in list_kept_copies(call.state, volume)):
         note = f"The previous data is kept {describe_retention(call.state, volume)}"
     return _audit_and_make_data_response(call, volume.name, node_id, done, _join_sentences(message, note, remark))
@@ -438,6 +442,7 @@ async def _copy_volume(call: Call, source: Volume, body: CopyBody, *, snapshot: 
         node_id=node_id,
         cloned_from=source.name,
         snapshot=snapshot,
+        migrations=source.migrations,
     )
     async with _notify_node_when_transfer_ends(call, node_id, name):
         done = await call.deps.nodes.call(node_id, COPY, CopyRequest(source.name, name))
@@ -479,7 +484,13 @@ async def roll_back(call: Call) -> Response:
         )
     target = f"snapshot {strip_namespace(snapshot.name)}"
     return await _replace_volume_data(
-        call, volume, node_id, fill, f"Volume restored to {target}", f"the rollback to {target}"
+        call,
+        volume,
+        node_id,
+        fill,
+        f"Volume restored to {target}",
+        f"the rollback to {target}",
+        migrations=snapshot.migrations,
     )
 
 

@@ -57,6 +57,8 @@ manual_changes.py           drift between running and rendered specs; content_dr
 stack_migrations.py         the migrations of a deploy, and their results
 superseded_migrations.py    cancels pending migrations that a newer deploy does not have
 stack_state_backfill.py     migrates stack rows from feature level 6
+migration_records.py        which migrations have started on which data; migration_records_backfill.py: derives that
+                            from feature level 8
 compose_adoption.py         takeover of a running Compose project by a deploy; adopted_volumes.py: its volumes
 stack_change_blockers.py    the rollouts and migrations that a change of a stack must wait for
 pauses.py                   the services of a stack that a user has stopped individually

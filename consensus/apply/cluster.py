@@ -6,6 +6,7 @@ import msgspec
 
 from consensus.apply.deployed_commit import resolve_failed_run_if_deployed
 from consensus.apply.draft import Draft
+from consensus.apply.migration_records_backfill import derive_migration_records
 from consensus.apply.pauses import derive_pauses
 from consensus.apply.stack_state_backfill import derive_stack_states
 from consensus.commands import (
@@ -20,6 +21,7 @@ from consensus.commands import (
 from consensus.log.feature_levels import (
     GUARDED_PLACEMENT,
     MEASURED_STATES,
+    MIGRATION_RECORDS,
     PAUSES,
     SAFE_RESTARTS,
     STACK_INTENT,
@@ -145,6 +147,8 @@ def raise_feature_level(draft: Draft, command: RaiseFeatureLevel) -> AnyOutcome:
                 resolve_failed_run_if_deployed(draft, stack)
         if cluster.feature_level < PAUSES <= command.level:
             derive_pauses(draft)
+        if cluster.feature_level < MIGRATION_RECORDS <= command.level:
+            derive_migration_records(draft)
     return Done()
 
 

@@ -212,6 +212,7 @@ class Draft:
             old is None
             or old.node_id != task.node_id
             or old.is_finished_job_attempt is not task.is_finished_job_attempt
+            or (task.node_id is None and task.status.final)
         ):
             if old is not None:
                 changes |= self._unindex_task_placement(old)

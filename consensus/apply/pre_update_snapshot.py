@@ -155,6 +155,7 @@ def record_snapshot_result(draft: Draft, command: RecordUpdateSnapshot) -> AnyOu
         node_id=command.node_id,
         cloned_from=volume.name,
         snapshot=True,
+        migrations=volume.migrations,
     )
     draft.put(snapshot)
     volume_copy_tracking.record_live_copy(draft, name, command.node_id, command.engine_name, line=draft.generate_id())

@@ -13,6 +13,7 @@ from consensus.apply import (
     cluster_image,
     content_drift,
     database_reports,
+    migration_records,
     rollout,
     stack_deploy,
     stack_rendering,
@@ -29,12 +30,13 @@ from consensus.model.anonymous_volume import AnonymousMount, AppVolumes
 from consensus.model.app import App, StoppedApp
 from consensus.model.backup_policy import StackBackup, StackBackupSettings
 from consensus.model.backup_selection import split_node_and_path
+from consensus.model.migration_record import MigrationRecords, rewind_records
 from consensus.model.namespace import strip_namespace
 from consensus.model.ownership import Person
 from consensus.model.restore import Restore, RestoreStatus, VolumeRestore
 from consensus.model.stack_backup_contents import StackContents
 from consensus.model.stack_checkpoint import StackCheckpoint
-from consensus.model.volume import ServerAccess
+from consensus.model.volume import ServerAccess, Volume
 from consensus.model.volume_copies import Undo, copy_id
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
 from consensus.queries.backups import restores
@@ -130,6 +132,9 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
         rendering = content_drift.renumber_restored_versions(draft.state, row.stack, row.contents.objects)
         stack_rendering.install_rendered_specs_directly(draft, row.stack, rendering)
         stack_state.record_restore_as_current_deploy(draft, swapped, row.contents.objects.deploy)
+        # A restore does not change external databases, so the stack's own records are the newer ones.
+        if (present := draft.state.stack_states.get(row.stack)) is not None and not present.migrations:
+            migration_records.set_stack_records(draft, row.stack, row.contents.objects.migrations)
     return Done()
 
 
@@ -184,13 +189,26 @@ def _swap_in_restored_volume_data(draft: Draft, row: Restore, new: VolumeRestore
     live = find_live_copy(draft.state, volume.name, volume.node_id)
     # Record no index, so that `volume undo` cannot return to a half-loaded dump.
     order = Undo(cause=f"restore {row.number} of the stack", index=0 if row.lacks_data else draft.index)
-    volume_data_replacement.swap_unused_volume_data(draft, volume, new.node_id, new.engine_name, order)
+    volume_data_replacement.swap_unused_volume_data(
+        draft, volume, new.node_id, new.engine_name, order, _find_restored_migrations(draft.state, row, new, volume)
+    )
     # A restore test of a stack that cannot start only checks its dumps, which the fetch has already done.
     is_loaded = (
         row.kind == "test" and new.source == "dump" and not find_row_by_name(draft.state, "apps", row.stack, new.app)
     )
     had_data = live is not None and live.status == "present"
     return replace(new, kept_copy=copy_id(live.engine_name) if live and had_data else "", is_loaded=is_loaded)
+
+
+def _find_restored_migrations(state: State, row: Restore, new: VolumeRestore, volume: Volume) -> MigrationRecords:
+    """Return the migration records of the data that a restore puts into `volume`."""
+    if new.source in ("kept", "snapshot"):
+        origin = state.kept_copies.get(copy_id(new.engine_name)) or state.volumes.get(new.origin)
+        return () if origin is None else origin.migrations
+    saved = None if row.contents is None or new.source == "empty" else row.contents.objects.volumes.get(new.name)
+    # The WAL may hold migrations from after the recovery point.
+    replayed = rewind_records(volume.migrations, new.until_s) if new.until_s else ()
+    return replayed or (() if saved is None else saved.migrations)
 
 
 def _restore_backup_settings(draft: Draft, row: Restore, wanted: StackContents) -> None:

@@ -16,6 +16,7 @@ from consensus.apply import (
     deploy_recovery_point,
     deployment,
     legacy_conflicts,
+    migration_records,
     stack_rendering,
     stack_state,
     superseded_migrations,
@@ -153,6 +154,7 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
     if deploy_recovery_point.needs_recovery_point(draft.state, row):
         row = replace(row, point=_make_recovery_point(draft, row, previous))
     draft.put(row := with_migration_records(draft.state, row))
+    migration_records.record_changed_commands(draft, row)
     trigger_migration_replan(draft, row)
     _prune(draft, row.stack)
     return Done()

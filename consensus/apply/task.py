@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.apply import job_run, secret_config_versions
+from consensus.apply import job_run, migration_records, secret_config_versions
 from consensus.apply.draft import Draft
 from consensus.apply.replica_slots import choose_free_slots
 from consensus.apply.volume import bind_unbound_volumes
@@ -18,6 +18,7 @@ from consensus.log.feature_levels import AWAITED_REPLICAS, NAMES_PER_NAMESPACE, 
 from consensus.model.app import App, ObservedPorts
 from consensus.model.devices import choose_devices
 from consensus.model.event import EventType
+from consensus.model.migration_record import MigrationRun, MigrationTarget
 from consensus.model.namespace import strip_namespace
 from consensus.model.node import Node, NodeStatus
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
@@ -27,6 +28,7 @@ from consensus.queries.apps.devices import map_devices_to_tasks
 from consensus.queries.apps.expected_ports import collect_declared_ports
 from consensus.queries.apps.lost_replicas import is_on_lost_node, is_stuck_on_unusable_node
 from consensus.queries.backups.restores import is_task_blocked_by_restore
+from consensus.queries.stacks import migrated_data
 from consensus.queries.stacks.operation_conflicts import find_migration_conflict
 from consensus.queries.stacks.stack_state import is_migration_blocked_by_rollback
 from consensus.queries.volumes.single_writer_rule import belongs_to_app, must_wait_for_lost_node
@@ -100,6 +102,8 @@ def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
         if node is not None and _can_place_on(draft, node, task) and not is_task_blocked_by_restore(draft.state, task):
             if find_migration_conflict(draft.state, task) is not None:
                 continue
+            if placement.migrates and (task := _admit_migration(draft, task, placement.migrates)).status.final:
+                continue
             if not may_mount_volumes_on_node(draft.state, task, node.id) or not _reserve_devices(draft, node, task):
                 continue
             status = replace(task.status, state=TaskState.ASSIGNED)
@@ -107,6 +111,30 @@ def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
             draft.put_task(task)
             bind_unbound_volumes(draft, task)
     return Done()
+
+
+def _admit_migration(draft: Draft, task: Task, targets: tuple[MigrationTarget, ...]) -> Task:
+    """Return a migration's task, ready to be placed, or complete it if a newer version has migrated its data.
+
+    Every run of a migration is placed, so this one check covers settings changes, starts, restarts and restores.
+    """
+    spec, name = draft.state.specs[task.app, task.revision], strip_namespace(task.app)
+    if not migrated_data.is_recorded_migration(draft.state, task.app, spec.namespace):
+        return task
+    migration_records.resolve_unknown_databases(draft, spec, targets)
+    if migrated_data.is_run_requested(draft.state, task, spec.namespace) or not migrated_data.is_superseded(
+        draft.state, spec, targets
+    ):
+        version = migrated_data.compute_version(draft.state, spec)
+        return replace(task, migration=MigrationRun(version=version, targets=targets))
+    message = migrated_data.describe_skip(spec.namespace, name)
+    status = TaskStatus(state=TaskState.COMPLETED, exit_code=0, final=True, message=message)
+    skipped = replace(task, status=status, placement_message="", waits_for=None)
+    draft.put_task(skipped)
+    if task.run:
+        job_run.on_task_change(draft, task, skipped)
+    migration_records.report_skip(draft, spec.namespace, name)
+    return skipped
 
 
 def _can_place_on(draft: Draft, node: Node, task: Task) -> bool:
@@ -235,6 +263,11 @@ def delete_task_record(draft: Draft, task: Task, *, recreate: bool) -> None:
 
     For a running task, the emitted event says "stopped" if its agent removed it, and "lost" if its node is lost.
     """
+    if task.migration is not None and not task.status.state.terminal:
+        node = draft.state.nodes.get(task.node_id or "")
+        if node is None or not node.tasks_count_as_alive:
+            # The node may have started it without being able to report that.
+            migration_records.record_start(draft, task)
     draft.delete_task(task)
     if task.status.state is TaskState.RUNNING:
         node = None if task.node_id is None else draft.state.nodes.get(task.node_id)
@@ -319,6 +352,8 @@ def _apply_task_status_change(draft: Draft, old: Task, task: Task) -> None:
         _record_image_architecture(draft, task)
     if status.started_at_s not in (None, before.started_at_s):
         secret_config_versions.record_secret_access(draft, task)
+    if status.started_at_s not in (None, before.started_at_s) or (task.has_completed and not old.has_completed):
+        migration_records.record_start(draft, task)
     if task.serving and (status.ports != before.ports or not old.serving):
         _record_listening_ports(draft, task)
     if task.run:

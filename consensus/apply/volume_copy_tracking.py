@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from consensus.apply import alert, volume_backup
 from consensus.apply.draft import Draft
+from consensus.apply.migration_records import set_volume_records
 from consensus.commands import (
     DeleteKeptCopy,
     ExpireKeptCopy,
@@ -30,6 +31,7 @@ from consensus.commands import (
 from consensus.log.feature_levels import OPERATIONS, SAFE_RESTARTS
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.event import EventType
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.namespace import strip_namespace
 from consensus.model.operation import OperationStep
 from consensus.model.volume import Volume
@@ -81,6 +83,8 @@ def authorize_empty_copy(draft: Draft, volume: str, node_id: str) -> None:
         pooled = can_have_pool(draft.state, node_id) and belongs_in_pool(draft.state, volume)
         engine_name = make_unique_engine_name(_cluster_id(draft), node_id, volume, line, pooled=pooled)
         _store_live_copy(draft, volume, node_id, engine_name, line, "new")
+        if (row := draft.state.volumes.get(volume)) is not None and row.node_id == node_id:
+            set_volume_records(draft, volume, ())
 
 
 def assign_uncreated_copy_to_pool(draft: Draft, volume: str, node_id: str) -> None:
@@ -137,7 +141,7 @@ def retain_live_copy_as_former_data(
         found = FoundCopy(volume=volume.name, namespace=volume.namespace, engine_name=copy.engine_name, reason=reason)
         if undo is not None and is_node_lost_or_removed(draft.state, node_id):
             undo = replace(undo, expires=False)
-        _create_kept_copy(draft, node_id, found, undo, base)
+        _create_kept_copy(draft, node_id, found, undo, base, migrations=volume.migrations)
 
 
 def discard(draft: Draft, volume: Volume, copy: LiveCopy, *, moved: bool = False) -> None:
@@ -309,7 +313,7 @@ def keep_copy_for_undo(draft: Draft, command: KeepForUndo) -> AnyOutcome:
         volume=volume.name, namespace=volume.namespace, engine_name=command.engine_name, reason="replaced"
     )
     order = Undo(cause=command.cause, index=draft.index, is_sync=command.is_sync, is_partial=command.is_partial)
-    _create_kept_copy(draft, command.node_id, found, order)
+    _create_kept_copy(draft, command.node_id, found, order, migrations=volume.migrations)
     return Done()
 
 
@@ -330,7 +334,13 @@ def _discard_kept_copy(draft: Draft, copy: KeptCopy) -> None:
 
 
 def _create_kept_copy(
-    draft: Draft, node_id: str, found: FoundCopy, undo: Undo | None = None, base: FailoverBaseline | None = None
+    draft: Draft,
+    node_id: str,
+    found: FoundCopy,
+    undo: Undo | None = None,
+    base: FailoverBaseline | None = None,
+    *,
+    migrations: MigrationRecords = (),
 ) -> KeptCopy:
     copy = KeptCopy(
         id=copy_id(found.engine_name),
@@ -345,6 +355,7 @@ def _create_kept_copy(
         found=undo is not None and undo.expires,
         undo=undo,
         base=base,
+        migrations=migrations,
     )
     draft.put(copy)
     emit_kept_copy_event(draft, EventType.KEPT_COPY_CREATED, copy)

@@ -11,11 +11,13 @@ from msgspec.structs import replace
 
 from consensus.apply import legacy_conflicts, volume_copy_tracking, volume_group
 from consensus.apply.draft import Draft
+from consensus.apply.migration_records import set_volume_records
 from consensus.apply.task import delete_task_record, mark_for_removal
 from consensus.apply.volume import bind_unbound_volumes, create_missing_volumes, used_by
 from consensus.commands import BindVolume, ClaimCopy, EndDumpLoad, ResetVolume, RestoreKeptCopy, UndoVolume
 from consensus.log.feature_levels import HOST_PATH_MOVES, RESTORED_LINES
 from consensus.model.event import EventType
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.operation import OperationStep
 from consensus.model.volume import Volume
@@ -77,6 +79,8 @@ def bind_to_node(draft: Draft, command: BindVolume) -> AnyOutcome:
     else:
         order = Undo(cause=command.cause, index=draft.index) if command.cause else None
         _switch_to_restored_copy(draft, volume, command.node_id, command.engine_name, order)
+        if not command.moved:
+            set_volume_records(draft, volume.name, command.migrations)
     return Done()
 
 
@@ -187,12 +191,15 @@ def replace_data_and_restart(draft: Draft, name: str, node_id: str, engine_name:
     return _switch_data_and_replace_replicas(draft, volume, node_id, switch)
 
 
-def swap_unused_volume_data(draft: Draft, volume: Volume, node_id: str, engine_name: str, order: Undo) -> None:
-    """Switch a volume that no container is using to a new or a kept copy."""
+def swap_unused_volume_data(
+    draft: Draft, volume: Volume, node_id: str, engine_name: str, order: Undo, migrations: MigrationRecords = ()
+) -> None:
+    """Switch a volume that no container is using to a new or a kept copy, whose records are `migrations`."""
     volume_group.prepare_data_replacement(draft, volume.name, node_id, engine_name)
     if volume.node_id is None:
         volume_group.set_default_policy(draft, volume.name)
     _switch_to_restored_copy(draft, volume, node_id, engine_name, order)
+    set_volume_records(draft, volume.name, migrations)
 
 
 def _switch_data_and_replace_replicas(
@@ -242,6 +249,7 @@ def _reinstate_kept_copy(draft: Draft, volume: Volume, copy: KeptCopy, order: Un
         if (other.volume, other.node_id) != (name, volume.node_id):
             volume_copy_tracking.detach_copy_and_mark_missing(draft, other)
     _switch_live_copy(draft, volume, copy.node_id, copy.engine_name, line=draft.generate_id(), order=order)
+    set_volume_records(draft, name, copy.migrations)
 
 
 def reset(draft: Draft, command: ResetVolume) -> AnyOutcome:

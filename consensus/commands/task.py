@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct, field
 
 from consensus.commands.base import Command
+from consensus.model.migration_record import MigrationTarget
 from consensus.model.task import TaskStatus
 from consensus.model.task_wait_reasons import AwaitsWriter, Wait
 
@@ -16,12 +17,14 @@ class Placement(Struct, frozen=True, omit_defaults=True):
         node_id: the chosen node, or None.
         message: why this node was chosen, or why none was.
         waits_for: what the task waits for before a node can take it, if that is known. `message` explains it.
+        migrates: for a stack's migration, the databases that it can reach.
     """
 
     task_id: str
     node_id: str | None = None
     message: str = ""
     waits_for: Wait | None = None
+    migrates: tuple[MigrationTarget, ...] = ()
 
 
 class PlaceTasks(Command, frozen=True):

@@ -7,6 +7,7 @@ A volume's live copy holds its current data. A kept copy is older data that is r
 from __future__ import annotations
 
 from consensus.commands.base import Command
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.volume import Volume
 from consensus.model.volume_copies import Comparison, CopyName, DumpLoad, FoundCopy
 from consensus.model.volume_group import VolumePolicy
@@ -41,6 +42,8 @@ class BindVolume(Command, frozen=True):
     Rejected if the data is no longer on the node `expected`, or while a task uses the volume. The previous copy is
     retained, unless the data was `moved` from it. With a `cause` (`Undo.cause`), it is retained so that this request
     can be undone. A hostpath volume has no copies, and is only assigned to the node.
+
+    `migrations` are the records that came with the new data. A move keeps the volume's own.
     """
 
     name: str
@@ -49,6 +52,7 @@ class BindVolume(Command, frozen=True):
     engine_name: str = ""
     moved: bool = False
     cause: str = ""
+    migrations: MigrationRecords = ()
 
 
 class DeleteVolume(Command, frozen=True):

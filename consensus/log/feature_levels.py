@@ -284,6 +284,8 @@ LEVEL = 9
 
 The latest release supports level 8. Changes before the next release belong to level 9.
 """
+MIGRATION_RECORDS = 9
+"""From this level on, data records which versions of a migration have started on it, and older ones are skipped."""
 UDP_ALERTS = 8
 """From this level on, a node raises an alert while its gossip works only over TCP."""
 RESTIC_FORMAT = 7
@@ -797,6 +799,10 @@ _REPLICA = (
     "sidecars",
 )
 FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
+    (Placement, "migrates"): MIGRATION_RECORDS,
+    (Volume, "migrations"): MIGRATION_RECORDS,
+    (BindVolume, "migrations"): MIGRATION_RECORDS,
+    (StackContents, "migrations"): MIGRATION_RECORDS,
     (RevokeToken, "keeps_expired"): CORRECTED_TIMES,
     (Ownership, "chosen_by"): INPUT_AUTHORS,
     (StackDeploy, "adoption"): ADOPTIONS,

@@ -22,6 +22,7 @@ from consensus.model.cluster_image import ClusterImage
 from consensus.model.database import DataFacts
 from consensus.model.domain_page import DomainPage
 from consensus.model.job import JobSpec
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.namespace import Name
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.ownership import AuthorRights
@@ -85,6 +86,7 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
             from a later version.
         interrupted: the migrations that had started to change the data but had not succeeded.
         rendering: the stack's source and rendered specs; None in recovery points of versions before 0.8.0.
+        migrations: see `StackState`. Each volume has its own.
     """
 
     namespace: Name
@@ -115,6 +117,7 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
     interrupted: tuple[Name, ...] = ()
     rendering: Rendering | None = None
     pauses: tuple[Name, ...] = ()
+    migrations: MigrationRecords = ()
 
     @property
     def warnings(self) -> list[str]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from msgspec import Struct, field
 
 from consensus.model.compose_adoption import AdoptedProject
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeploySource, SavedDeploy
 from consensus.model.stack_rendering import RenderedUpdate, Rendering
@@ -57,6 +58,8 @@ class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
         rendered_settings: the settings version at the time `rendering` was stored.
         adopted: the compose project that the stack took over.
         paused: the apps and jobs that a user has stopped individually. See `consensus.queries.stacks.pauses`.
+        migrations: the versions of the migrations that have started on data outside the stack's volumes, such as an
+            external database.
     """
 
     stack: str
@@ -69,3 +72,4 @@ class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
     rendered_settings: int = 0
     adopted: AdoptedProject | None = None
     paused: tuple[str, ...] = ()
+    migrations: MigrationRecords = ()

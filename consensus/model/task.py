@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from consensus.model.container_findings import ABOUT_PORTS, FindingKind, Findings, TaskFinding
 from consensus.model.legacy_messages import parse_task_findings, parse_wait_reason
+from consensus.model.migration_record import MigrationRun
 from consensus.model.namespace import strip_namespace
 from consensus.model.task_wait_reasons import Wait
 
@@ -216,6 +217,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
             container. `placement_message` or `status.message` has the same information as text.
         containers: the statuses of the init containers and sidecars, by name. `status` is the main container's status.
             The network container `NETWORK_HOLDER` is included while `status` does not have the replica's address.
+        migration: what the task adds to the migration records when it starts; None unless it is a placed migration.
     """
 
     id: str
@@ -234,6 +236,7 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
     waits_for: Wait | None = None
     containers: dict[str, TaskStatus] = field(default_factory=dict)
     first_served_at_s: float | None = None
+    migration: MigrationRun | None = None
 
     def with_health_for_service(self, service: str) -> Task:
         """Return a copy of the task whose service health is only the check result for `service`.

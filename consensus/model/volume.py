@@ -17,6 +17,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from consensus.model.image_and_env_validation import HIDDEN
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.mount_passwords import hide_passwords
 from consensus.model.namespace import DEFAULT, strip_namespace
 from consensus.model.sizes_and_durations import Memory, memory_bytes
@@ -64,6 +65,7 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
         restored_line: the ID of the data (`LiveCopy.line`) that the last restore or rollback put in place. Backups of
             replaced data are normally flagged, because the volume may be empty by accident. Backups of this data are
             not, because a user chose it.
+        migrations: the versions of the stack's migrations that have started on the data.
     """
 
     name: str
@@ -82,6 +84,7 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
     snapshot: bool = False
     access: ServerAccess | None = None
     restored_line: str = ""
+    migrations: MigrationRecords = ()
 
     @property
     def mount_options_sealed(self) -> bytes | None:

@@ -20,6 +20,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.namespace import flatten_reference
 
 _MAX_STEM_LENGTH = 110
@@ -185,6 +186,7 @@ class KeptCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         found: whether the node has reported the copy. Until then the cluster only expects it to be there.
         size: None until the copy is found, and if the daemon cannot read the engine's files.
         comparison: the result of comparing the copy with `base`; None until the node has done so.
+        migrations: the volume's `migrations` when the copy was replaced.
     """
 
     id: str
@@ -199,6 +201,7 @@ class KeptCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     undo: Undo | None = None
     base: FailoverBaseline | None = None
     comparison: Comparison | None = None
+    migrations: MigrationRecords = ()
 
     @property
     def is_partial(self) -> bool:

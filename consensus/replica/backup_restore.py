@@ -20,10 +20,12 @@ from consensus.apply import (
 from consensus.apply import node as nodes
 from consensus.apply import user as users
 from consensus.apply.draft import Draft
+from consensus.apply.migration_records_backfill import derive_migration_records
+from consensus.apply.pauses import derive_pauses
 from consensus.apply.stack_state_backfill import derive_stack_states
 from consensus.commands import RemoveNode
 from consensus.log.entry import CommandId
-from consensus.log.feature_levels import GUARDED_PLACEMENT, STACK_STATES
+from consensus.log.feature_levels import GUARDED_PLACEMENT, MIGRATION_RECORDS, PAUSES, STACK_STATES
 from consensus.model.anonymous_volume import VolumeAdoption
 from consensus.model.cluster import Cluster
 from consensus.model.data_transfer import DataTransfer
@@ -77,6 +79,11 @@ def convert_backup_snapshot(
         # the tasks and restores that are dropped below.
         draft.put_cluster(replace(before, feature_level=cluster.feature_level))
         derive_stack_states(draft)
+    if before.feature_level < MIGRATION_RECORDS <= cluster.feature_level:
+        draft.put_cluster(replace(before, feature_level=cluster.feature_level))
+        derive_migration_records(draft)
+    if before.feature_level < PAUSES <= cluster.feature_level:
+        derive_pauses(draft)
     for node_id in sorted(image.state.nodes):
         nodes.remove(draft, RemoveNode(node_id, force=True))
     for node_id in sorted(draft.state.removed_nodes):

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from consensus import clock
 from consensus.model.task import Task
+from consensus.queries.stacks.migrated_data import OpenSecret
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.orchestrator.membership_view import MemberSource
@@ -30,6 +31,7 @@ class OrchestratorDeps:
         self_id: this node's id.
         fsm: this node's replica of the state.
         proposer: submits to this node's Raft only, so that the plans of a deposed leader are not committed.
+        open_secret: decrypts a secret, to find out which database a migration uses.
         wall_s: a function that returns the current Unix time.
     """
 
@@ -41,4 +43,5 @@ class OrchestratorDeps:
     ping: Ping
     cpu_times: CpuTimes
     last_lines: LastLines
+    open_secret: OpenSecret
     wall_s: Callable[[], float] = clock.now_s

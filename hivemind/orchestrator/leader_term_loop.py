@@ -18,7 +18,7 @@ import structlog
 import trio
 from msgspec import Struct
 
-from consensus.commands import AdvanceDeployment, AnyCommand, RaiseAlert
+from consensus.commands import AdvanceDeployment, AnyCommand, PlaceTasks, RaiseAlert
 from consensus.log.errors import ConsensusError
 from consensus.model.cluster import Cluster
 from consensus.model.deployment import DeploymentAction
@@ -35,6 +35,7 @@ from hivemind.orchestrator.deps import OrchestratorDeps
 from hivemind.orchestrator.nodes import mass_loss, rescheduling, voters
 from hivemind.orchestrator.nodes.liveness_observer import NodeObserver
 from hivemind.orchestrator.nodes.pinger import Pinger
+from hivemind.orchestrator.placing.migration_targets import attach_migration_targets
 from hivemind.orchestrator.reconciler_stages import ReconcilerCall, ReconcilerStages, Stage
 from runtime.supervision.error_boundary import catch_and_report, collect_failed_units, report_error
 from runtime.supervision.problems import end_problem, record_problem
@@ -208,6 +209,8 @@ class LeaderTermLoop:
                 with catch_and_report("last lines of a failed run"):
                     command = await append_run_log_to_alert(command, self._deps.fsm.state, self._deps.last_lines)
             try:
+                if isinstance(command, PlaceTasks):
+                    command = attach_migration_targets(command, self._deps.fsm.state, self._deps.open_secret)
                 committed = await self._deps.proposer.propose(command, timeout_s=self._config.propose_timeout_s)
             except ConsensusError:
                 raise

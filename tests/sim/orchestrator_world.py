@@ -376,6 +376,7 @@ class World:
             ping=self._ping,
             cpu_times=self._cpu_times,
             last_lines=self._last_lines,
+            open_secret=lambda state, key, version: b"",
             wall_s=self.wall_s,
         )
         await self.nursery.start(Orchestrator(deps, config).run)

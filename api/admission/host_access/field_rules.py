@@ -229,7 +229,7 @@ RULES: Mapping[type[Struct], Mapping[str, FieldAccessRule]] = {
         **_map_fields_to_rule(
             UNRESTRICTED, "name namespace size labels created_at_s node_id without_quota cloned_from snapshot"
         ),
-        **_map_fields_to_rule(UNRESTRICTED, "restored_line"),
+        **_map_fields_to_rule(UNRESTRICTED, "restored_line migrations"),
         "access": CONFINED,
     },
     # The API sets both. The encrypted options differ from `mount_options` only in passwords, which contain no commas.

@@ -7,6 +7,7 @@ database_passwords.py      queries for rotating the password of a database that 
 deploy_progress.py         computes the progress of each service during a stack deploy
 git_stacks.py              queries about stacks that a pipeline deploys from a git repository
 legacy_state_inference.py  fallbacks that infer a stack's current deploy and migration state the way version 0.6.0 did
+migrated_data.py           the data that a migration can reach, and whether a newer version has migrated it
 migrations.py              queries about a stack's data migrations: one-shot apps that must not be run twice
                            automatically
 operation_conflicts.py     mutual exclusion between long-running operations, such as backups, deploys, restores and

@@ -401,12 +401,17 @@ class AppDetail(App, frozen=True, kw_only=True):
 
 
 class Scaled(Struct, frozen=True, kw_only=True):
-    """The result of scaling an app."""
+    """The result of scaling an app.
+
+    Attributes:
+        warnings: effects of the change that the user may not have intended.
+    """
 
     name: str
     previous_replicas: int
     new_replicas: int
     message: str
+    warnings: list[str] = field(default_factory=list)
 
 
 class NextStep(Struct, frozen=True, kw_only=True):

@@ -16,6 +16,7 @@ from api.restores.contents import collect_namespace_contents
 from consensus import clock
 from consensus.model.setting import read_settings_section
 from consensus.model.trusted_ca_settings import TlsSettings
+from consensus.queries.stacks.migrated_data import OpenSecret
 from hivemind.api_server.server import ApiServer
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.backups.backup_run import BackupRunDeps
@@ -133,7 +134,7 @@ class NodeComponents:
             agent_config=agent_config,
         )
         self.images.enable_image_backups(core, keys.logins, self.containers.repositories)
-        self.orchestrator = _make_orchestrator(core, cluster, self.containers.gateway)
+        self.orchestrator = _make_orchestrator(core, cluster, self.containers.gateway, keys.secret_values.open)
         keeper = VolumeController(core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), core.nodes, clock.now_s)
         self._keep_volumes = partial(keeper.run, safe_mode=config.safe_mode)
         self._growth = AutomaticMirrorController(core.fsm, core.leader_proposer, RaftViewAdapter(core.raft), core.nodes)
@@ -285,7 +286,9 @@ class NodeComponents:
         return self.network.mesh.has_opened(port, ipv6) or self.proxy.has_opened(port)
 
 
-def _make_orchestrator(core: NodeCore, cluster: ClusterComponents, containers: ContainerGateway) -> Orchestrator:
+def _make_orchestrator(
+    core: NodeCore, cluster: ClusterComponents, containers: ContainerGateway, open_secret: OpenSecret
+) -> Orchestrator:
     config = core.config
     return Orchestrator(
         OrchestratorDeps(
@@ -297,6 +300,7 @@ def _make_orchestrator(core: NodeCore, cluster: ClusterComponents, containers: C
             ping=cluster.ping,
             cpu_times=CpuCounterReader(core.nodes),
             last_lines=LogTailReader(containers),
+            open_secret=open_secret,
         ),
         OrchestratorConfig(
             lost_after_s=config.lost_after_s,

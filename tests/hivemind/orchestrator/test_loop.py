@@ -126,6 +126,7 @@ async def opened(nodes: int = 3) -> AsyncIterator[Stage]:
         ping=stage.ping,
         cpu_times=stage.cpu_times,
         last_lines=stage.last_lines,
+        open_secret=lambda state, key, version: b"",
         wall_s=lambda: 1000.0 + stage.feed.fsm.index,
     )
     async with trio.open_nursery() as nursery:

@@ -48,7 +48,7 @@ from hivemind.progress.root_cause import (
 from hivemind.terminal.control_escaping import escape_control_sequences
 from hivemind.terminal.failure_impact import print_failure_impact
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
-from hivemind.terminal.printing import format_status, print_in_output_format
+from hivemind.terminal.printing import extract_and_print_warnings, format_status, print_in_output_format
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
@@ -397,6 +397,7 @@ def _add_lifecycle_command(verb: str, path: str, text: str) -> None:
     def command(session: Session, name: str | None, detach: bool, timeout: float) -> None:
         name = resolve_stack_name(name or session.flagged_namespace or ".")
         answer = session.ask(lambda client: client.post(path.format(name=path_part(name))))
+        answer = extract_and_print_warnings(session.output, answer)
         for change in () if detach else answer["objects"]:
             wait_for_app_change(replace(session, namespace=name), change, timeout)
         show_changes(session, answer)

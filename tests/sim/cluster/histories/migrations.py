@@ -1,4 +1,4 @@
-"""A migration is not killed, cut off from its database, doubled, or run from a rejected version."""
+"""A migration is not killed, cut off from its database, doubled, or run from a rejected or old version."""
 
 from __future__ import annotations
 
@@ -26,6 +26,13 @@ def check_start(record: Record, migration: Container) -> None:
     if earlier and not _is_requested_again(record, earlier[-1]):
         message = f"{migration} runs again without a request"
         record.fail("migration-runs-once", message)
+
+
+def check_old_code(record: Record, migration: Container, schema: int) -> None:
+    """Check a migration that has found a newer schema: only a deploy of its files may run it."""
+    deploys = record.list_operations(Effect.DEPLOYS, migration.started_s - _COMMAND_DELAY_S)
+    if not any(each.reads_files and each.version in (None, migration.version) for each in deploys):
+        record.fail("no-old-migration", f"{migration} runs on the schema of version {schema}")
 
 
 def check_stop(record: Record, container: Container) -> None:

@@ -124,8 +124,10 @@ class Site:
             databases = self._record.list_running("db", migration.namespace)
             # A database that is shutting down takes no connections, so its successor gets them.
             databases = [each for each in databases if each.is_serving] or databases
-            if (schema := max(map(_read_schema, databases), default=0)) > migration.version:
+            schemas = self._list_added_postgres(migration) or databases
+            if (schema := max(map(_read_schema, schemas), default=0)) > migration.version:
                 self._record.note(f"{migration} refuses the schema of version {schema}")
+                migrations.check_old_code(self._record, migration, schema)
                 await trio.sleep(_NO_OP_S)
                 migration.exit_code = 1
                 return 1
@@ -133,9 +135,17 @@ class Site:
             is_cut_off = not all(each.is_running for each in databases)
             await trio.sleep(_RESET_S * is_cut_off)
             migration.exit_code = 1 if is_cut_off else int(process.argv[3])
-            for db in (each for each in databases if each.folder.is_dir() and not migration.exit_code):
+            for db in (each for each in schemas if each.folder.is_dir() and not migration.exit_code):
                 (db.folder / _SCHEMA_FILE).write_text(str(migration.version))
         return migration.exit_code
+
+    def _list_added_postgres(self, migration: Container) -> list[Container]:
+        """Return the newest container of the added database to which DATABASE_URL points, if it is set."""
+        if DATABASES["pg"].variable not in migration.process.read_environment():
+            return []
+        return [each for each in self._record.added if (each.namespace, each.service) == (migration.namespace, "pg")][
+            -1:
+        ]
 
     @asynccontextmanager
     async def _track(self, process: Process) -> AsyncIterator[Container]:

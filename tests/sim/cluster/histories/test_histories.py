@@ -14,6 +14,7 @@ from tests.sim.cluster.histories.runner import Result, run_history
 pytestmark = pytest.mark.slow
 
 REGRESSIONS = [
+    "1 plain+; deploy; settle; rollback; settle; stop; settle; start; settle; set database",
     "1 pooled+; set variable; settle; deploy; settle; set domain; settle; rollback-data; settle; restore",
     "1 plain+; deploy bad-migration; settle; backup; restore",
     "1 plain; deploy migration; until migrating; cancel",

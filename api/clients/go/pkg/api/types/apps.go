@@ -1123,4 +1123,6 @@ type ScaleResult struct {
 	PreviousReplicas int    `json:"previous_replicas"`
 	NewReplicas      int    `json:"new_replicas"`
 	Message          string `json:"message"`
+	// Warnings: effects of the change that the user may not have intended.
+	Warnings *[]string `json:"warnings"`
 }

@@ -1,0 +1,129 @@
+"""Maintains the records of which migrations have started on which data (`consensus.model.migration_record`)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from consensus.apply.draft import Draft
+from consensus.log.feature_levels import MIGRATION_RECORDS
+from consensus.model.migration_record import (
+    ANY_DATABASE,
+    MigrationRecord,
+    MigrationRecords,
+    MigrationRun,
+    MigrationTarget,
+    MigrationVersion,
+)
+from consensus.model.namespace import strip_namespace
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import StackDeploy
+from consensus.model.task import Task
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.stacks.migrated_data import compute_version, describe_skip, get_records
+from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, list_deploys
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+_COMMAND_FIELDS = frozenset(("entrypoint", "command", "args"))
+
+
+def set_volume_records(draft: Draft, key: str, records: MigrationRecords) -> None:
+    """Give a volume the records that came with its new data."""
+    if (volume := draft.state.volumes.get(key)) is not None and volume.migrations != records:
+        draft.put(replace(volume, migrations=records))
+
+
+def set_stack_records(draft: Draft, stack: str, records: MigrationRecords) -> None:
+    if (row := draft.state.stack_states.get(stack)) is not None and row.migrations != records:
+        draft.put(replace(row, migrations=records))
+
+
+def resolve_unknown_databases(draft: Draft, spec: WorkloadSpec, targets: Sequence[MigrationTarget]) -> None:
+    """Assign a migration's records of an unknown database to `targets`, so that a later database counts as new."""
+    name = strip_namespace(spec.name)
+    for volume in sorted({"", *(each.volume for each in targets)}):
+        records = get_records(draft.state, spec.namespace, volume)
+        databases = [each.database for each in targets if each.volume == volume]
+        unknown = next((each for each in records if (each.migration, each.database) == (name, ANY_DATABASE)), None)
+        if unknown is not None and ANY_DATABASE not in databases:
+            resolved = (replace(unknown, database=database) for database in databases)
+            _store(draft, spec.namespace, volume, (*(each for each in records if each is not unknown), *resolved))
+
+
+def record_start(draft: Draft, task: Task) -> None:
+    """Record that a migration's task has started, or may have, and whether it has succeeded."""
+    if task.migration is not None:
+        spec = draft.state.specs[task.app, task.revision]
+        name = strip_namespace(task.app)
+        record_run(draft, spec.namespace, name, task.migration, at_s=draft.time_s, has_succeeded=task.has_completed)
+
+
+def record_run(draft: Draft, stack: str, name: str, run: MigrationRun, *, at_s: float, has_succeeded: bool) -> None:
+    """Add a run of the migration `name` to the records of its targets."""
+    if stack not in draft.state.stack_states:
+        return
+    # A version that was deployed earlier is older, even if it has never run on this data.
+    deployed = _list_deployed_versions(draft.state, stack, name)
+    versions = [*deployed[: deployed.index(run.version) if run.version in deployed else None], run.version]
+    members = _list_members_of_run(draft.state, stack, name, run.version)
+    for target in run.targets:
+        records = list(get_records(draft.state, stack, target.volume))
+        is_new = not any(each.migration == name and each.is_for(target.database) for each in records)
+        records += [MigrationRecord(migration=name, database=target.database)] * is_new
+        for index, each in enumerate(records):
+            # A migration continues the schema of one that its deploy no longer has, as after a rename.
+            is_replaced = members is not None and each.migration not in members
+            if each.is_for(target.database) and (each.migration == name or is_replaced):
+                if all(known.version != run.version for known in each.versions):
+                    each = each.with_start(versions, at_s)
+                records[index] = each.with_success(run.version) if has_succeeded else each
+        _store(draft, stack, target.volume, records)
+
+
+def record_changed_commands(draft: Draft, row: StackDeploy) -> None:
+    """Record the commands that a settings change gives to migrations, so that none counts as an old version."""
+    if draft.state.feature_level < MIGRATION_RECORDS or not row.source.settings:
+        return
+    changed = (each.name for each in row.changes if each.name in row.migrations and _COMMAND_FIELDS & {*each.fields})
+    for name in changed:
+        if (version := _find_deployed_version(draft.state, row.objects, name)) is None:
+            continue
+        for volume in ("", *list_keys(draft.state, "volumes", row.stack)):
+            if records := get_records(draft.state, row.stack, volume):
+                chosen = (each.with_chosen_command(version) if each.migration == name else each for each in records)
+                _store(draft, row.stack, volume, chosen)
+
+
+def report_skip(draft: Draft, stack: str, name: str) -> None:
+    """Add a warning about a skipped migration to the deploy in progress, if there is one."""
+    row, warning = find_deploy_in_progress(draft.state, stack), describe_skip(stack, name)
+    if row is not None and warning not in row.warnings:
+        # The version stays, because the warning invalidates none of the leader's decisions.
+        draft.put(replace(row, warnings=(*row.warnings, warning)))
+
+
+def _find_deployed_version(state: State, objects: ReplacedObjects, name: str) -> MigrationVersion | None:
+    spec = objects.apps.get(name) or objects.jobs.get(name)
+    return None if spec is None else compute_version(state, spec)
+
+
+def _list_deployed_versions(state: State, stack: str, name: str) -> list[MigrationVersion]:
+    """Return the versions of a migration in the stack's history, oldest first."""
+    return list(filter(None, (_find_deployed_version(state, row.objects, name) for row in list_deploys(state, stack))))
+
+
+def _list_members_of_run(state: State, stack: str, name: str, version: MigrationVersion) -> set[str] | None:
+    """Return the apps and jobs of the newest deploy that has this version of the migration; None if none has it."""
+    for row in reversed(list_deploys(state, stack)):
+        if _find_deployed_version(state, row.objects, name) == version:
+            return {*row.objects.apps, *row.objects.jobs}
+    return None
+
+
+def _store(draft: Draft, stack: str, volume: str, records: Iterable[MigrationRecord]) -> None:
+    if volume:
+        set_volume_records(draft, volume, tuple(records))
+    else:
+        set_stack_records(draft, stack, tuple(records))

@@ -1,0 +1,182 @@
+"""Decides which data a migration can reach, and whether a newer version has migrated that data.
+
+The records are described in `consensus.model.migration_record`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterable, Iterator
+
+import msgspec
+
+from consensus.log.feature_levels import MIGRATION_RECORDS
+from consensus.model.database_addresses import DatabaseAddress, list_database_addresses
+from consensus.model.migration_record import ANY_DATABASE, MigrationRecords, MigrationTarget, MigrationVersion
+from consensus.model.namespace import strip_namespace
+from consensus.model.secret import SecretUnavailable
+from consensus.model.secret_and_config_versions import make_version_row_key
+from consensus.model.secret_references import REFERENCE
+from consensus.model.stack_deploy import StackDeployStatus
+from consensus.model.task import Task
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.apps.dependencies import list_transitive_dependencies
+from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, find_row_by_name, is_migration
+from consensus.store import secondary_indexes
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+OpenSecret = Callable[[State, str, int], bytes]
+"""Decrypts a version of the secret with this key. Raises `SecretUnavailable`."""
+
+
+def is_recorded_migration(state: State, key: str, stack: str) -> bool:
+    """Return whether the app or job `key` is a migration of a stack, whose runs are recorded."""
+    if state.feature_level < MIGRATION_RECORDS or stack not in state.stack_states:
+        return False
+    if (app := state.apps.get(key)) is not None:
+        return key in state.get_indexed_keys(secondary_indexes.APPS_BY_STACK, stack) and is_migration(state, app)
+    return key in state.get_indexed_keys(secondary_indexes.MIGRATION_JOBS, stack)
+
+
+def is_run_requested(state: State, task: Task, stack: str) -> bool:
+    """Return whether a user has asked for this version to run: by deploying its files, or by triggering its job."""
+    row = find_deploy_in_progress(state, stack)
+    if row is None or (migration := row.migrations.get(strip_namespace(task.app))) is None:
+        return (run := state.runs.get(task.run)) is not None and run.reason == "manual"
+    deploys_files = row.source.kind != "rollback" and not row.source.settings
+    return deploys_files and row.status is StackDeployStatus.APPLYING and migration.revision == task.revision
+
+
+def compute_version(state: State, spec: WorkloadSpec) -> MigrationVersion:
+    """Return the version of a stored or user-facing spec. Variables and secrets are not part of it."""
+    files = []
+    for mount in sorted((each for each in spec.configs if each.env is None), key=lambda each: each.path("config")):
+        row = find_row_by_name(state, "config_files", spec.namespace, strip_namespace(mount.name))
+        stored = row and state.config_versions.get(make_version_row_key(row.name, mount.used_version or row.version))
+        files.append((mount.path("config"), stored and stored.content))
+    command = spec.entrypoint, spec.command, spec.args
+    return MigrationVersion(_digest(spec.image_digest or spec.image), _digest(files), _digest(command))
+
+
+def list_targets(state: State, spec: WorkloadSpec, open_secret: OpenSecret | None) -> tuple[MigrationTarget, ...]:
+    """Return the databases that a migration can reach.
+
+    These are the ones that it names. If it names none, they are its own volumes and those of its dependencies. If the
+    name may be in a secret that cannot be read, they are all of the stack's data.
+    """
+    addresses, is_complete = _read_addresses(state, spec, open_secret)
+    targets = {target for address in addresses for target in _resolve_address(state, spec, address)}
+    if not targets and not is_complete:
+        volumes = _select_data_volumes(state, list_keys(state, "volumes", spec.namespace))
+        targets = {MigrationTarget(volume, ANY_DATABASE) for volume in ("", *volumes)}
+    targets = targets or {MigrationTarget(volume, ANY_DATABASE) for volume in _list_reachable_volumes(state, spec)}
+    return tuple(sorted(targets)) or (MigrationTarget("", ""),)
+
+
+def get_records(state: State, stack: str, volume: str) -> MigrationRecords:
+    """Return the records of a volume, or with "" those of the data outside the stack's volumes."""
+    if not volume:
+        return state.stack_states[stack].migrations
+    # An unbound volume will start empty, unless a restore gives it data.
+    row = state.volumes.get(volume)
+    return () if row is None or row.node_id is None else row.migrations
+
+
+def is_superseded(state: State, spec: WorkloadSpec, targets: Iterable[MigrationTarget]) -> bool:
+    """Return whether a newer version of the migration has started on any of `targets`."""
+    name, version = strip_namespace(spec.name), compute_version(state, spec)
+    return any(
+        record.migration == name and record.is_for(target.database) and record.supersedes(version)
+        for target in targets
+        for record in get_records(state, spec.namespace, target.volume)
+    )
+
+
+def describe_skip(stack: str, name: str) -> str:
+    return (
+        f"{name} counts as completed without running, because a newer version has migrated the data;"
+        f" `hivemind stack run -n {stack} {name}` runs it anyway"
+    )
+
+
+def warn_of_skipped_migrations(state: State, keys: Iterable[str], open_secret: OpenSecret) -> Iterator[str]:
+    """Yield a warning for each of these apps that a start or restart will not run."""
+    for spec in (state.apps[key].spec for key in keys):
+        if is_recorded_migration(state, spec.name, spec.namespace) and is_superseded(
+            state, spec, list_targets(state, spec, open_secret)
+        ):
+            yield describe_skip(spec.namespace, strip_namespace(spec.name))
+
+
+def _read_addresses(
+    state: State, spec: WorkloadSpec, open_secret: OpenSecret | None
+) -> tuple[list[DatabaseAddress], bool]:
+    """Return the databases that a spec names, and whether all of its secrets could be read."""
+    variables, texts, is_complete = dict(spec.env), [], True
+    for mount in spec.secrets:
+        if (value := _read_secret(state, mount.name, mount.used_version, open_secret)) is None:
+            is_complete = False
+        elif mount.env is None:
+            texts.append(value)
+        else:
+            variables[mount.env] = value
+
+    def expand(text: str) -> str:
+        return REFERENCE.sub(lambda found: variables.get(found[1], found[0]), text)
+
+    words = (*(spec.entrypoint or ()), *(spec.command or ()), *(spec.args or ()))
+    expanded = {name: expand(value) for name, value in variables.items()}
+    return list_database_addresses(expanded, (*texts, *map(expand, words))), is_complete
+
+
+def _read_secret(state: State, key: str, version: int, open_secret: OpenSecret | None) -> str | None:
+    if open_secret is None or key not in state.secrets:
+        return None
+    try:
+        return open_secret(state, key, version or state.secrets[key].version).decode(errors="replace")
+    except SecretUnavailable:
+        # The node reports this error when it starts the container.
+        return None
+
+
+def _resolve_address(state: State, spec: WorkloadSpec, address: DatabaseAddress) -> list[MigrationTarget]:
+    """Return the volumes that hold a database. They identify it even after its service is renamed."""
+    if not address.host:
+        volumes = _list_written_volumes(state, spec)
+    else:
+        name, _, domain = address.host.partition(".")
+        servers = (state.apps[key].spec for key in list_keys(state, "apps", spec.namespace))
+        is_local = domain.partition(".")[0] in ("", spec.namespace)
+        named = (each for each in servers if is_local and name in map(strip_namespace, (each.name, *each.aliases)))
+        volumes = [
+            volume
+            for each in named
+            for volume in _list_written_volumes(state, each) or _list_reachable_volumes(state, each)
+        ]
+    return [MigrationTarget(each, _digest(address.name)) for each in volumes] or [MigrationTarget("", _digest(address))]
+
+
+def _list_reachable_volumes(state: State, spec: WorkloadSpec) -> list[str]:
+    direct = [each.app for each in spec.depends_on]
+    keys = sorted({*direct, *(each.app for each in list_transitive_dependencies(state, direct))})
+    specs = (state.apps[key].spec for key in keys if key in state.apps)
+    own = (each for each in (spec, *specs) if each.namespace == spec.namespace)
+    return [volume for each in own for volume in _list_written_volumes(state, each)]
+
+
+def _list_written_volumes(state: State, spec: WorkloadSpec) -> list[str]:
+    keys = [mount.resolve_for_replica(1).name for mount in spec.all_volume_mounts if not mount.read_only]
+    # The anonymous volumes of a migration itself hold no database: nothing else could read it.
+    if spec.name in state.app_volumes and not is_migration(state, state.apps[spec.name]):
+        keys += (mount.volume for slot in state.app_volumes[spec.name].slots.values() for mount in slot.used)
+    return _select_data_volumes(state, keys)
+
+
+def _select_data_volumes(state: State, keys: Iterable[str]) -> list[str]:
+    volumes = filter(None, map(state.volumes.get, keys))
+    return [each.name for each in volumes if each.type == "local" and not each.snapshot]
+
+
+def _digest(value: object) -> str:
+    return hashlib.sha256(msgspec.msgpack.encode(value)).hexdigest()[:12]

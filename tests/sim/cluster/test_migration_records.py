@@ -1,0 +1,322 @@
+"""Old migration code does not run on a newer schema, on whole daemons and through the command line."""
+
+from __future__ import annotations
+
+import json
+import time
+from contextlib import contextmanager
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+
+from consensus.log import feature_levels
+from tests.sim.cluster.test_build_method import build, write_files
+from tests.support.simulated.cluster import SimulatedCluster
+from tests.support.simulated.git_runs import MemoryRepository, simulate_runs
+from tests.support.simulated.pipelines import OPTIONS
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+SKIPPED = "counts as completed without running, because a newer version has migrated the data; `hivemind stack run -n"
+EXTERNAL = "postgresql://app:first-password@db.example.test/shop"
+DATABASES = {
+    "url": {"environment": {"DATABASE_URL": "postgresql://app:${PASSWORD:-x}@db/${NAME:-shop}"}},
+    "variables": {"environment": {"DB_HOST": "db", "DB_NAME": "${NAME:-shop}"}},
+    "dependency": {},
+    "file": {"environment": {"DATABASE_URL": "sqlite:////data/${NAME:-shop}.db"}, "volumes": ["files:/data"]},
+    "external": {"environment": {"DATABASE_URL": "${URL}"}},
+}
+"""How a migration finds its database."""
+CODE = ("image", "command", "config", "name")
+"""What differs between the versions of a migration."""
+
+
+class Shop:
+    """A stack whose migration refuses a newer schema, as Alembic does. `runs` has the version of each run."""
+
+    def __init__(self, folder):
+        self.folder, self.runs, self.database, self.code = folder, [], "url", "image"
+        self.servers, self.repository = {}, MemoryRepository()
+        self.programs = {"db": self._serve, "web": self._serve, "migrate": self._migrate, "chown": self._chown}
+        self.owners = []
+
+    async def _serve(self, process):
+        if process.argv[0] == "db":
+            self.servers["db"] = process.volumes["/data"]
+        return 1 if process.argv[1:] == ("broken",) else await process.serve()
+
+    async def _chown(self, process):
+        self.owners.append(process.argv[1])
+        return 0
+
+    async def _migrate(self, process):
+        configs = [Path(each.source) for each in process.spec.mounts if each.target == "/version"]
+        given = [*process.argv[1:], *(each.read_text() for each in configs), process.spec.image.rpartition(":")[2]]
+        version, variables = max(int(each) for each in given if each.isdigit()), process.read_environment()
+        self.runs.append(version)
+        url = urlsplit(variables.get("DATABASE_URL", f"//db/{variables.get('DB_NAME', 'shop')}"))
+        folder = self.servers.get(url.hostname) or process.volumes.get("/data") or self.folder / url.hostname
+        folder.mkdir(exist_ok=True)
+        schema = folder / url.path.rpartition("/")[2]
+        if variables.get("FAIL") or (schema.exists() and int(schema.read_text()) > version):
+            return 1
+        schema.write_text(str(version))
+        return 0
+
+    def run(self, *words, fails=False):
+        done = self.cluster.cli(1, *map(str, words))
+        assert bool(done.returncode) == fails, done.stdout + done.stderr
+        return " ".join((done.stdout + done.stderr).split())
+
+    def set(self, *words, **options):
+        return self.run("env", "set", "-n", "shop", *words, **options)
+
+    def deploy(self, version, *, web="good", more=None, fails=False):
+        box = {"image": "app:0", "pull_policy": "never"}
+        name = "release" if self.code == "name" and version > 1 else "migrate"
+        migrate = box | {"command": ["migrate"], "depends_on": ["db"]} | DATABASES[self.database]
+        migrate["environment"] = migrate.get("environment", {}) | {"KEY": "${KEY:-}", "FAIL": "${FAIL:-}"}
+        if self.code == "config":
+            migrate["configs"] = [{"source": "version", "target": "/version"}]
+        else:
+            migrate |= {"command": ["migrate", str(version)]} if self.code == "command" else {"image": f"app:{version}"}
+        server = box | {"restart": "always"}
+        awaited = {each: {"condition": "service_completed_successfully"} for each in (name, *(more or ()))}
+        services = {
+            "db": server | {"command": ["db"], "volumes": ["data:/data"]},
+            name: migrate,
+            "web": server | {"command": ["web", web], "depends_on": awaited, "environment": {"V": str(version)}},
+            **{each: box | keys for each, keys in (more or {}).items()},
+        }
+        volumes = {each: {"x-hivemind": {"pooled": True}} for each in ("data", "files")}
+        project = {"services": services, "volumes": volumes, "configs": {"version": {"content": str(version)}}}
+        (self.folder / "compose.yaml").write_text(json.dumps(project))
+        return self.run("stack", "deploy", "shop", "-f", self.folder / "compose.yaml", fails=fails)
+
+    def roll_back(self, *, automatically=False):
+        """Leave the code of version 1 on the schema of version 2."""
+        if self.database == "external":
+            self.set("--secret", f"URL={EXTERNAL}")
+        self.deploy(1)
+        self.deploy(2, web="broken" if automatically else "good", fails=automatically)
+        if not automatically:
+            self.run("rollback", "shop")
+        assert self.take_runs() == [1, 2]
+
+    def init_backups(self):
+        (self.folder / "target").mkdir()
+        (self.folder / "passphrase").write_text("correct horse battery staple")
+        self.run("backup", "init", self.folder / "target", "--passphrase-file", self.folder / "passphrase")
+
+    def take_runs(self):
+        runs, self.runs = self.runs, []
+        return runs
+
+    def count_runs_at_restart(self):
+        self.run("stack", "stop", "shop")
+        output = self.run("stack", "start", "shop")
+        runs = self.take_runs()
+        assert (SKIPPED in output) == (not runs), output
+        return len(runs)
+
+
+@contextmanager
+def open_shop(folder):
+    shop = Shop(folder)
+    with pytest.MonkeyPatch.context() as patch:
+        simulate_runs(patch, shop.repository, build)
+        patch.setattr("consensus.model.process_engine_support._runs_program_from_image", lambda _: False)
+        with SimulatedCluster(
+            data_dir=folder / "cluster",
+            nodes=1,
+            seed=1,
+            programs=shop.programs,
+            options=(*OPTIONS, "--label", "hivemind.unguarded=staging"),
+        ) as cluster:
+            shop.cluster = cluster
+            yield shop
+
+
+@pytest.fixture
+def shop(tmp_path):
+    with open_shop(tmp_path) as made:
+        yield made
+
+
+def list_cases():
+    for row, database in enumerate(DATABASES):
+        for column, code in enumerate(CODE):
+            marks = () if row % len(CODE) == column else pytest.mark.soak
+            yield pytest.param(database, code, row % 2 == 1, marks=marks)
+            yield pytest.param(database, code, row % 2 == 0, marks=pytest.mark.soak)
+
+
+@pytest.mark.parametrize(("database", "code", "automatically"), list(list_cases()))
+def test_a_stack_takes_every_change_after_a_rollback(shop, database, code, automatically):
+    shop.database, shop.code = database, code
+    shop.roll_back(automatically=automatically)
+    assert SKIPPED in shop.set("--secret", "KEY=rotated-key")
+    assert shop.count_runs_at_restart() == 0
+    for command in (
+        ("stack", "restart", "shop"),
+        ("start", "migrate", "-n", "shop"),
+        ("restart", "migrate", "-n", "shop"),
+    ):
+        assert SKIPPED in shop.run(*command), command
+    shop.set("--secret", "PASSWORD=second-password", f"URL={EXTERNAL.replace('first', 'second')}")
+    shop.set("--service", "migrate", "REDIS_URL=redis://cache.example.test/0")
+    assert shop.take_runs() == []
+
+    shop.deploy(3)
+    assert SKIPPED not in shop.set("KEY=another-key")
+    assert shop.take_runs() == [3, 3]
+
+
+@pytest.mark.parametrize(
+    "database", ["url", "external", *(pytest.param(each, marks=pytest.mark.soak) for each in ("variables", "file"))]
+)
+def test_a_new_database_is_migrated_and_the_former_one_is_remembered(shop, database):
+    shop.database = database
+    shop.roll_back()
+    shop.set("--secret", "NAME=other", f"URL={EXTERNAL.replace('db.', 'db2.')}")
+    assert (shop.take_runs(), shop.count_runs_at_restart()) == ([1], 1)
+    assert SKIPPED in shop.set("--secret", "NAME=shop", f"URL={EXTERNAL}")
+    assert shop.take_runs() == []
+
+
+def test_old_code_runs_if_it_is_deployed_or_run_explicitly(shop):
+    shop.roll_back()
+    advised = shop.set("KEY=1").partition(SKIPPED)[2].partition("`")[0].split()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.chdir(shop.folder)
+        shop.deploy(1, fails=True)
+        shop.run("stack", "run", "-n", *advised, fails=True)
+    assert shop.take_runs() == [1, 1]
+    # Neither attempt has made it the newest version.
+    assert shop.count_runs_at_restart() == 0
+    shop.run("set", "migrate", "-n", "shop", "--", "migrate", "--verbose")
+    assert shop.take_runs() == []
+
+
+def test_an_unchanged_one_shot_runs_beside_a_skipped_migration(shop):
+    chown = {"chown": {"command": ["chown", "${OWNER:-a}"], "volumes": ["files:/files"]}}
+    for version in (1, 2):
+        shop.deploy(version, more=chown)
+    shop.run("rollback", "shop")
+    shop.take_runs(), shop.owners.clear()
+    assert (shop.count_runs_at_restart(), shop.owners) == (0, ["a"])
+    for owner in "ba":
+        shop.set(f"OWNER={owner}")
+    assert (shop.count_runs_at_restart(), shop.owners) == (0, ["a", "b", "a", "a"])
+
+
+def test_a_migration_that_has_never_succeeded_is_not_skipped(shop):
+    shop.set("FAIL=1")
+    for version in (1, 2, 1):
+        shop.deploy(version, fails=True)
+    shop.take_runs()
+    shop.run("env", "unset", "-n", "shop", "FAIL")
+    assert shop.take_runs() == [1]
+
+
+def test_backups_clones_and_undos_carry_the_record(shop):
+    shop.init_backups()
+    shop.deploy(1)
+    shop.run("backup", "run", "shop")
+    (before,) = json.loads(shop.run("backup", "ls", "shop", "-o", "json"))
+    shop.deploy(2)
+    shop.run("rollback", "shop")
+    shop.run("backup", "run", "shop")
+    shop.take_runs()
+
+    shop.run("backup", "restore", "shop", "--point", before["id"], "--yes")
+    assert (shop.take_runs(), shop.count_runs_at_restart()) == ([1], 1)
+    shop.run("backup", "undo", "shop", "--yes")
+    assert shop.count_runs_at_restart() == 0
+    shop.run("stack", "clone", "shop", "staging")
+    assert SKIPPED in shop.run("stack", "restart", "staging")
+    shop.run("stack", "rm", "shop", "--volumes", "--yes")
+    shop.run("backup", "restore", "shop", "--yes")
+    assert shop.count_runs_at_restart() == 0
+
+
+def test_snapshots_and_retained_copies_carry_the_record(shop):
+    shop.deploy(1)
+    shop.run("volume", "snapshot", "data", "first", "-n", "shop")
+    shop.deploy(2)
+    shop.run("rollback", "shop")
+    shop.run("volume", "snapshot", "data", "second", "-n", "shop")
+    shop.take_runs()
+    for command, runs in (
+        (("rollback", "data", "first"), 1),
+        (("undo", "data"), 0),
+        (("undo", "data"), 1),
+        (("rollback", "data", "second"), 0),
+    ):
+        shop.run("stack", "stop", "shop")
+        shop.run("volume", *command, "-n", "shop", "--yes")
+        assert shop.count_runs_at_restart() == runs, command
+
+    shop.run("stack", "stop", "shop")
+    shop.run("volume", "rm", "data", "-n", "shop", "--force", "--yes")
+    assert shop.count_runs_at_restart() == 1
+
+
+def test_a_rollback_with_data_returns_to_the_record_from_before_the_deploy(shop):
+    for version in (1, 2):
+        shop.deploy(version)
+    shop.run("stack", "rollback", "shop", "--with-data", "--yes")
+    shop.take_runs()
+    assert shop.count_runs_at_restart() == 1
+
+
+def test_a_job_runs_its_old_version_only_if_it_is_triggered(shop):
+    def push(version):
+        container = {"name": "migrate", "image": f"app:{version}", "imagePullPolicy": "Never", "command": ["migrate"]}
+        container["env"] = [{"name": "DATABASE_URL", "value": EXTERNAL}]
+        pod = {"template": {"spec": {"restartPolicy": "Never", "containers": [container]}}, "backoffLimit": 0}
+        job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "migrate"}, "spec": pod}
+        web = json.loads(write_files("kubernetes", "web")["app.yaml"].replace('"serve"', '"web"'))
+        shop.repository.push({"job.yaml": json.dumps(job), "web.yaml": json.dumps(web)})
+
+    push(1)
+    shop.run("stack", "deploy", "shop", "--repository", "https://git.test/shop")
+    shop.init_backups()
+    shop.run("backup", "run", "shop")
+    push(2)
+    shop.run("pipeline", "trigger", "shop", "-n", "shop", "--follow")
+    assert shop.take_runs() == [1, 2]
+    # The external database keeps its schema.
+    shop.run("backup", "restore", "shop", "--yes")
+    assert SKIPPED in shop.set("--service", "migrate", "KEY=1")
+    assert shop.take_runs() == []
+    shop.run("job", "run", "migrate", "-n", "shop")
+    assert wait_until(shop.take_runs, 30, "the run") == [1]
+
+
+@pytest.mark.parametrize(("database", "with_data"), [("url", False), ("external", False), ("url", True)])
+def test_an_upgrade_derives_the_record_from_the_history(tmp_path, database, with_data):
+    with pytest.MonkeyPatch.context() as old:
+        old.setattr(feature_levels, "LEVEL", feature_levels.MIGRATION_RECORDS - 1)
+        with open_shop(tmp_path) as shop:
+            shop.database = database
+            shop.set("--secret", f"URL={EXTERNAL}")
+            for version in (1, 2):
+                shop.deploy(version)
+            shop.run("stack", "rollback", "shop", *("--with-data", "--yes") * with_data)
+            shop.take_runs()
+            old.undo()
+            shop.cluster.node(1).stop()
+            shop.cluster.node(1).start()
+
+            def get_level():
+                done = shop.cluster.cli(1, "cluster", "status", "-o", "json")
+                return None if done.returncode else json.loads(done.stdout)["feature_level"]
+
+            wait_until(lambda: get_level() == feature_levels.LEVEL, 60, "the new feature level")
+            time.sleep(5)  # simulated
+            assert shop.take_runs() == []
+            assert shop.count_runs_at_restart() == with_data
+            shop.set("--secret", "NAME=other", f"URL={EXTERNAL.replace('db.', 'db2.')}")
+            assert shop.take_runs() == [1]
