@@ -46,7 +46,9 @@ def choose_stack_steps(
     repairs = list(_list_repairs(state, stack, shows_logs=shows_logs, shows_variables=shows_variables))
     # Each repair ends with a deploy, which also brings everything else that is missing.
     deploys = repairs or list(_list_reasons_to_deploy(state, stack, entries))[:1]
-    settings = (step for each in stack.unapplied for step in _list_setting_repairs(state, name, each))
+    # Before the first deploy of the files, a setting has not lost its service, but waits for it.
+    orphans = stack.unapplied if _has_code(state, name) else ()
+    settings = (step for each in orphans for step in _list_setting_repairs(state, name, each))
     steps = [*_list_prerequisites(state, stack), *deploys, *settings]
     if entries and isinstance(restore := entries[-1].row, Restore) and restore.status == "failed":
         steps.append(_restore_again(name, f"Restore {entries[-1].number} has failed"))

@@ -121,6 +121,12 @@ def test_the_steps_lead_from_a_rollback_to_the_new_version(shop):
     assert typed == ["env set -n shop MAIL_KEY=VALUE", deploy, "database add redis -n shop", deploy]
 
 
+def test_a_domain_that_waits_for_the_first_deploy_is_not_to_be_removed(shop):
+    shop.run("database add redis -n shop")
+    shop.run("set web -n shop --domain http://shop.example.com=80")
+    assert [each["command"] for each in shop.read()["next_steps"]] == [["stack", "deploy", "shop"]]
+
+
 def test_a_success_says_that_the_site_is_not_running(shop):
     assert "No site is running" in shop.run("database add redis -n shop")
     shop.write(ports=["28080:80"])
