@@ -185,6 +185,9 @@ def test_a_failed_deploy_of_a_stack_is_shown_until_it_is_taken_back(open_page: A
     load(page, page.url)
     for text in ("Deploy failed", "exited with code 3", MARKUP, "Rolled back to the previous deploy", "Next step"):
         expect(result).to_contain_text(text)
+    steps = result.get_by_role("list", name="Next steps")
+    expect(steps.get_by_role("listitem")).to_contain_text(["Correct the code", "If a variable is missing"])
+    expect(steps.get_by_role("link")).to_have_text(["View logs", "Edit variables"])
     expect(page.locator("header.page")).to_contain_text("deploy failed")
     shown = page.get_by_role("main").inner_text()
     assert (shown.count("exited with code 3"), shown.count(MARKUP), shown.count("hivemind ")) == (1, 1, 0)
