@@ -13,8 +13,10 @@
 | `versions`, `saved` | the model: which version and which settings the stack may have |
 | `data`, `migrations`, `availability`, `settings`, `settled`, `own_source` | the invariants |
 | `pauses` | the invariant for paused services |
+| `advice` | the user who follows the next steps, and its invariant |
 | `left_rows` | the check for rows that outlive their stack |
 
-The model and the invariants import nothing from the product. To add an operation, add a command with its `Effect`.
+The model and the invariants import nothing from the product; only `advice` uses its command line.
+To add an operation, add a command with its `Effect`.
 Never weaken an invariant to pass: it may excuse only what the manual says.
 """

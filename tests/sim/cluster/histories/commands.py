@@ -236,8 +236,9 @@ async def _redeploy(call: Call) -> None:
 
 @_command("undo-change", f"POST {_STACK}/undo", effect=Effect.DEPLOYS, choices=_ROLLBACK_FLAGS)
 async def _undo_change(call: Call) -> None:
-    """`hivemind rollback`. The response says to which deploy it returns."""
-    response, operation = await call.send(_make_rollback_body(call)), call.operation
+    """`hivemind rollback`, with `--to` if the argument is a number. The response says to which deploy it returns."""
+    target_number = {"deploy": int(each) for each in call.arguments if each.isdigit()}
+    response, operation = await call.send(target_number or _make_rollback_body(call)), call.operation
     deploys = (each for each in reversed(call.user.record.list_operations(Effect.DEPLOYS)) if each is not operation)
     target = next((each for each in deploys if each.number == response["restores"]), None)
     operation.data_at_s = None if target is None else target.ended_s
@@ -248,7 +249,7 @@ async def _undo_change(call: Call) -> None:
 async def _change_setting(call: Call) -> None:
     user, operation = call.user, call.operation
     change = operation.change = make_change(user.record, user.project.web, *call.arguments)
-    response = await call.send(make_request(change))
+    response = await call.send(make_request(change, has_port=user.project.has_port))
     change.answered_s = trio.current_time()
     if response["deploy"] is None:
         # A build setting, or one of a stack without services, waits for its next deploy.

@@ -123,6 +123,8 @@ def draw_history(seed: int, nodes: int | None = None) -> History:
     names = [name for name in _THEMES[theme] if _fits(name, nodes, is_git=is_git)]
     steps = list(_draw_needs(rng)) if start == "needy" else []
     steps += parse_steps(_PAUSED) if theme == "pauses" else ()
+    has_port = "set" in _THEMES[theme] and rng.random() < 0.3
+    steps += [("set", "domain"), ("settle",), ("set", "port"), ("settle",)][: rng.choice((0, 2, 4)) * has_port]
     for _ in range(rng.randint(3, 6)):
         is_in_phase = bool(steps) and steps[-1][0] == "until"
         is_fault = rng.random() < ((0.9 if is_in_phase else 0.2) if theme == "faults" else 0.05 * nodes)
@@ -132,7 +134,7 @@ def draw_history(seed: int, nodes: int | None = None) -> History:
             project = project.edit(word for word in step[1:] if word in EDITS)
         phases = _list_phases(step[0], project, nodes) + ["building"] * 2 * (is_git and step[0] in _BUILDS)
         steps += [step, *_draw_pause(rng, step, phases)]
-    return History(nodes, volume, has_migration, tuple(steps), seed, is_git, start)
+    return History(nodes, volume, has_migration, tuple(steps), seed, is_git, start, has_port)
 
 
 def list_overlaps() -> Iterator[tuple[str, History]]:

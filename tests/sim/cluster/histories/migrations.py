@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from tests.sim.cluster.histories.project import STACK
 from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
+from tests.sim.cluster.histories.saved import FLAVOR, KEY
 from tests.sim.cluster.histories.versions import list_possible_versions
 
 _INTERRUPTS = Effect.STOPS | Effect.RESTORES | Effect.LOSES_NODE
@@ -84,8 +85,10 @@ def _is_requested_again(record: Record, last: Container) -> bool:
     if record.list_operations(Effect.STARTS | Effect.RESTORES, since_s):
         return True
     deploys = [each for each in record.list_operations(Effect.DEPLOYS) if each.began_s > last.started_s]
-    if any(each.change and each.change.key.kind == "database" for each in deploys):
-        # The migration gains or loses the URL.
+    if any(
+        each.change and (each.change.key.kind == "database" or each.change.key in (FLAVOR, KEY)) for each in deploys
+    ):
+        # The migration's variables change.
         return True
     return any(
         (each.name in ("redeploy", "undo-change") or each.reads_files) and each.version in (None, last.version)

@@ -16,6 +16,7 @@ STACK = "shop"
 MIGRATION_S = 6
 SLOW_MIGRATION_S = 65
 PROGRESS_DEADLINE_S = 30
+DEFAULT_PORT = 3000
 WRONG = "wrong"
 """`web` exits if a stack variable has this value."""
 VERSION_KEY = "x-version"
@@ -47,8 +48,9 @@ class Project:
 
     Attributes:
         migration_s: 0 without a migration.
-        is_invalid: whether the files require a variable that is never set, so that they cannot be read.
+        is_invalid: whether the files require a variable that only advice sets, so that they cannot be read.
         is_needy: whether `web` exits unless it has both the variable KEY and the URL of an added database.
+        has_port: whether `web` exposes the port in the variable PORT, on which it listens.
     """
 
     version: int = 0
@@ -65,6 +67,7 @@ class Project:
     is_broken: bool = False
     is_invalid: bool = False
     is_needy: bool = False
+    has_port: bool = False
 
     @property
     def can_succeed(self) -> bool:
@@ -100,12 +103,14 @@ class Project:
         needs = {self.db: {"condition": "service_healthy"}}
         web = _make_server("web", self.version, "broken" if self.is_broken else "needy" if self.is_needy else "good")
         web |= {"depends_on": dict(needs), "deploy": {"replicas": self.replicas}}
-        web["environment"] = {"FLAVOR": "${FLAVOR:-}", "KEY": "${KEY:-}", "BROKER": "${HIVEMIND_DB_REDIS_URL:-}"}
-        web["environment"] |= {"MISSING": "${MISSING:?}"} if self.is_invalid else {}
+        variables = {"FLAVOR": "${FLAVOR:-}", "KEY": "${KEY:-}"}
+        web["environment"] = variables | {"BROKER": "${HIVEMIND_DB_REDIS_URL:-}", "PORT": "${PORT:-}"}
+        web |= {"expose": [f"${{PORT:-{DEFAULT_PORT}}}"]} if self.has_port else {}
+        web["environment"] |= {"MISSING": "${MISSING:?}" if self.is_invalid else "${MISSING:-}"}
         services = {self.db: db, self.web: web}
         if self.migration_s:
             migrate = _make_service("migrate", self.version, self.migration_s, int(self.migration_fails))
-            services["migrate"] = migrate | {"depends_on": dict(needs)}
+            services["migrate"] = migrate | {"depends_on": dict(needs), "environment": variables}
             web["depends_on"]["migrate"] = {"condition": "service_completed_successfully"}
         return {
             VERSION_KEY: self.version,

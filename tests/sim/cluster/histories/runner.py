@@ -16,6 +16,7 @@ import trio
 from hivemind.node.components.wiring import NodeComponents
 from hivemind.reboots import machine_rebooter
 from runtime.backups.repository.repository import Repository
+from tests.sim.cluster.histories.advice import Follower, find_missing_advice
 from tests.sim.cluster.histories.commands import (
     CLONE,
     COMMANDS,
@@ -78,7 +79,7 @@ class Result:
 def check_steps(history: History) -> None:
     """Raises ValueError for a step that does not exist."""
     arguments = {"until": list(PHASES), "deploy": [*EDITS, *DEPLOY_OPTIONS], "settle": [], "heal": []}
-    arguments["own-source"] = []
+    arguments |= {"own-source": [], "advice": []}
     arguments |= {name: [*ROLES, "1", "2", "3"] for name in FAULTS}
     for name, *words in history.steps:
         if name not in (names := [*arguments, *COMMANDS, "wait"]):
@@ -143,6 +144,9 @@ class Run:
             case ("own-source",):
                 await self._settle()
                 await self._redeploy_own_source()
+            case ("advice",):
+                await self._settle()
+                await self._follow_advice()
             case ("heal",):
                 await self._heal()
             case (name, *_) if name in FAULTS:
@@ -216,6 +220,17 @@ class Run:
         await self._converge(find_untruth)
         self._record.note("settled")
 
+    async def _follow_advice(self) -> None:
+        async def perform(step: Step) -> Operation:
+            operation = self._send(step)
+            await self._settle()
+            return operation
+
+        follower = Follower(self._user, perform, self._settle)
+        await self._converge(find_missing_advice)
+        while await follower.follow_first_step():
+            await self._converge(find_missing_advice)
+
     async def _redeploy_own_source(self) -> None:
         if (version := await find_own_version(self._user)) is None:
             return
@@ -269,6 +284,10 @@ class Run:
         record, user = self._record, self._user
         record.note("closing")
         record.closing_s = trio.current_time()
+        lacks_data = any(each.name in ("leave", "volume-rm") for each in record.list_operations(Effect.STOPS))
+        if not lacks_data:
+            # The next steps do not cover lost data.
+            await self._follow_advice()
         if record.list_operations(Effect.CORDONS) or any(each.name == "reboot" for each in record.operations):
             for number in sorted({node.number for node in user.cluster.nodes} - user.departed):
                 await self._expect("can-be-restored", f"activate {number}")
@@ -279,7 +298,6 @@ class Run:
         for key, kind in ((FLAVOR, "stack-variable"), (KEY, "stack-secret")):
             if any(each and each.text == WRONG for each in list_possible_values(record, key, trio.current_time())):
                 await self._correct(kind)
-        lacks_data = any(each.name in ("leave", "volume-rm") for each in record.list_operations(Effect.STOPS))
         if lacks_data or not self._site.availability.is_serving or may_be_mixed(record, trio.current_time()):
             await self._repair(lacks_data=lacks_data)
         await self._expect("can-be-restored", "backup; rm volumes")

@@ -15,7 +15,7 @@ from tests.sim.cluster.histories.user import User
 COMMON_VALUES = ("postgres", "data", "shop", "redis")
 """These occur in the paths, commands, images and URLs of services that do not use the variable."""
 _KINDS = ("variable", "secret", "domain", "stack-variable", "stack-secret", "database", "postgres")
-_KINDS += ("field", "build", *EXTENSIONS)
+_KINDS += ("field", "build", "port", *EXTENSIONS)
 CHOICES = (
     *_KINDS,
     *_KINDS,
@@ -28,12 +28,13 @@ CHOICES = (
 
 
 def make_change(record: Record, service: str, kind: str, text: str = "") -> Change:
-    text = text or f"value-{len(record.operations)}.example"
+    text = text or (str(5000 + len(record.operations)) if kind == "port" else f"value-{len(record.operations)}.example")
     is_removal, kind = kind.startswith("no-"), kind.removeprefix("no-")
     key = {
         "variable": Key("variable", "MODE", service),
         "secret": Key("variable", "TOKEN", service),
         "stack-variable": FLAVOR,
+        "port": Key("variable", "PORT"),
         "stack-secret": KEY,
         "stack-secret-value": KEY,
         "domain": Key("domain", text, service),
@@ -50,7 +51,7 @@ def make_change(record: Record, service: str, kind: str, text: str = "") -> Chan
     return Change(key, None if is_removal else text, is_secret, trio.current_time())
 
 
-def make_request(change: Change) -> dict[str, Any]:
+def make_request(change: Change, *, has_port: bool) -> dict[str, Any]:
     key, is_removal = change.key, change.text is None
     if key.kind == "database":
         database = {"spec": None} if is_removal else {"database": {"engine": DATABASES[key.name].engine}}
@@ -64,7 +65,8 @@ def make_request(change: Change) -> dict[str, Any]:
         return {"services": {key.name: {"spec": None} if is_removal else added}}
     if key.kind == "domain":
         # Without HTTPS, because a certificate rightly outlives its domain.
-        route = {"domain": key.name, "tls": "off", "redirect": "https://example.com", "allow_from": ["10.0.0.0/8"]}
+        route = {"domain": key.name, "tls": "off", "allow_from": ["10.0.0.0/8"]}
+        route |= {} if has_port else {"redirect": "https://example.com"}
         return {"services": {key.service: {"remove_routes": [key.name]} if is_removal else {"routes": [route]}}}
     body = {"variables": {key.name: None if is_removal else {"value": change.text, "secret": change.is_secret}}}
     return body if key.service is None else {"services": {key.service: body}}
@@ -88,7 +90,8 @@ async def find_lost_setting(user: User, stack: dict[str, Any]) -> tuple[str, str
         for key, found in _list_found(record, web, saved):
             if found not in {each and each.text for each in saved[key]} and not _is_reported(unapplied, key, web):
                 return "settings-arrive", f"{key} is {_describe(saved[key])}, but {web} has {found!r}"
-    if domains := [key for key in keys if key.kind == "domain"]:
+    # The manual: a stack without services keeps its settings for its first deploy.
+    if stack["services"] and (domains := [key for key in keys if key.kind == "domain"]):
         served = await _list_guarded_domains(user)
         named = {each["name"] for each in unapplied}
         for key in (key for key in domains if (key in served) != (key in listed) and key.name not in named):

@@ -31,6 +31,10 @@ async def find_untruth(user: User) -> Complaint | None:
     stack = await user.get(f"/stacks/{STACK}", consistent="true")
     if stack is None:
         return ("status-is-true", f"there is no stack, but it runs {described}") if running else None
+    if not is_up and (last := stack["last_deploy"]) and last["status"] == "succeeded":
+        deploy = await user.get(f"/stacks/{STACK}/deploys/{last['number']}", consistent="true")
+        if deploy is not None and not deploy["outage"]:
+            return "result-is-true", f"deploy {last['number']} says only that it has succeeded; running: {described}"
     stored = await _map_stored_versions(user)
     if stack["status"] == "running" and not is_up and stored:
         return "status-is-true", f"the stack is running, but only with {described}"

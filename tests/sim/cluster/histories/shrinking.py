@@ -41,4 +41,5 @@ def _list_simpler(history: History) -> Iterator[History]:
     yield replace(history, has_migration=False)
     yield replace(history, start="")
     yield replace(history, is_git=False)
+    yield replace(history, has_port=False)
     yield replace(history, seed=0)

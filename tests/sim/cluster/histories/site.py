@@ -12,7 +12,7 @@ from runtime import labels
 from tests.sim.cluster.histories import migrations
 from tests.sim.cluster.histories.availability import Availability
 from tests.sim.cluster.histories.data import Ledger, check_writers
-from tests.sim.cluster.histories.project import DATABASES, STACK, WRONG
+from tests.sim.cluster.histories.project import DATABASES, DEFAULT_PORT, STACK, WRONG
 from tests.sim.cluster.histories.record import Container, Record
 from tests.support.simulated.programs import Process, Program
 
@@ -107,10 +107,13 @@ class Site:
 
     async def _run_web(self, process: Process) -> int:
         async with self._track(process) as web:
-            if not _can_start(process):
+            if error := _find_start_error(process):
+                process.print(error, "stderr")
                 web.exit_code = 1
                 return 1
             web.is_serving = True
+            if port := process.port_map.get(int(process.read_environment()["PORT"] or DEFAULT_PORT)):
+                await trio.serve_tcp(lambda stream: stream.aclose(), port, host=process.address)
             await trio.sleep_forever()
         return 0
 
@@ -174,12 +177,17 @@ def _read_schema(db: Container) -> int:
     return int(file.read_text()) if file.exists() else 0
 
 
-def _can_start(web: Process) -> bool:
+def _find_start_error(web: Process) -> str:
+    """Return the last line of the traceback with which `web` exits; "" if it starts."""
     environment = web.read_environment()
-    if web.argv[2] == "broken" or WRONG in (environment["FLAVOR"], environment["KEY"]):
-        return False
+    if web.argv[2] == "broken":
+        return "SyntaxError: invalid syntax"
+    for name in (name for name in ("FLAVOR", "KEY") if environment[name] == WRONG):
+        return f"ValueError: invalid value for {name}"
+    if web.argv[2] == "needy" and not environment["KEY"]:
+        return "KeyError: 'KEY'"
     has_url = any(each.variable in environment for each in DATABASES.values())
-    return web.argv[2] != "needy" or bool(environment["KEY"] and has_url)
+    return "KeyError: 'REDIS_URL'" if web.argv[2] == "needy" and not has_url else ""
 
 
 def _identify(process: Process) -> Container:

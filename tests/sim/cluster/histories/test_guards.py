@@ -65,6 +65,17 @@ GUARDS = {
         "site-recovers",
         "3 plain+; deploy slow-migration; until migrating; power-off web",
     ),
+    "api.views.failure_steps:_Failure._has_newer_settings": (
+        nothing,
+        "advice-works",
+        "1 plain git; deploy needy; advice",
+    ),
+    "api.views.stack_next_steps:choose_stack_steps": (empty, "advice-works", "1 plain; deploy broken; advice"),
+    "api.views.stack_next_steps:explain_outage": (
+        lambda *_: "",
+        "result-is-true",
+        "1 plain; stop; settle; set variable",
+    ),
     "consensus.queries.backups.restores:list_running_tasks": (empty, "one-writer", "1 plain; restore"),
 }
 """Each guard with its replacement, the invariant that this breaks, and a history that shows it."""

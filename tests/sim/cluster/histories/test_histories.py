@@ -36,6 +36,9 @@ REGRESSIONS = [
     "1 plain git; git-variable secret; settle; set stack-secret wrong; settle; deploy",
     "1 plain git; set stack-variable; settle; deploy; until building; set no-stack-variable",
     "1 plain; deploy secret broken; own-source",
+    "1 plain+; deploy; settle; rollback; settle; set stack-variable; advice",
+    "1 plain port; set domain; settle; set port; advice",
+    "1 plain+ git; deploy needy; advice",
 ]
 SLOW_REGRESSIONS = [
     "1 plain git; set worker; settle; set cron; settle; pause worker; pause cron; deploy webhook; settle; undo-change",
@@ -121,6 +124,10 @@ SLOW_REGRESSIONS = [
     "3 plain; deploy bad-migration now; settle; leave migration; wait 5",
     "3 plain+; restore; until migrating; power-off migration; deploy rename broken prune; until migrating",
     "3 plain+; restore; until migrating; power-off migration; deploy; until migrating; settle; rollback",
+    "1 plain; deploy needy now; settle; set stack-secret; advice",
+    "1 plain git; set domain; settle; set worker; settle; deploy rename; advice",
+    "1 plain git empty; set postgres; settle; deploy needy; settle; set stack-secret wrong; advice",
+    "1 plain git invalid; advice",
 ]
 SEEDS = [pytest.param(9, marks=pytest.mark.soak), 12]
 

@@ -54,7 +54,9 @@ class User:
         history = record.history
         self.cluster = cluster
         self.record = record
-        self.project = Project(volume_kind=history.volume, migration_s=MIGRATION_S * history.has_migration)
+        self.project = Project(
+            volume_kind=history.volume, migration_s=MIGRATION_S * history.has_migration, has_port=history.has_port
+        )
         self.repository = repository or MemoryRepository()
         self.commits: dict[str, int] = {}
         self.departed: set[int] = set()
