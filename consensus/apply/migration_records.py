@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
+from itertools import takewhile
 
 from msgspec.structs import replace
 
@@ -18,7 +19,7 @@ from consensus.model.migration_record import (
 )
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import ReplacedObjects
-from consensus.model.stack_deploy import StackDeploy
+from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.stacks.migrated_data import compute_version, describe_skip, get_records
@@ -54,29 +55,33 @@ def resolve_unknown_databases(draft: Draft, spec: WorkloadSpec, targets: Sequenc
 
 def record_start(draft: Draft, task: Task) -> None:
     """Record that a migration's task has started, or may have, and whether it has succeeded."""
-    if task.migration is not None:
-        spec = draft.state.specs[task.app, task.revision]
+    stack = draft.state.specs[task.app, task.revision].namespace
+    if task.migration is not None and stack in draft.state.stack_states:
+        members = {strip_namespace(key) for table in ("apps", "jobs") for key in list_keys(draft.state, table, stack)}
+        if (row := find_deploy_in_progress(draft.state, stack)) is not None:
+            # It deletes the old services only in its last stage.
+            members = {*row.objects.apps, *row.objects.jobs}
         name = strip_namespace(task.app)
-        record_run(draft, spec.namespace, name, task.migration, at_s=draft.time_s, has_succeeded=task.has_completed)
+        record_run(draft, stack, name, task.migration, members, at_s=draft.time_s, has_succeeded=task.has_completed)
 
 
-def record_run(draft: Draft, stack: str, name: str, run: MigrationRun, *, at_s: float, has_succeeded: bool) -> None:
-    """Add a run of the migration `name` to the records of its targets."""
-    if stack not in draft.state.stack_states:
-        return
-    # A version that was deployed earlier is older, even if it has never run on this data.
-    deployed = _list_deployed_versions(draft.state, stack, name)
-    versions = [*deployed[: deployed.index(run.version) if run.version in deployed else None], run.version]
-    members = _list_members_of_run(draft.state, stack, name, run.version)
+def record_run(
+    draft: Draft, stack: str, name: str, run: MigrationRun, members: Container[str], *, at_s: float, has_succeeded: bool
+) -> None:
+    """Add a run of the migration `name` to the records of its targets.
+
+    `members` are the apps and jobs that were deployed with it. It continues the records of all other migrations,
+    because it may be one of them under a new name.
+    """
+    versions: list[MigrationVersion] = []
     for target in run.targets:
         records = list(get_records(draft.state, stack, target.volume))
-        is_new = not any(each.migration == name and each.is_for(target.database) for each in records)
-        records += [MigrationRecord(migration=name, database=target.database)] * is_new
+        if not any(each.migration == name and each.is_for(target.database) for each in records):
+            records.append(MigrationRecord(migration=name, database=target.database))
         for index, each in enumerate(records):
-            # A migration continues the schema of one that its deploy no longer has, as after a rename.
-            is_replaced = members is not None and each.migration not in members
-            if each.is_for(target.database) and (each.migration == name or is_replaced):
+            if each.is_for(target.database) and (each.migration == name or each.migration not in members):
                 if all(known.version != run.version for known in each.versions):
+                    versions = versions or _list_versions_up_to(draft.state, stack, name, run.version)
                     each = each.with_start(versions, at_s)
                 records[index] = each.with_success(run.version) if has_succeeded else each
         _store(draft, stack, target.volume, records)
@@ -109,17 +114,11 @@ def _find_deployed_version(state: State, objects: ReplacedObjects, name: str) ->
     return None if spec is None else compute_version(state, spec)
 
 
-def _list_deployed_versions(state: State, stack: str, name: str) -> list[MigrationVersion]:
-    """Return the versions of a migration in the stack's history, oldest first."""
-    return list(filter(None, (_find_deployed_version(state, row.objects, name) for row in list_deploys(state, stack))))
-
-
-def _list_members_of_run(state: State, stack: str, name: str, version: MigrationVersion) -> set[str] | None:
-    """Return the apps and jobs of the newest deploy that has this version of the migration; None if none has it."""
-    for row in reversed(list_deploys(state, stack)):
-        if _find_deployed_version(state, row.objects, name) == version:
-            return {*row.objects.apps, *row.objects.jobs}
-    return None
+def _list_versions_up_to(state: State, stack: str, name: str, version: MigrationVersion) -> list[MigrationVersion]:
+    """Return `version` after those deployed before it, which are older even on data that they never reached."""
+    rows = (row for row in list_deploys(state, stack) if row.status is not StackDeployStatus.QUEUED)
+    deployed = filter(None, (_find_deployed_version(state, row.objects, name) for row in rows))
+    return [*takewhile(lambda each: each != version, deployed), version]
 
 
 def _store(draft: Draft, stack: str, volume: str, records: Iterable[MigrationRecord]) -> None:

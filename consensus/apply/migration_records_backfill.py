@@ -22,16 +22,19 @@ def derive_migration_records(draft: Draft) -> None:
     for stack in sorted(state.stack_states):
         present = _map_present_targets(state, stack)
         for row in list_deploys(state, stack):
+            members = {*row.objects.apps, *row.objects.jobs}
+            # Rollbacks and unchanged migrations count as succeeded without running.
+            changed = {each.name for each in row.changes if each.change != "none" and row.source.kind != "rollback"}
             for name, migration in sorted(row.migrations.items()):
                 spec = row.objects.apps.get(name) or row.objects.jobs.get(name)
-                if spec is None or migration.status is MigrationStatus.PENDING:
+                if spec is None or name not in changed or migration.status is MigrationStatus.PENDING:
                     continue
                 # A migration that is gone may have had another name before.
                 reached = present.get(name) or sorted({each for targets in present.values() for each in targets})
                 targets = tuple(each for each in reached if not _was_undone_by_restore(state, row, each.volume))
                 run = MigrationRun(version=compute_version(state, spec), targets=targets)
                 has_succeeded = migration.status is MigrationStatus.SUCCEEDED
-                record_run(draft, stack, name, run, at_s=row.created_at_s, has_succeeded=has_succeeded)
+                record_run(draft, stack, name, run, members, at_s=row.created_at_s, has_succeeded=has_succeeded)
 
 
 def _map_present_targets(state: State, stack: str) -> dict[str, tuple[MigrationTarget, ...]]:

@@ -352,7 +352,7 @@ def _apply_task_status_change(draft: Draft, old: Task, task: Task) -> None:
         _record_image_architecture(draft, task)
     if status.started_at_s not in (None, before.started_at_s):
         secret_config_versions.record_secret_access(draft, task)
-    if status.started_at_s not in (None, before.started_at_s) or (task.has_completed and not old.has_completed):
+    if task.migration is not None and (status.started_at_s not in (None, before.started_at_s) or task.has_completed):
         migration_records.record_start(draft, task)
     if task.serving and (status.ports != before.ports or not old.serving):
         _record_listening_ports(draft, task)

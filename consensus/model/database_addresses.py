@@ -13,7 +13,7 @@ from msgspec import Struct
 
 _SERVER_URL = re.compile(
     r"\b(?:postgres(?:ql)?|postgis|pgsql|pgx5?|psql|mysql2?|mariadb|trilogy|mongodb|mssql|sqlserver|oracle|cockroach(?:db)?"
-    r"|clickhouse|libsql|ecto)(?:\+\w{1,30})?://(?:\S{0,2000}@(?=[^\s@]*(?:\s|$)))?"
+    r"|clickhouse|libsql|ecto)(?:\+\w{1,30})?://(?:[^\s?]{0,512}@)?"
     r"(?:tcp\()?(?P<host>\[[0-9a-f:]+\]|[\w.-]*)(?::(?P<port>\d+))?[^\s/?;'\"]*(?:/(?P<name>[^\s?;'\"]*))?",
     re.IGNORECASE,
 )
@@ -26,7 +26,7 @@ _HOST_VARIABLE = re.compile(
 )
 _NAME_SUFFIXES = ("NAME", "DATABASE", "DB", "DBNAME")
 _DEFAULT_PORTS = ("5432", "3306", "27017", "1433")
-_MAX_TEXT_LENGTH = 8192
+MAX_TEXT_LENGTH = 4096
 """Longer values are certificates and key files. The leader's event loop must not search them."""
 
 
@@ -42,7 +42,7 @@ def list_database_addresses(variables: Mapping[str, str], texts: Iterable[str] =
     """Return the databases in URLs, in connection strings, and in groups of variables such as DB_HOST and DB_NAME."""
     found = {*_list_variable_groups(variables)}
     for text in (*variables.values(), *texts):
-        found.update(_list_connection_strings(text) if len(text) <= _MAX_TEXT_LENGTH else ())
+        found.update(_list_connection_strings(text) if len(text) <= MAX_TEXT_LENGTH else ())
     return sorted(found)
 
 

@@ -186,3 +186,7 @@ def test_a_stack_that_was_rolled_back_after_a_migration_has_old_code_and_new_dat
     assert (migrate["env"]["VERSION"], web["env"]["VERSION"]) == ("1", "1")
     assert migrate["args"] == rolled_back_migrations.describe_migration(1)
     assert read_files(export_newest_point(cluster, release, stack, tmp_path) / "volumes/data") == {"schema": "2\n"}
+
+    # The upgrade has recorded that version 2 migrated the data.
+    (warning,) = cluster.ask("POST", f"/stacks/{stack}/restart")["warnings"]
+    assert warning.startswith("migrate counts as completed without running, because a newer version")

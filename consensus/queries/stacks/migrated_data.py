@@ -6,12 +6,15 @@ The records are described in `consensus.model.migration_record`.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import msgspec
 
 from consensus.log.feature_levels import MIGRATION_RECORDS
-from consensus.model.database_addresses import DatabaseAddress, list_database_addresses
+from consensus.model.added_database import find_added_database_volume
+from consensus.model.app_spec import AppSpec
+from consensus.model.database_addresses import MAX_TEXT_LENGTH, DatabaseAddress, list_database_addresses
+from consensus.model.dependency import Dependency
 from consensus.model.migration_record import ANY_DATABASE, MigrationRecords, MigrationTarget, MigrationVersion
 from consensus.model.namespace import strip_namespace
 from consensus.model.secret import SecretUnavailable
@@ -123,7 +126,8 @@ def _read_addresses(
             variables[mount.env] = value
 
     def expand(text: str) -> str:
-        return REFERENCE.sub(lambda found: variables.get(found[1], found[0]), text)
+        # The limits keep many references to a large secret from filling the memory.
+        return REFERENCE.sub(lambda found: variables.get(found[1], "")[:MAX_TEXT_LENGTH], text[: MAX_TEXT_LENGTH + 1])
 
     words = (*(spec.entrypoint or ()), *(spec.command or ()), *(spec.args or ()))
     expanded = {name: expand(value) for name, value in variables.items()}
@@ -158,11 +162,18 @@ def _resolve_address(state: State, spec: WorkloadSpec, address: DatabaseAddress)
 
 
 def _list_reachable_volumes(state: State, spec: WorkloadSpec) -> list[str]:
-    direct = [each.app for each in spec.depends_on]
+    direct = [each.app for each in _get_dependencies(state, spec)]
     keys = sorted({*direct, *(each.app for each in list_transitive_dependencies(state, direct))})
     specs = (state.apps[key].spec for key in keys if key in state.apps)
-    own = (each for each in (spec, *specs) if each.namespace == spec.namespace)
+    # A migration that used an added database would have its URL.
+    own = (spec, *(each for each in specs if each.namespace == spec.namespace and not find_added_database_volume(each)))
     return [volume for each in own for volume in _list_written_volumes(state, each)]
+
+
+def _get_dependencies(state: State, spec: WorkloadSpec) -> Sequence[Dependency]:
+    if (job := state.jobs.get(spec.name)) is not None:
+        return job.spec.depends_on
+    return spec.depends_on if isinstance(spec, AppSpec) else ()
 
 
 def _list_written_volumes(state: State, spec: WorkloadSpec) -> list[str]:
