@@ -237,8 +237,9 @@ async def _redeploy(call: Call) -> None:
 @_command("undo-change", f"POST {_STACK}/undo", effect=Effect.DEPLOYS, choices=_ROLLBACK_FLAGS)
 async def _undo_change(call: Call) -> None:
     """`hivemind rollback`, with `--to` if the argument is a number. The response says to which deploy it returns."""
-    target_number = {"deploy": int(each) for each in call.arguments if each.isdigit()}
-    response, operation = await call.send(target_number or _make_rollback_body(call)), call.operation
+    number = next((int(each) for each in call.arguments if each.isdigit()), None)
+    body = _make_rollback_body(call) if number is None else {"deploy": number}
+    response, operation = await call.send(body), call.operation
     deploys = (each for each in reversed(call.user.record.list_operations(Effect.DEPLOYS)) if each is not operation)
     target = next((each for each in deploys if each.number == response["restores"]), None)
     operation.data_at_s = None if target is None else target.ended_s
