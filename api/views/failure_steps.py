@@ -99,6 +99,9 @@ class _Failure:
         if self._discarded:
             yield self._repeat_settings_change(shows_variables=shows_variables)
             return
+        if (step := self._roll_back_without_migration()) is not None:
+            yield step
+            return
         has_outage = is_down and row is not None and row.status is StackDeployStatus.FAILED
         rollbacks = list(self._list_rollbacks()) if has_outage else []
         if (setting := self._choose_setting_from_logs()) is not None:
@@ -126,6 +129,18 @@ class _Failure:
         settings = find_row_by_name(self._state, "secrets", self._stack, SETTINGS_SECRET)
         tried_at_s = row.finished_at_s if row is not None else run and run.created_at_s
         return settings is not None and tried_at_s is not None and settings.updated_at_s > tried_at_s
+
+    def _roll_back_without_migration(self) -> NextStep | None:
+        """Return the step after a rebuild of an earlier commit whose migration has failed, as on a newer schema."""
+        row, run = self._row, self._entry.run
+        if row is None or run is None or run.reason != "rollback" or self._cause.stage != "migration":
+            return None
+        good = (each for each in list_deploys(self._state, self._stack) if each.status is StackDeployStatus.SUCCEEDED)
+        if not (numbers := [each.number for each in good if each.source.commit == row.source.commit]):
+            return None
+        text = f"Return to deploy {numbers[-1]} instead, which has that commit and does not run its migration again."
+        command = ("rollback", self._stack, "--stack", "--to", str(numbers[-1]))
+        return NextStep(action="roll_back", text=text, command=command)
 
     def _has_carried_failed_files(self) -> bool:
         """Return whether a change of settings was applied to the files that an earlier deploy has failed with."""
