@@ -77,6 +77,11 @@ def _is_lost(record: Record, migration: Container) -> bool:
     return any(each.node == migration.node for each in record.list_operations(Effect.LOSES_NODE, migration.started_s))
 
 
+def _changes_variables(deploy: Operation) -> bool:
+    """Return whether a deploy changes a setting that the migration gets as a variable."""
+    return deploy.change is not None and (deploy.change.key.kind == "database" or deploy.change.key in (FLAVOR, KEY))
+
+
 def _is_requested_again(record: Record, last: Container) -> bool:
     """A rollback does not count: the manual says that the old version does not run again."""
     since_s = last.started_s - _COMMAND_DELAY_S
@@ -85,10 +90,9 @@ def _is_requested_again(record: Record, last: Container) -> bool:
     if record.list_operations(Effect.STARTS | Effect.RESTORES, since_s):
         return True
     deploys = [each for each in record.list_operations(Effect.DEPLOYS) if each.began_s > last.started_s]
-    if any(
-        each.change and (each.change.key.kind == "database" or each.change.key in (FLAVOR, KEY)) for each in deploys
-    ):
-        # The migration's variables change.
+    # One of the changes around its start has run it, and the others were queued behind it.
+    overlapping = record.list_operations(Effect.DEPLOYS, since_s, last.started_s)
+    if any(map(_changes_variables, deploys)) or sum(map(_changes_variables, overlapping)) > 1:
         return True
     return any(
         (each.name in ("redeploy", "undo-change") or each.reads_files) and each.version in (None, last.version)

@@ -42,7 +42,11 @@ async def find_untruth(user: User) -> Complaint | None:
         return "status-is-true", f"the stack is stopped, but runs {described}"
     if (run := (stack.get("source") or {}).get("last_run")) and run["status"] in ("pending", "running"):
         return "operation-ends", f"run {run['number']} is {run['status']}: {run['message']}"
-    wanted = user.commits.get(run["commit_hash"]) if run else None
+    # After a failed rollback, the stack should still have the newest commit.
+    rollbacks = {
+        each.run_id for each in record.operations if (each.name, each.status) == ("git-rollback", "rolled_back")
+    }
+    wanted = user.commits.get(run["commit_hash"]) if run and run["id"] not in rollbacks else None
     reported = {each["kind"] for each in stack.get("unapplied", ())}
     if wanted not in (None, *(stored.get(name) for name in ("web", "front"))) and not reported & {"commit", "update"}:
         return "status-is-true", f"the commit of version {wanted} is not deployed, and the status does not say so"

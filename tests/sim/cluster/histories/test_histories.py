@@ -128,6 +128,7 @@ SLOW_REGRESSIONS = [
     "1 plain git; set domain; settle; set worker; settle; deploy rename; advice",
     "1 plain git empty; set postgres; settle; deploy needy; settle; set stack-secret wrong; advice",
     "1 plain git invalid; advice",
+    "1 plain+ git; deploy migration; settle; git-rollback; advice",
 ]
 SEEDS = [pytest.param(9, marks=pytest.mark.soak), 12]
 
