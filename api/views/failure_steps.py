@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from api.views.next_step import NextStep, PersonTask, StepAction
+from consensus.model.app_spec import AppSpec
 from consensus.model.database_connection_errors import (
     URL_ENGINES,
     advise_disabling_tls,
@@ -18,6 +19,7 @@ from consensus.model.database_connection_errors import (
     make_add_database_command,
 )
 from consensus.model.failure_advice import CANNOT_RUN_IMAGE
+from consensus.model.host_advice import ADD_HEADER, SEND_DOMAIN, make_host_command
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
@@ -89,6 +91,8 @@ class _Failure:
         if self._has_newer_settings():
             yield self._deploy("The settings have changed since this failure, so deploy again")
             return
+        if SEND_DOMAIN in self._cause.reason and isinstance(self._spec, AppSpec):
+            yield self._send_domain_as_host(self._spec)
         if self._discarded and self._has_carried_failed_files():
             fact = "This change of settings also deployed the files of a failed deploy"
             rollbacks = [each for each in self._list_rollbacks() if not each.loses]
@@ -120,6 +124,15 @@ class _Failure:
 
     def _deploy(self, text: str) -> NextStep:
         return make_deploy_step(self._state, self._stack, text)
+
+    def _send_domain_as_host(self, spec: AppSpec) -> NextStep:
+        """Return the step for a check that was rejected while it sent the replica's address as `Host`."""
+        service = self._cause.service
+        fact = f"If {service} restricts its allowed hosts"
+        if ADD_HEADER not in self._cause.reason and (command := make_host_command(spec)):
+            text = f"{fact}, let its health check send the domain."
+            return NextStep(action="edit_service", text=text, command=command, service=service)
+        return NextStep(action="edit_service", text=f"{fact}, {ADD_HEADER}.", person="correct_setting", service=service)
 
     def _has_newer_settings(self) -> bool:
         """Return whether there are settings that the failed version did not have."""

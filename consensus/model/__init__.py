@@ -40,6 +40,7 @@ expansion_limits.py            limits on how large a user's document may grow wh
 sizes_and_durations.py         sizes and durations as users write them; address_validation.py: checks of URLs and
                                servers
 service.py                     services; published_port.py: ports that nodes open for clients
+host_advice.py                 the fix for an HTTP check whose `Host` header the app rejects
 http_route.py                  domains and paths under which HTTP clients reach apps; route_login.py: route logins
 route_headers.py               route headers and CORS; route_patterns.py: route rewrites; rate_limit.py: route rate
                                limits

@@ -8,7 +8,6 @@ status_transitions     pure: derives the reported status from the container's st
 restart_policy         pure: whether and when an exited container is restarted; `task_delays`: all other delays
 restart_grace          pure: how long a container may fail a Docker-style health check before it is restarted
 health_check_planning  pure: which health probes a task needs
-host_advice            pure: the fix for an HTTP check whose `Host` header the app rejects
 health_observations    pure: adds closed ports and crash loops to the results of the health checks
 port_names             pure: resolves port names in health checks to numbers
 container_exit         pure: why a container exited

@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.health_check import HealthCheck
+from consensus.model.host_advice import advise_on_rejected_host, make_host_command
 from consensus.model.service import ServiceCheck
 from consensus.model.task import Health, TaskStatus
 from runtime.engine.base import ContainerState
@@ -22,8 +23,8 @@ from runtime.health.probe_plan import (
     resolve_lifecycle_action,
 )
 from runtime.tasks.container_spec import image_check
-from runtime.tasks.host_advice import advise_on_rejected_host
 from runtime.tasks.lifecycle_effects import Effect, StartProbes, StopProbes, StopServiceProbes
+from runtime.tasks.sidecar_specs import SideContainerSpec
 
 POST_START_S = 30.0
 """The default timeout of a `post_start` hook."""
@@ -56,7 +57,8 @@ def has_data(spec: AppSpec, container: ContainerState) -> bool:
 
 
 def _plan_probe(spec: AppSpec, check: HealthCheck, container: ContainerState, domains: Sequence[str]) -> ProbePlan:
-    advice = advise_on_rejected_host(spec, check, domains)
+    has_flag = check is spec.health_check and not isinstance(spec, SideContainerSpec)
+    advice = advise_on_rejected_host(check, domains, make_host_command(spec) if has_flag else ())
     return make_probe_plan(check, container, spec.first_tcp_port, domains, advice)
 
 

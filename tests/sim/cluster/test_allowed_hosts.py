@@ -126,7 +126,11 @@ def test_an_existing_check_keeps_its_request_and_following_its_failure_helps(sho
     set_fields(shop, "web", "--health-interval", "10s")
     assert set(watch_probes()) == {"address"}
 
-    follow_advice(shop, allow(shop, shop.domain, fails=True))
+    output = allow(shop, shop.domain, fails=True)
+    first, then = shop.request("GET", f"/stacks/{shop.name}")["next_steps"]
+    assert f"`hivemind {shlex.join(first['command'])}`" in output.partition("Next: ")[2].splitlines()[0]
+    assert "ALLOWED_HOSTS=VALUE" in then["template"]
+    follow_advice(shop, output)
     allow(shop, shop.domain)
     assert set(watch_probes()) == {shop.domain}
     check = shop.app()["health_check"]
