@@ -301,7 +301,13 @@ async def _restore_database(call: Call, body: DatabaseRestoreBody, at_s: float |
         message = await _replace_live_data(call, database, data, node_id, restored, when)
     else:
         spec = spec if restored.image is None else apply_server_image(spec, data.volume, restored.image)
-        row = Volume(name=volume, namespace=spec.namespace, created_at_s=call.now_s, node_id=node_id)
+        row = Volume(
+            name=volume,
+            namespace=spec.namespace,
+            created_at_s=call.now_s,
+            node_id=node_id,
+            migrations=restored.migrations,
+        )
         await call.propose(CreateVolume(volume=row, engine_name=restored.engine_name))
         await call.copy_for_next_command().propose(
             DeployApp(_make_restored_app_spec(call, spec, name, restored.directory))
@@ -420,6 +426,7 @@ async def _replace_live_data(
         engine_name=restored.engine_name,
         cause=f"the restore to {when}",
         image=restored.image,
+        migrations=restored.migrations,
     )
     kept = _describe_replaced_data_retention(call, data, "The previous data")
     await call.propose(command)

@@ -32,7 +32,7 @@ from api.views.volume import VolumeItem, make_volume_item, map_tasks_by_volume
 from consensus.authorization.access import Access
 from consensus.commands import BindVolume, CreateVolume, ResetVolume
 from consensus.encoding.timestamp import format_utc
-from consensus.log.feature_levels import HOST_PATH_MOVES
+from consensus.log.feature_levels import HOST_PATH_MOVES, MIGRATION_RECORDS
 from consensus.model.backup import BackupSchedule
 from consensus.model.migration_record import MigrationRecords
 from consensus.model.namespace import Name, strip_namespace
@@ -332,11 +332,12 @@ async def _replace_volume_data(
     cause: str,
     *,
     remark: str = "",
-    migrations: MigrationRecords = (),
+    migrations: MigrationRecords | None = None,
 ) -> Response:
     """Write new data with `fill`, switch the volume to it, and return the response.
 
-    `cause` describes the operation, and is stored in the `Undo` record. `migrations` are the new data's records.
+    `cause` describes the operation, and is stored in the `Undo` record. `migrations` are the new data's records;
+    by default, those in its archive.
     """
     title = f"{cause} for volume {strip_namespace(volume.name)}"
     async with (
@@ -354,6 +355,8 @@ async def _replace_volume_data(
             ) from error
         if volume.node_id != node_id or done.engine_name:
             cause = cause if supports_undo(call.state) else ""
+            if migrations is None:
+                migrations = done.migrations if call.state.feature_level >= MIGRATION_RECORDS else ()
             await call.propose(
                 BindVolume(volume.name, volume.node_id, node_id, done.engine_name, cause=cause, migrations=migrations)
             )

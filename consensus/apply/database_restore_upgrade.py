@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from consensus.apply import app as apps
 from consensus.apply import legacy_conflicts, rollout, volume_data_replacement
 from consensus.apply.draft import Draft
+from consensus.apply.migration_records import set_volume_records
 from consensus.apply.security_policy import check_image_policies
 from consensus.commands import (
     AbortMajorUpgrade,
@@ -67,6 +68,7 @@ def restore(draft: Draft, command: RestoreDatabase) -> AnyOutcome:
         draft, command.volume, command.node_id, command.engine_name, order
     )
     if refusal is None:
+        set_volume_records(draft, command.volume, command.migrations)
         _trigger_dependent_restarts(draft, database)
     return refusal or Done()
 

@@ -24,16 +24,24 @@ from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.stacks.migrated_data import compute_version, describe_skip, get_records
 from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, list_deploys
+from consensus.queries.volumes.copy_records import find_live_copy
+from consensus.queries.volumes.databases import list_volume_databases
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
 _COMMAND_FIELDS = frozenset(("entrypoint", "command", "args"))
+_MAX_LINES = 10
+"""The number of lineages in `Database.line_migrations`."""
 
 
 def set_volume_records(draft: Draft, key: str, records: MigrationRecords) -> None:
     """Give a volume the records that came with its new data."""
     if (volume := draft.state.volumes.get(key)) is not None and volume.migrations != records:
         draft.put(replace(volume, migrations=records))
+        if records and (live := find_live_copy(draft.state, key, volume.node_id)) is not None:
+            for database in list_volume_databases(draft.state, key):
+                lines = (dict(database.line_migrations) | {live.line: records}).items()
+                draft.put(replace(database, line_migrations=tuple(lines)[-_MAX_LINES:]))
 
 
 def set_stack_records(draft: Draft, stack: str, records: MigrationRecords) -> None:

@@ -146,6 +146,8 @@ def end_database_dump_load(draft: Draft, command: EndDumpLoad) -> AnyOutcome:
         return conflict(f"no dump is being restored to volume {strip_namespace(name)!r}")
     draft.put(replace(live, load=None))
     if command.is_whole:
+        if command.migrations is not None:
+            set_volume_records(draft, name, command.migrations)
         volume_copy_tracking.resolve_restore_failed_alert(draft, name)
         return Done()
     copy, cause = state.kept_copies.get(live.load.undo_id), f"the return from the failed restore of {live.load.backup}"

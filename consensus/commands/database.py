@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from consensus.commands.base import Command
 from consensus.model.database import DataFacts, ServerImage
+from consensus.model.migration_record import MigrationRecords
 
 # -- from users
 
@@ -16,6 +17,7 @@ class RestoreDatabase(Command, frozen=True, kw_only=True):
     Attributes:
         cause: the reason for the restore, which is stored with the old data (see `Undo`).
         image: the image that the app needs for that data, if its current image cannot open it.
+        migrations: the migration records of that data.
     """
 
     app: str
@@ -24,6 +26,7 @@ class RestoreDatabase(Command, frozen=True, kw_only=True):
     engine_name: str
     cause: str
     image: ServerImage | None = None
+    migrations: MigrationRecords = ()
 
 
 class BeginMajorUpgrade(Command, frozen=True):

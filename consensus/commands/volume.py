@@ -150,13 +150,15 @@ class RenewCopy(Command, frozen=True):
 class EndDumpLoad(Command, frozen=True):
     """Record that loading a dump into the live copy `engine_name` has ended.
 
-    Unless `is_whole` is set, the old data is restored.
+    Unless `is_whole` is set, the old data is restored. `migrations` are the records of the dump, and are None if the
+    load has failed.
     """
 
     volume: str
     node_id: str
     engine_name: str
     is_whole: bool
+    migrations: MigrationRecords | None = None
 
 
 class ReportReversion(Command, frozen=True):

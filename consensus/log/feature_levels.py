@@ -802,6 +802,8 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Placement, "migrates"): MIGRATION_RECORDS,
     (Volume, "migrations"): MIGRATION_RECORDS,
     (BindVolume, "migrations"): MIGRATION_RECORDS,
+    (EndDumpLoad, "migrations"): MIGRATION_RECORDS,
+    (RestoreDatabase, "migrations"): MIGRATION_RECORDS,
     (StackContents, "migrations"): MIGRATION_RECORDS,
     (RevokeToken, "keeps_expired"): CORRECTED_TIMES,
     (Ownership, "chosen_by"): INPUT_AUTHORS,

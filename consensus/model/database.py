@@ -17,6 +17,7 @@ from typing import Literal
 from msgspec import Struct, field
 
 from consensus.model.image import Architectures, Digest, repository
+from consensus.model.migration_record import MigrationRecords
 
 DatabaseKind = Literal["postgres"]
 WithoutCopy = Literal["continue", "wait"]
@@ -150,6 +151,8 @@ class Database(Struct, frozen=True, kw_only=True, omit_defaults=True):
             the current image.
         late_archives: by the key of each backup schedule whose WAL archive is lagging, the Unix time up to which the
             archive has all commits; 0 if that is not known.
+        line_migrations: the volume's recent lineages (`LiveCopy.line`), oldest first, each with its last migration
+            records. The WAL archive can restore data that has been lost or replaced since.
     """
 
     app: str
@@ -159,3 +162,4 @@ class Database(Struct, frozen=True, kw_only=True, omit_defaults=True):
     upgrade: MajorUpgrade | None = None
     earlier_images: dict[str, ServerImage] = {}
     late_archives: dict[str, float] = {}
+    line_migrations: tuple[tuple[str, MigrationRecords], ...] = ()

@@ -11,6 +11,7 @@ from typing import Literal
 from msgspec import Struct
 
 from consensus.model.database import ServerImage
+from consensus.model.migration_record import MigrationRecords
 from runtime.peers.rpc import NOTHING, Service
 from runtime.volumes.gateway import VOLUME_ERRORS
 
@@ -113,6 +114,7 @@ class Restored(Struct, frozen=True, kw_only=True):
         image: the image needed to open the data; None if the app's current image can.
         until_s: for a restore to the latest time, the Unix time up to which the copy has all commits.
         history, origin: the id of the archive history that was used, and a description of its origin.
+        migrations: the migration records of the data at the restored time.
     """
 
     engine_name: str = ""
@@ -125,6 +127,7 @@ class Restored(Struct, frozen=True, kw_only=True):
     history: str = ""
     origin: str = ""
     warnings: list[str] = []
+    migrations: MigrationRecords = ()
 
 
 class ReceiveRequest(Struct, frozen=True, kw_only=True):

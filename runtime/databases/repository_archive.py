@@ -8,10 +8,16 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
 
+import msgspec
+import structlog
+import trio
+
 from consensus import clock
 from consensus.model.backup_policy import POLICY_ARCHIVE
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.namespace import strip_namespace
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
+from consensus.model.stack_backup_contents import decode_contents
 from consensus.store.state import State
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
 from runtime.backups.repository.object_names import make_wal_owner_prefix
@@ -24,6 +30,8 @@ from runtime.volumes.backups.naming_and_retention import BackupName
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import ArchiveRefused, BackupMissing, BackupStoreFailed, StoredBackup
+
+log = structlog.get_logger()
 
 
 class RepositoryArchive(WalArchive):
@@ -91,6 +99,17 @@ class RepositoryArchive(WalArchive):
             raise ArchiveRefused(str(error)) from error
         except StoreError as error:
             raise BackupStoreFailed(str(error)) from error
+
+    async def read_base_migrations(self, name: str) -> MigrationRecords:
+        try:
+            if (point := next((each for each, _ in await self._list_snapshots() if each.id == name), None)) is None:
+                return ()
+            contents = await trio.to_thread.run_sync(decode_contents, await self._repository.read_contents(point))
+        except (StoreError, msgspec.DecodeError) as error:
+            # The data is usable without the specs.
+            log.warning("migration_records_not_restored", backup=name, reason=str(error))
+            return ()
+        return contents.volumes[self._volume].migrations if self._volume in contents.volumes else ()
 
     async def remove(self, objects: Iterable[Entry | DamageMarker]) -> None:
         if self._repository.is_append_only:

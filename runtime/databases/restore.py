@@ -18,14 +18,21 @@ from msgspec.structs import replace
 
 from consensus import clock
 from consensus.encoding.timestamp import format_utc
+from consensus.log.feature_levels import MIGRATION_RECORDS
 from consensus.model.app_spec import AppSpec
 from consensus.model.database import DataFacts, ServerImage
+from consensus.model.migration_record import MigrationRecords, rewind_records
 from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.sizes_and_durations import format_size
 from consensus.queries.backups.backup_checks import list_damaged_points
 from consensus.queries.backups.stack_backups import get_stack_backup_state
 from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed
-from consensus.queries.volumes.databases import apply_server_image, list_readable_wal_archives, read_server_image
+from consensus.queries.volumes.databases import (
+    apply_server_image,
+    find_line_migrations,
+    list_readable_wal_archives,
+    read_server_image,
+)
 from consensus.store.state import State
 from runtime.databases.archive_inventory import (
     ArchiveInspector,
@@ -260,13 +267,28 @@ class Restorer:
             timeline = await fetch_wal(source, chunks, facts.segment_bytes, work / "wal")
             try:
                 async with source.archive.read_base_backup(chain.backup) as pieces:
-                    await self._data.unpack(request.into, copy, pieces)
+                    saved = await self._data.unpack(request.into, copy, pieces)
             except ArchiveRefused as error:
                 raise AttemptFailed(f"{chain.backup} is damaged: {error}", is_damage=True) from error
             except (BackupMissing, BackupStoreFailed) as error:
                 raise AttemptFailed(f"{chain.backup} cannot be read: {error}", is_damage=False) from error
             await replay_wal_on_copy(self._workbench, spec, copy.name, work, chain, facts, timeline, at_s)
-        return replace(restored, engine_name=copy.name)
+        until_s = chain.until_ms / 1000 if at_s is None else at_s
+        migrations = await self._find_migrations(data.volume, source, chain, until_s, saved)
+        return replace(restored, engine_name=copy.name, migrations=migrations)
+
+    async def _find_migrations(
+        self, volume: str, source: ScheduleArchive, chain: RestoreChain, until_s: float, saved: MigrationRecords
+    ) -> MigrationRecords:
+        """Return the migration records of a chain's data at `until_s`. `saved` are those in its base backup's tar.
+
+        Only the cluster knows of the migrations in the WAL. If it does not know the data, the base backup's must do.
+        """
+        state = self._get_state()
+        if state.feature_level < MIGRATION_RECORDS:
+            return ()
+        known = rewind_records(find_line_migrations(state, volume, chain.base.history.line), until_s)
+        return known or saved or await source.archive.read_base_migrations(chain.backup)
 
     def _choose_image_for_base_backup(
         self, name: str, data: DataFacts, facts: BaseFacts

@@ -15,6 +15,7 @@ import msgspec
 import trio
 
 from consensus.model.backup import BackupSchedule
+from consensus.model.migration_record import MigrationRecords
 from runtime.databases.wal_catalog import (
     BaseBackupEntry,
     BaseFacts,
@@ -82,6 +83,10 @@ class WalArchive:
         """Open a base backup as a stream of compressed tar data. Raises VolumeError."""
         backups, schedule = self._source
         return backups.read(schedule.name, name)
+
+    async def read_base_migrations(self, name: str) -> MigrationRecords:
+        """Return the migration records that are stored outside a base backup's tar. A schedule has them inside."""
+        return ()
 
     async def prepare(self) -> None:
         """Prepare the backup target for writing."""

@@ -22,6 +22,7 @@ import trio
 from consensus import clock
 from consensus.clock_steps import TOLERANCE_S
 from consensus.commands import ReportReversion
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.volume_copies import copy_id, is_pooled
 from consensus.queries.backups.recovery_options import describe_missing_data
 from consensus.queries.backups.undo_copies import describe_retention
@@ -30,7 +31,13 @@ from consensus.queries.volumes.volume_groups import belongs_in_pool, can_have_po
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError
 from runtime.volumes import file_access
-from runtime.volumes.archives.archive import MakeWriter, contents, read_archive, write_archive
+from runtime.volumes.archives.archive import (
+    MakeWriter,
+    contents,
+    read_archive,
+    read_archive_with_migrations,
+    write_archive,
+)
 from runtime.volumes.archives.tar_writer import TarWriter
 from runtime.volumes.copy_reconciler import VolumeCopyReconciler
 from runtime.volumes.copying.undo_copies import UndoCopies
@@ -99,6 +106,14 @@ class VolumeData:
         copy = find_live_copy(self._provider.state(), name, self._node_id)
         return "" if copy is None else copy.line
 
+    def get_migrations(self, name: str, kept: str = "") -> MigrationRecords:
+        """Return the migration records of the volume, or of its retained copy with the engine name `kept`."""
+        state = self._provider.state()
+        if kept:
+            copy = state.kept_copies.get(copy_id(kept))
+            return () if copy is None or copy.is_partial else copy.migrations
+        return state.volumes[name].migrations if name in state.volumes else ()
+
     @asynccontextmanager
     async def backup(
         self,
@@ -108,6 +123,7 @@ class VolumeData:
         moving: bool = False,
         kept: str = "",
         make_writer: MakeWriter = TarWriter,
+        is_partial: bool = False,
     ) -> AsyncIterator[ArchiveChunks]:
         """Stream an archive of the volume in chunks. The iterator raises VolumeError if the archive is incomplete.
 
@@ -116,6 +132,7 @@ class VolumeData:
                 here would be lost.
             kept: the engine name of a retained copy to read instead of the live copy.
             make_writer: a custom tar writer, used by incremental backups to omit unchanged data.
+            is_partial: the writer packs only some files, to which the volume's migration records may not apply.
         """
         uses = self._provider.uses
         async with AsyncExitStack() as stack:
@@ -136,9 +153,10 @@ class VolumeData:
             directory = self._require_accessible_directory(name, found)
             if not moving and await _can_snapshot(name, found):
                 directory = await stack.enter_async_context(self._temporary_snapshot(name, directory))
+            migrations = () if is_partial else self.get_migrations(name, kept)
 
             def pack(write: Callable[[bytes], None]) -> str:
-                return write_archive(directory, write, compression, make_writer)
+                return write_archive(directory, write, compression, make_writer, migrations)
 
             pieces = ArchiveChunks(name, pack, finish, is_snapshot=directory != Path(found.path))
             failure: Exception | None = None
@@ -205,10 +223,12 @@ class VolumeData:
         """
         async with self._lock_for_replacement(name), self._open_target_directory(name, like=name) as (directory, new):
             with translate_disk_errors(name):
-                fill = partial(read_archive, read=cast(IO[bytes], BlockingChunkReader(pieces)))
-                done = await trio.to_thread.run_sync(replace_contents, directory, fill, abandon_on_cancel=False)
+                fill = partial(read_archive_with_migrations, read=cast(IO[bytes], BlockingChunkReader(pieces)))
+                done, migrations = await trio.to_thread.run_sync(
+                    replace_contents, directory, fill, abandon_on_cancel=False
+                )
                 await trio.to_thread.run_sync(write_sync_record, directory, base)
-        return ArrivedData(done.size_bytes, done.files, new)
+        return ArrivedData(done.size_bytes, done.files, new, migrations)
 
     @asynccontextmanager
     async def create_draft_copy(
@@ -282,11 +302,13 @@ class VolumeData:
             await trio.to_thread.run_sync(copy_contents, Path(found.path), Path(copy.path))
             await trio.to_thread.run_sync(write_sync_record, Path(copy.path), await self.read_last_sync_record(source))
 
-    async def unpack(self, name: str, copy: VolumeState, pieces: AsyncIterator[bytes]) -> None:
-        """Unpack an archive into an empty copy created by `create_draft_copy`."""
+    async def unpack(self, name: str, copy: VolumeState, pieces: AsyncIterator[bytes]) -> MigrationRecords:
+        """Unpack an archive into an empty copy created by `create_draft_copy`, and return its migration records."""
         with translate_disk_errors(name):
             read = cast(IO[bytes], BlockingChunkReader(pieces))
-            await trio.to_thread.run_sync(read_archive, self._require_accessible_directory(name, copy), read)
+            directory = self._require_accessible_directory(name, copy)
+            _, migrations = await trio.to_thread.run_sync(read_archive_with_migrations, directory, read)
+        return migrations
 
     @asynccontextmanager
     async def lock_unused_volume(self, name: str) -> AsyncIterator[VolumeState]:

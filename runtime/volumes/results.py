@@ -19,6 +19,8 @@ from typing import ClassVar, Literal
 
 from msgspec import Struct
 
+from consensus.model.migration_record import MigrationRecords
+
 Compression = Literal["gzip", "zstd"]
 FAILURE_MARK = b"\0hivemind-failure\0"
 """Marks the error message that the API appends to an aborted archive download. The HTTP status was already sent."""
@@ -35,10 +37,12 @@ class ArrivedData(VolumeContents, frozen=True, omit_defaults=True):
     """The result of restoring, copying or moving a volume's data.
 
     `engine_name` is the new copy that holds the data, which the cluster must record. It is "" if the data replaced the
-    contents of the live copy, as happens below feature level 4 and on nodes of version 0.4.
+    contents of the live copy, as happens below feature level 4 and on nodes of version 0.4. `migrations` are the
+    records that a restored archive came with.
     """
 
     engine_name: str = ""
+    migrations: MigrationRecords = ()
 
 
 class LoadedDump(VolumeContents, frozen=True, omit_defaults=True):

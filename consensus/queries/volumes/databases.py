@@ -14,6 +14,7 @@ from consensus.model.backup import BackupSchedule
 from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.database import Database, DataFacts, ServerImage, WalStream, guess_postgres_major
 from consensus.model.image import image_fields
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.postgres_options import forbids_replication_slots, parse_postgres_options
@@ -110,6 +111,15 @@ def _is_on_data_node(state: State, database: Database, task: Task) -> bool:
 
 def list_volume_databases(state: State, volume: str) -> list[Database]:
     return [state.databases[key] for key in state.find(secondary_indexes.DATABASES_BY_VOLUME, volume)]
+
+
+def find_line_migrations(state: State, volume: str, line: str) -> MigrationRecords:
+    """Return the last migration records of a database's current or earlier data, which has the lineage `line`."""
+    row = state.volumes.get(volume)
+    if row is not None and (live := find_live_copy(state, volume, row.node_id)) is not None and live.line == line:
+        return row.migrations
+    known = (dict(each.line_migrations) for each in list_volume_databases(state, volume))
+    return next((each[line] for each in known if line in each), ())
 
 
 def map_synchronous_standby_nodes(state: State, group: VolumeGroup) -> dict[str, str]:

@@ -19,7 +19,9 @@ from typing import IO, BinaryIO, cast
 
 import zstandard
 
+from consensus.model.migration_record import MigrationRecords
 from runtime.portable_files import count_hole_bytes
+from runtime.volumes.archives.migration_comment import decode_records, encode_records
 from runtime.volumes.archives.tar_reader import TarReader, UnsafeMember, extract_all
 from runtime.volumes.archives.tar_writer import MIN_HOLE_BYTES, WARNING_PREFIX, TarWriter
 from runtime.volumes.results import Compression, VolumeContents
@@ -76,7 +78,11 @@ def contents(root: Path) -> VolumeContents:
 
 
 def write_archive(
-    root: Path, write: Callable[[bytes], object], compression: Compression, make_writer: MakeWriter = TarWriter
+    root: Path,
+    write: Callable[[bytes], object],
+    compression: Compression,
+    make_writer: MakeWriter = TarWriter,
+    migrations: MigrationRecords = (),
 ) -> str:
     """Pack the contents of `root`, passing the archive to `write` in chunks.
 
@@ -91,7 +97,9 @@ def write_archive(
     sink = cast(BinaryIO, _ChunkBuffer(write))
     with fail_if_directory_replaced(root), open_compressor(sink, compression) as packed:
         plain = _ChunkBuffer(packed.write)
-        warning = make_writer(str(root), plain.write).write_all()
+        writer = make_writer(str(root), plain.write)
+        writer.comment = encode_records(migrations)
+        warning = writer.write_all()
         plain.flush()
     sink.flush()
     return warning
@@ -138,6 +146,19 @@ def read_archive(
                 " and so does `backup export`"
             )
     return unpack_tar(root, cast(IO[bytes], ahead), admit)
+
+
+def read_archive_with_migrations(root: Path, read: IO[bytes]) -> tuple[VolumeContents, MigrationRecords]:
+    """Unpack an archive as `read_archive` does, and also return the migration records that it was written with."""
+    comment: str | None = None
+
+    def note_first_comment(member: tarfile.TarInfo) -> bool:
+        nonlocal comment
+        if comment is None:
+            comment = member.pax_headers.get("comment", "")
+        return True
+
+    return read_archive(root, read, note_first_comment), decode_records(comment or "")
 
 
 def unpack_tar(

@@ -206,10 +206,15 @@ class TreeWalker(ABC):
 
 
 class TarWriter(TreeWalker):
-    """Writes a tar of the directory `root` by passing its bytes to `write`."""
+    """Writes a tar of the directory `root` by passing its bytes to `write`.
+
+    Attributes:
+        comment: the pax comment of the first member, which is the root directory.
+    """
 
     def __init__(self, root: str, write: Callable[[bytes], object]) -> None:
         super().__init__(root)
+        self.comment = ""
         self._write = write
         self._linked: dict[tuple[int, int], str] = {}
         self._sparse_files = 0
@@ -235,6 +240,8 @@ class TarWriter(TreeWalker):
         else:
             member = _tarinfo_from_stat(name, status, given)
             member.type, member.linkname = (member.type, target) if first == name else (tarfile.LNKTYPE, first)
+            if name == "." and self.comment:
+                member.pax_headers = {**member.pax_headers, "comment": self.comment}
             self._write(encode_member_header(member))
 
     def _write_regular_file(

@@ -12,7 +12,9 @@ import trio
 from msgspec import Struct
 
 from consensus.commands import EndDumpLoad
+from consensus.log.feature_levels import MIGRATION_RECORDS
 from consensus.model.backup import BackupSpec, Dump
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.volume_copies import DumpLoad, LiveCopy, copy_id
 from consensus.queries.backups.database_dumps import add_dump_loader, list_replicas_mounting_volume
 from consensus.queries.backups.undo_copies import describe_retention, supports_undo
@@ -28,7 +30,7 @@ from runtime.volumes.archives.archive import ArchiveError
 from runtime.volumes.backups.dump_execution import DumpCommandRunner, StderrTail
 from runtime.volumes.backups.dump_format import unpack_dump, verify_dump_and_get_size
 from runtime.volumes.backups.mysql_dump_inspection import inspect_mysql_dump
-from runtime.volumes.backups.naming_and_retention import parse_backup_name
+from runtime.volumes.backups.naming_and_retention import BackupName, parse_backup_name
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.data import VolumeData
 from runtime.volumes.mounting.provider import VolumeProvider
@@ -169,7 +171,7 @@ class DumpRestores:
         with self._commands.reserve(request.volume):
             try:
                 with trio.move_on_after(spec.timeout_s):
-                    return await self._verify_and_load_dump(request, spec, stderr, progress)
+                    return await self._verify_and_load_dump(request, spec, parsed, stderr, progress)
                 failure: VolumeError = DumpFailed(
                     stderr.append_to_error(f"{name} was not restored within {spec.timeout}")
                 )
@@ -185,13 +187,19 @@ class DumpRestores:
         raise type(failure)(f"{failure}. {self._describe_data_after_failure(request.volume, progress)}") from failure
 
     async def _verify_and_load_dump(
-        self, request: RestoreDumpRequest, spec: BackupSpec, stderr: StderrTail, progress: _DumpLoadProgress
+        self,
+        request: RestoreDumpRequest,
+        spec: BackupSpec,
+        dump: BackupName,
+        stderr: StderrTail,
+        progress: _DumpLoadProgress,
     ) -> LoadedDump:
         schedule, name, volume = request.schedule, request.backup, request.volume
         async with self._backups.read(schedule, name) as pieces:
             size_bytes, variables = await trio.to_thread.run_sync(
                 inspect_dump, spec.dump, cast(IO[bytes], BlockingChunkReader(pieces))
             )
+        migrations = await self._backups.read_dump_migrations(spec, dump)
         task = await self._commands.find_replica(volume, request.app)
         preset = self._commands.require_approved_dump(spec, task).preset or ""
         if preset:
@@ -210,7 +218,7 @@ class DumpRestores:
                 )
         # A restore that has succeeded must not be rolled back because of its timeout.
         with trio.CancelScope(shield=True, deadline=trio.current_time() + _REPORT_S):
-            await self._record_dump_load_end(volume, found.name, is_whole=True)
+            await self._record_dump_load_end(volume, found.name, is_whole=True, migrations=migrations)
         self._require_load_end_recorded(volume, found.name)
         return LoadedDump(size_bytes, 0, ". ".join([remark, *(f"Note that {each}" for each in stderr.warnings)]))
 
@@ -258,10 +266,14 @@ class DumpRestores:
             return True
         return False
 
-    async def _record_dump_load_end(self, volume: str, engine_name: str, *, is_whole: bool) -> None:
+    async def _record_dump_load_end(
+        self, volume: str, engine_name: str, *, is_whole: bool, migrations: MigrationRecords | None = None
+    ) -> None:
+        if self._fsm.state.feature_level < MIGRATION_RECORDS:
+            migrations = None
         if supports_undo(self._fsm.state):
             await retry_until_committed(
-                self._proposer, EndDumpLoad(volume, self._provider.node_id, engine_name, is_whole)
+                self._proposer, EndDumpLoad(volume, self._provider.node_id, engine_name, is_whole, migrations)
             )
 
     def _describe_data_after_failure(self, volume: str, progress: _DumpLoadProgress) -> str:

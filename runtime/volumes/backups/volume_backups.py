@@ -16,11 +16,13 @@ from nacl.exceptions import CryptoError
 from consensus import clock
 from consensus.log.feature_levels import COMPARED_AGES
 from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec, S3Target
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.namespace import flatten_reference, strip_namespace
 from consensus.queries.volumes.copy_records import tracks_volume_copies
 from consensus.store.state import State
 from runtime.ssrf_protection import UserUrlGuard
 from runtime.volumes.archives.archive import ArchiveError, verify_archive_checksum
+from runtime.volumes.backups import dump_migration_records
 from runtime.volumes.backups.concurrency_slots import BackupSlots
 from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.dump_execution import DumpCommandRunner, StderrTail
@@ -148,7 +150,7 @@ class VolumeBackups:
             )
 
         def is_own(text: str) -> bool:
-            parsed = parse_backup_name(text)
+            parsed = parse_backup_name(text.removesuffix(dump_migration_records.SUFFIX))
             return parsed is not None and "/" not in text and parsed.may_belong_to(owner)
 
         async with AsyncExitStack() as stack:
@@ -173,6 +175,7 @@ class VolumeBackups:
                 await witness.record_snapshot()
             if self._data.line(spec.volume) != line:
                 raise VolumeBusy(f"the data of volume {spec.volume!r} was replaced during the backup")
+            migrations = () if spec.dump is None else self._data.get_migrations(spec.volume)
             if increment is None:
                 size_bytes = await write_stored(store, name, pieces, key)
             else:
@@ -181,12 +184,12 @@ class VolumeBackups:
             *stderr.warnings,
             pieces.warning if isinstance(pieces, ArchiveChunks) else "",
             "" if increment is None else increment.warning,
+            await dump_migration_records.write_dump_records(store, name, migrations, key),
         ]
         deleted = 0
         try:
-            known = select_volume_backups(
-                spec.volume, [stored.name for stored in await store.stored() if is_own(stored.name)]
-            )
+            own = [stored.name for stored in await store.stored() if is_own(stored.name)]
+            known = select_volume_backups(spec.volume, own)
             kept = set(known)
             # Use cluster time, as the names do. If this node's clock is wrong, all old backups might look expired.
             for old in select_expired_backups(known, spec.keep, clock.expiry_s(run.started_at_s), clock.get_steps()):
@@ -199,6 +202,10 @@ class VolumeBackups:
             newest = next((each for each in kept if each.text == name), None)
             if newest is not None and any(each.base for each in known):
                 await increments.remove_unused_data_objects(kept, newest)
+            if newest is not None:
+                remaining = set(own) - {each.text for each in known if each not in kept}
+                for unused in dump_migration_records.list_unused_dump_records(own, remaining):
+                    await store.remove(unused)
         except StoreError as error:
             warnings.append(f"not all expired backups were deleted: {error}")
             log.warning("old_backups_not_deleted", schedule=schedule.name, reason=str(error))
@@ -329,6 +336,14 @@ class VolumeBackups:
             raise ArchiveRefused(f"{name} is a dump, not an archive of files")
         async with self.read(schedule, name) as pieces:
             return await self._data.restore(volume, pieces)
+
+    async def read_dump_migrations(self, spec: BackupSpec, dump: BackupName) -> MigrationRecords:
+        """Return the migration records that were stored with a dump."""
+        try:
+            store, passphrase = self.open_store(spec), self.find_passphrase(spec) if dump.sealed else None
+        except StoreError as error:
+            raise BackupStoreFailed(str(error)) from error
+        return await dump_migration_records.read_dump_records(store, dump.text, passphrase)
 
     @asynccontextmanager
     async def read(self, schedule: str, name: str) -> AsyncIterator[AsyncIterator[bytes]]:

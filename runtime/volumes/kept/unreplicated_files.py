@@ -246,7 +246,11 @@ class UnreplicatedFiles:
     def _pack_changed_files(self, copy: KeptCopy, changes: Iterable[UnreplicatedChange]) -> Download:
         paths = [os.fsdecode(each.path) for each in changes if each.kind != "deleted"]
         return self._data.backup(
-            copy.volume, "gzip", kept=copy.engine_name, make_writer=partial(_SelectedPathsTarWriter, paths)
+            copy.volume,
+            "gzip",
+            kept=copy.engine_name,
+            make_writer=partial(_SelectedPathsTarWriter, paths),
+            is_partial=True,
         )
 
     async def _recover_missing_files(self, request: UnreplicatedFileSelection) -> int:

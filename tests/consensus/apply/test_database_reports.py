@@ -27,6 +27,7 @@ from consensus.queries.backups.undo_copies import find_undo_copy
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.databases import (
     find_current_data_facts,
+    find_line_migrations,
     find_synchronous_standby_node,
     find_wal_stream,
     must_report_before_starting,
@@ -35,6 +36,7 @@ from consensus.queries.volumes.volume_groups import find_volume_group
 from consensus.store.index_rebuild import rebuild_indexes
 from tests.consensus.making import Feed, running, spec
 from tests.consensus.random_commands import database_command, random_command
+from tests.support.migration_records import make_records
 
 OLD_PATH, NEW_PATH = "/var/lib/postgresql/data", "/var/lib/postgresql"
 SPEC = replace(spec("db", database="postgres", volumes=[VolumeMount("data", OLD_PATH)]), image="postgres:15")
@@ -623,3 +625,49 @@ def test_a_replica_without_the_line_ends_the_stream_although_the_app_still_has_i
     assert isinstance(
         confirm_wal_stream(draft, c.ConfirmWalStream("db", draft.state.databases["db"].stream.id)), Refusal
     )
+
+
+@pytest.fixture
+def migrated(site):
+    site.accepted(site.make_restore(migrations=make_records(1, 2)))
+    site.accepted(c.CreateTasks("db", [1]))
+    site.accepted(c.ReportDatabase("db", "n1", site.describe_data()))
+    assert site.state.volumes["data"].migrations == make_records(1, 2)
+    return site
+
+
+def test_a_restore_and_its_undo_bring_the_migration_records_of_their_data(migrated):
+    before = migrated.live
+    migrated.accepted(migrated.make_restore(migrations=make_records(1)))
+    assert migrated.state.volumes["data"].migrations == make_records(1)
+    assert find_line_migrations(migrated.state, "data", before.line) == make_records(1, 2)
+    migrated.undo(migrated.report_kept(before.engine_name))
+    assert migrated.state.volumes["data"].migrations == make_records(1, 2)
+
+
+def test_the_migration_records_of_missing_data_outlast_a_reset(migrated):
+    before = migrated.live
+    migrated.accepted(c.ReportCopies("n1", absent=(CopyName("data", before.engine_name),)), c.ResetVolume("data"))
+    assert migrated.state.volumes["data"].migrations == ()
+    assert find_line_migrations(migrated.state, "data", before.line) == make_records(1, 2)
+
+
+def test_a_major_upgrade_keeps_the_migration_records(migrated):
+    migrated.upgrade()
+    assert migrated.state.volumes["data"].migrations == make_records(1, 2)
+
+
+def test_a_failover_keeps_the_migration_records(migrated):
+    migrated.arrange("n2", "n3")
+    migrated.confirm("n3")
+    migrated.lose_writer()
+    migrated.accepted(migrated.make_failover("n3"))
+    assert (migrated.live.node_id, migrated.state.volumes["data"].migrations) == ("n3", make_records(1, 2))
+
+
+def test_a_move_keeps_the_migration_records():
+    site = Site()
+    volume = Volume(name="data", created_at_s=1.0, node_id="n1", migrations=make_records(1))
+    site.accepted(c.CreateVolume(volume, engine_name=site.choose_copy_name()))
+    site.accepted(c.BindVolume("data", "n1", "n2", site.choose_copy_name("n2"), moved=True))
+    assert (site.live.node_id, site.state.volumes["data"].migrations) == ("n2", make_records(1))

@@ -6,6 +6,8 @@ import msgspec
 import pytest
 
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry, make_point_id
+from consensus.model.stack_backup_contents import StackContents, encode_contents
+from consensus.model.volume import Volume
 from runtime.backups.repository.repository import Repository
 from runtime.databases.recovery_point_replay import plan_replay
 from runtime.databases.repository_archive import RepositoryArchive
@@ -13,6 +15,7 @@ from runtime.databases.wal_archive import ObjectDamaged
 from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Chunk
 from runtime.volumes.archives import encryption
 from tests.support.damage import BAD_SECTOR, emulate_bad_sectors
+from tests.support.migration_records import make_records
 from tests.support.repositories import make_repository
 
 
@@ -85,3 +88,21 @@ async def test_a_replay_reports_any_gap_and_salvages_the_wal_before_damage(tmp_p
         reached_ms, warnings = await plan()
         assert (reached_ms, "without a gap" in warnings) == (until_ms, each is not chunks[-1])
         file.write_bytes(intact)
+
+
+@pytest.mark.slow
+async def test_a_base_backup_has_the_migration_records_of_its_recovery_point(tmp_path, monkeypatch):
+    monkeypatch.setattr(encryption, "MEMORY_BYTES", 1 << 16)
+    repository = await make_repository(tmp_path / "repository")
+    archive = RepositoryArchive(repository, "shop", "shop/data", ["first"])
+    (volume := tmp_path / "volume").mkdir()
+    saved = Volume(name="data", created_at_s=1.0, migrations=make_records(1))
+    intact = encode_contents(StackContents(namespace="shop", volumes={"data": saved}))
+    for at_s, contents, expected in ((100, intact, saved.migrations), (200, b"{}", ())):
+        point = make_point_id(at_s, "seed")
+        async with repository.begin_files("shop", point, None, volume="data") as files:
+            await files.upload(volume)
+            entry = VolumeEntry(name="data", consistency="snapshot", line="ab", data=await files.finish())
+        manifest = RecoveryPoint(id=point, incarnation="first", name="shop", at_s=at_s, volumes=(entry,))
+        await repository.write_point(manifest, contents)
+        assert await archive.read_base_migrations(point) == expected

@@ -12,6 +12,7 @@ from consensus import clock, commands
 from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.backup_policy import BackupCheck, CheckReport, StackBackup
 from consensus.model.database import DataFacts
+from consensus.model.volume_copies import make_unique_engine_name
 from runtime.databases.peer_calls import RestoreRequest
 from runtime.databases.repository_archive import open_archive
 from runtime.databases.restore import Restorer
@@ -22,6 +23,7 @@ from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.naming_and_retention import make_backup_name
 from runtime.volumes.results import ArchiveRefused, VolumeError
 from tests.api.copied_volumes import CopyWorld, mount
+from tests.support.migration_records import make_records
 
 pytestmark = pytest.mark.slow
 SEGMENT, START_S, SYSTEM = 1 << 20, 1_700_000_000, str(1_600_000_000 << 32)
@@ -32,6 +34,8 @@ FACTS = BaseFacts(
 
 class Parts:
     """The backups, the volumes and the workbench of a node. A whole backup is empty."""
+
+    migrations = ()
 
     def __init__(self, root):
         self.root, self.passphrase, self.owner, self.wal = root, None, "abcdef", {}
@@ -56,6 +60,7 @@ class Parts:
     async def unpack(self, name, copy, pieces):
         if pieces:
             raise ArchiveRefused("incomplete archive")
+        return self.migrations
 
     @asynccontextmanager
     async def make_work_directory(self):
@@ -214,3 +219,26 @@ async def test_the_ranges_omit_times_that_need_a_damaged_point(tmp_path):
         assert bool(found.problems) == bool((await site.restore(START_S + 50, dry_run=True)).warnings) == flags[0]
     # The damage may be in another volume.
     assert (await site.restore(START_S + 50)).backup == points[0]
+
+
+async def test_a_restore_has_the_migration_records_of_its_time_and_lineage(tmp_path):
+    site = await Site().start(tmp_path, "nightly")
+
+    async def replace_data(records):
+        name = make_unique_engine_name("c1", "node-1", "data", str(len(records)), pooled=True)
+        names = {"app": "db", "volume": "data", "node_id": "node-1", "engine_name": name}
+        await site.world.do(commands.RestoreDatabase(**names, cause="a restore", migrations=records))
+        return site.world.fsm.state.live_copies["data@node-1"].line
+
+    records = make_records(START_S + 50, START_S + 150)
+    known = await site.write("nightly", bases=(0,), line=await replace_data(records))
+    for _ in ("current data", "replaced data"):
+        assert (await site.restore(START_S + 100, history=known.id)).migrations == make_records(START_S + 50)
+        assert (await site.restore(history=known.id)).migrations == records
+        if site.world.fsm.state.volumes["data"].migrations:
+            await replace_data(())
+
+    # Only its base backup knows of another cluster's data.
+    site.parts.migrations, site.parts.owner = make_records(1), "fedcba"
+    unknown = await site.write("nightly", bases=(0,), line="0123456789")
+    assert (await site.restore(history=unknown.id)).migrations == make_records(1)

@@ -23,6 +23,7 @@ from consensus import commands as c
 from consensus.log.feature_levels import compute_required_feature_level
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupRun, BackupSpec, DirectoryTarget, Dump, DumpApproval, Retention
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.task import TaskState, TaskStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_copies import DumpLoad
@@ -48,6 +49,7 @@ from runtime.volumes.results import (
     VolumeStorageFull,
 )
 from tests.runtime.volumes.hosts import Host, World
+from tests.support.migration_records import make_records
 from tests.support.waiting import wait_until_async
 
 ROWS = random.Random("rows").randbytes(700_000)
@@ -497,3 +499,41 @@ async def test_backups_after_the_state_went_back_do_not_push_out_the_newer_ones(
     made = await node.backups.make(node.feed.state.backup_schedules["s"], run)
     assert (made.stored_number, node.list_files()) == (4, [newer, made.stored])
     assert newer in node.feed.state.alerts["disk-reverted.n1"].message
+
+
+async def give_records(node: Node, records: MigrationRecords) -> None:
+    copy = await node.host.data.find_accessible_copy("v")
+    node.feed.accepted(c.RenewCopy("v", "n1", copy.name, DumpLoad(backup="b", app="app-v")))
+    node.feed.accepted(c.EndDumpLoad("v", "n1", copy.name, True, records))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("more", [{}, {"passphrase_sealed": b"horse"}])
+async def test_a_dump_carries_the_migration_records(node: Node, more: dict[str, Any]) -> None:
+    node.schedule(**more)
+    without = await node.make()
+    await give_records(node, make_records(1))
+    expired = await node.make()
+    name = await node.make()
+    assert node.list_files() == [without, name, f"{name}.migrations"], expired
+    assert [each.name for each in await node.backups.stored("s")] == [name, without]
+    sidecar = node.folder / "s" / f"{name}.migrations"
+    assert (b"migrate" in sidecar.read_bytes()) == (not more)
+
+    for backup, is_damaged, expected in ((name, False, make_records(1)), (without, False, ()), (name, True, ())):
+        await give_records(node, make_records(1, 2))
+        if is_damaged:
+            sidecar.write_bytes(sidecar.read_bytes()[:-1])
+        await node.restore(backup)
+        assert node.feed.state.volumes["v"].migrations == expected
+
+
+@pytest.mark.slow
+async def test_a_failed_load_leaves_the_migration_records_of_the_previous_data(node: Node) -> None:
+    node.schedule(restore="exit 1")
+    await give_records(node, make_records(1))
+    name = await node.make()
+    await give_records(node, make_records(1, 2))
+    with pytest.raises(DumpFailed, match="rolled back"):
+        await node.restore(name)
+    assert node.feed.state.volumes["v"].migrations == make_records(1, 2)

@@ -1,0 +1,69 @@
+"""The backups of a single volume carry its migration records, on whole daemons and through the command line."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from consensus.log import feature_levels
+from tests.sim.cluster.test_migration_records import open_shop
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def shop(tmp_path):
+    with open_shop(tmp_path) as made:
+        yield made
+
+
+def back_up_before_and_after_a_newer_migration(shop, back_up):
+    shop.deploy(1)
+    before = back_up("before")
+    shop.deploy(2)
+    shop.run("rollback", "shop")
+    shop.take_runs()
+    return before, back_up("after")
+
+
+def count_runs_after(shop, *restore):
+    shop.run("stack", "stop", "shop")
+    shop.run("volume", *restore, "-n", "shop", "--yes")
+    return shop.count_runs_at_restart()
+
+
+def test_a_downloaded_archive_carries_the_record_to_any_cluster(tmp_path):
+    def download(name):
+        shop.run("volume", "backup", "data", tmp_path / name, "-n", "shop")
+        return tmp_path / name
+
+    for name in ("first", "second", "older"):
+        (tmp_path / name).mkdir()
+    with open_shop(tmp_path / "first") as shop:
+        before, after = back_up_before_and_after_a_newer_migration(shop, download)
+        assert [count_runs_after(shop, "restore", "data", each) for each in (before, after)] == [1, 0]
+    with open_shop(tmp_path / "second") as shop:
+        shop.deploy(1)
+        shop.take_runs()
+        assert count_runs_after(shop, "restore", "data", after) == 0
+    with pytest.MonkeyPatch.context() as old:
+        old.setattr(feature_levels, "LEVEL", feature_levels.MIGRATION_RECORDS - 1)
+        with open_shop(tmp_path / "older") as shop:
+            shop.run("volume", "create", "data")
+            shop.run("volume", "restore", "data", after, "--yes")
+
+
+@pytest.mark.parametrize("options", [pytest.param((), marks=pytest.mark.soak), ("--incremental",)])
+def test_a_scheduled_backup_carries_the_record(shop, options):
+    def run_schedule(name):
+        if name == "before":
+            (target := shop.folder / "target").mkdir()
+            create = "create", "nightly", "--volume", "data", "--schedule", "@yearly", "--directory", target
+            shop.run("volume", "backup-schedule", *create, *options, "-n", "shop")
+        shop.run("volume", "backup-schedule", "run", "nightly", "-n", "shop", "--wait")
+        listed = shop.run("volume", "backup-schedule", "backups", "nightly", "-n", "shop", "-o", "json")
+        return json.loads(listed)[0]["name"]
+
+    backups = back_up_before_and_after_a_newer_migration(shop, run_schedule)
+    assert [count_runs_after(shop, "backup-schedule", "restore", "nightly", each) for each in backups] == [1, 0]
