@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from consensus.model.database import ServerImage
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.volume_copies import make_unique_engine_name
 from runtime.databases.peer_calls import Ranges, Restored, RestoreRequest, ServerStatus, TimeRange
 from runtime.volumes.results import VolumeError
@@ -25,6 +26,7 @@ class FakeDatabases:
         self.problems: dict[str, str] = {}
         self.image: ServerImage | None = None
         self.until_s = 0.0
+        self.migrations: MigrationRecords = ()
         self.fault: VolumeError | None = None
         self.restores: list[tuple[str, RestoreRequest]] = []
 
@@ -52,5 +54,6 @@ class FakeDatabases:
             major=15,
             image=self.image,
             until_s=self.until_s,
+            migrations=self.migrations,
             history=request.history or "3f9a1c07",
         )

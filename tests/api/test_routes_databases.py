@@ -15,6 +15,7 @@ from runtime.volumes.results import BackupMissing, VolumeUnreachable
 from tests.api.conftest import NOW_S, Client
 from tests.api.copied_volumes import CopyWorld, mount
 from tests.api.test_scopes import scoped
+from tests.support.migration_records import make_records
 
 EARLIER = format_utc(NOW_S - 600)
 RESTORE, UPGRADE = "/databases/db/restore", "/databases/db/upgrade"
@@ -122,6 +123,13 @@ async def test_graphql_leads_to_the_volume_once_it_is_known(world: CopyWorld, ad
 
 
 # -- restores
+
+
+@pytest.mark.parametrize("replaces", [False, True])
+async def test_restored_data_has_its_migration_records(world: CopyWorld, admin: Client, replaces: bool) -> None:
+    world.databases.migrations = make_records(1)
+    status, answer = await admin.send("POST", RESTORE, {"to": EARLIER, "replace": replaces})
+    assert (status, world.fsm.state.volumes[answer["volume"]].migrations) == (200, make_records(1))
 
 
 async def test_a_restore_is_a_new_app_that_reaches_nothing(world: CopyWorld, admin: Client) -> None:

@@ -168,7 +168,7 @@ async def test_a_full_disk_is_reported_and_changes_nothing(
     def full(*_: object, **__: object) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    monkeypatch.setattr(data_module, "read_archive", full)
+    monkeypatch.setattr(data_module, "read_archive_with_migrations", full)
     with pytest.raises(VolumeStorageFull, match="no room on disk for volume 'v'"):
         await nodes[through].gateway.restore("n1", "v", pieces_of(archive))
     assert (await one.directory("v") / "file").read_bytes() == held
