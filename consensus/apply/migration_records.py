@@ -22,7 +22,7 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.stacks.migrated_data import compute_version, describe_skip, get_records
+from consensus.queries.stacks.migrated_data import compute_version, describe_skip, get_records, rebuilds_earlier_commit
 from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, list_deploys
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.databases import list_volume_databases
@@ -59,6 +59,29 @@ def resolve_unknown_databases(draft: Draft, spec: WorkloadSpec, targets: Sequenc
         if unknown is not None and ANY_DATABASE not in databases:
             resolved = (replace(unknown, database=database) for database in databases)
             _store(draft, spec.namespace, volume, (*(each for each in records if each is not unknown), *resolved))
+
+
+def record_rebuilt_version(draft: Draft, spec: WorkloadSpec, targets: Sequence[MigrationTarget]) -> None:
+    """Record a migration as old if a rollback has built it from an old commit, which may give it a new digest.
+
+    A commit that has left the history is older than all that remain.
+    """
+    state, stack, name = draft.state, spec.namespace, strip_namespace(spec.name)
+    if (row := find_deploy_in_progress(state, stack)) is None or not rebuilds_earlier_commit(state, row):
+        return
+    earlier = (each for each in list_deploys(state, stack)[:-1] if each.source.commit == row.source.commit)
+    builds = [_find_deployed_version(state, each.objects, name) for each in earlier]
+    version = compute_version(state, spec)
+
+    def is_newer(record: MigrationRecord) -> bool:
+        return record.migration == name and (not builds or any(map(record.supersedes, filter(None, builds))))
+
+    for target in targets:
+        records = get_records(draft.state, stack, target.volume)
+        marked = (
+            each.with_oldest(version) if each.is_for(target.database) and is_newer(each) else each for each in records
+        )
+        _store(draft, stack, target.volume, marked)
 
 
 def record_start(draft: Draft, task: Task) -> None:

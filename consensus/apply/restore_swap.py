@@ -43,6 +43,7 @@ from consensus.queries.backups import restores
 from consensus.queries.backups.host_path_backups import list_stranded_host_volumes
 from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed
+from consensus.queries.volumes.databases import find_line_migrations
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -205,10 +206,12 @@ def _find_restored_migrations(state: State, row: Restore, new: VolumeRestore, vo
     if new.source in ("kept", "snapshot"):
         origin = state.kept_copies.get(copy_id(new.engine_name)) or state.volumes.get(new.origin)
         return () if origin is None else origin.migrations
-    saved = None if row.contents is None or new.source == "empty" else row.contents.objects.volumes.get(new.name)
+    if row.contents is None or new.source == "empty" or (saved := row.contents.objects.volumes.get(new.name)) is None:
+        return ()
     # The WAL may hold migrations from after the recovery point.
-    replayed = rewind_records(volume.migrations, new.until_s) if new.until_s else ()
-    return replayed or (() if saved is None else saved.migrations)
+    lines = (each.line for each in row.contents.objects.databases.values() if new.until_s and each.volume == new.name)
+    later = next((find_line_migrations(state, volume.name, line) for line in lines), ())
+    return rewind_records(later, new.until_s) or saved.migrations
 
 
 def _restore_backup_settings(draft: Draft, row: Restore, wanted: StackContents) -> None:

@@ -122,6 +122,7 @@ def _admit_migration(draft: Draft, task: Task, targets: tuple[MigrationTarget, .
     if not migrated_data.is_recorded_migration(draft.state, task.app, spec.namespace):
         return task
     migration_records.resolve_unknown_databases(draft, spec, targets)
+    migration_records.record_rebuilt_version(draft, spec, targets)
     if migrated_data.is_run_requested(draft.state, task, spec.namespace) or not migrated_data.is_superseded(
         draft.state, spec, targets
     ):

@@ -14,7 +14,7 @@ from msgspec import Struct
 _SERVER_URL = re.compile(
     r"\b(?:postgres(?:ql)?|postgis|pgsql|pgx5?|psql|mysql2?|mariadb|trilogy|mongodb|mssql|sqlserver|oracle|cockroach(?:db)?"
     r"|clickhouse|libsql|ecto)(?:\+\w{1,30})?://(?:[^\s?]{0,512}@)?"
-    r"(?:tcp\()?(?P<host>\[[0-9a-f:]+\]|[\w.-]*)(?::(?P<port>\d+))?[^\s/?;'\"]*(?:/(?P<name>[^\s?;'\"]*))?",
+    r"(?:tcp\()?(?P<host>\[[0-9a-f:]+\]|[\w.-]*)(?::(?P<port>[0-9]+))?[^\s/?;'\"]*(?:/(?P<name>[^\s?;'\"]*))?",
     re.IGNORECASE,
 )
 _FILE_URL = re.compile(r"(?:\bsqlite3?(?:\+\w{1,30})?:|^file:(?=\S{1,1000}\.(?:db|sqlite3?)\b))(?P<name>[^\s?;'\"]+)")

@@ -75,6 +75,11 @@ class MigrationRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
         new = (RecordedVersion(version=each, at_s=at_s) for each in dict.fromkeys(versions) if each not in known)
         return replace(self, versions=(*self.versions, *new)[-MAX_VERSIONS:])
 
+    def with_oldest(self, version: MigrationVersion) -> MigrationRecord:
+        """Return the record with `version` before all others, unless it has that version already."""
+        is_known = any(each.version == version for each in self.versions)
+        return self if is_known else replace(self, versions=(RecordedVersion(version=version), *self.versions))
+
     def with_success(self, version: MigrationVersion) -> MigrationRecord:
         versions = (replace(each, has_succeeded=True) if each.version == version else each for each in self.versions)
         return replace(self, versions=tuple(versions)).with_chosen_command(version)

@@ -20,7 +20,7 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.secret import SecretUnavailable
 from consensus.model.secret_and_config_versions import make_version_row_key
 from consensus.model.secret_references import REFERENCE
-from consensus.model.stack_deploy import StackDeployStatus
+from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps.dependencies import list_transitive_dependencies
@@ -47,8 +47,14 @@ def is_run_requested(state: State, task: Task, stack: str) -> bool:
     row = find_deploy_in_progress(state, stack)
     if row is None or (migration := row.migrations.get(strip_namespace(task.app))) is None:
         return (run := state.runs.get(task.run)) is not None and run.reason == "manual"
-    deploys_files = row.source.kind != "rollback" and not row.source.settings
+    deploys_files = not (row.source.kind == "rollback" or row.source.settings or rebuilds_earlier_commit(state, row))
     return deploys_files and row.status is StackDeployStatus.APPLYING and migration.revision == task.revision
+
+
+def rebuilds_earlier_commit(state: State, row: StackDeploy) -> bool:
+    """Return whether the deploy is a git stack's `stack rollback`, which builds an earlier commit again."""
+    run = state.pipeline_runs.get(row.source.run_id)
+    return run is not None and run.reason == "rollback"
 
 
 def compute_version(state: State, spec: WorkloadSpec) -> MigrationVersion:

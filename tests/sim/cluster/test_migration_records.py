@@ -72,7 +72,11 @@ class Shop:
     def set(self, *words, **options):
         return self.run("env", "set", "-n", "shop", *words, **options)
 
-    def deploy(self, version, *, web="good", more=None, fails=False):
+    def deploy(self, version, *, fails=False, **options):
+        self.write_project(version, **options)
+        return self.run("stack", "deploy", "shop", "-f", self.folder / "compose.yaml", fails=fails)
+
+    def write_project(self, version, *, web="good", more=None):
         box = {"image": "app:0", "pull_policy": "never"}
         name = "release" if self.code == "name" and version > 1 else "migrate"
         migrate = box | {"command": ["migrate"], "depends_on": ["db"]} | DATABASES[self.database]
@@ -92,7 +96,6 @@ class Shop:
         volumes = {each: {"x-hivemind": {"pooled": True}} for each in ("data", "files")}
         project = {"services": services, "volumes": volumes, "configs": {"version": {"content": str(version)}}}
         (self.folder / "compose.yaml").write_text(json.dumps(project))
-        return self.run("stack", "deploy", "shop", "-f", self.folder / "compose.yaml", fails=fails)
 
     def roll_back(self, *, automatically=False):
         """Leave the code of version 1 on the schema of version 2."""
@@ -269,6 +272,26 @@ def test_a_rollback_with_data_returns_to_the_record_from_before_the_deploy(shop)
     shop.run("stack", "rollback", "shop", "--with-data", "--yes")
     shop.take_runs()
     assert shop.count_runs_at_restart() == 1
+
+
+@pytest.mark.parametrize("is_reproducible", [True, False])
+def test_a_rollback_that_builds_an_earlier_commit_again_skips_its_migration(shop, is_reproducible):
+    """The variable BUILD stands for a build that gives the same commit another digest."""
+
+    def push(version):
+        shop.write_project(version)
+        project = (shop.folder / "compose.yaml").read_text().replace(f"app:{version}", f"app${{BUILD:-}}:{version}")
+        shop.repository.push({"compose.yaml": project})
+
+    push(1)
+    shop.run("stack", "deploy", "shop", "--repository", "https://git.test/shop")
+    push(2)
+    shop.run("pipeline", "trigger", "shop", "-n", "shop", "--follow")
+    if not is_reproducible:
+        shop.set("BUILD=-again")
+    shop.take_runs()
+    assert SKIPPED in shop.run("stack", "rollback", "shop")
+    assert shop.count_runs_at_restart() == 0
 
 
 def test_a_job_runs_its_old_version_only_if_it_is_triggered(shop):

@@ -32,7 +32,10 @@ def check_start(record: Record, migration: Container) -> None:
 def check_old_code(record: Record, migration: Container, schema: int) -> None:
     """Check a migration that has found a newer schema: only a deploy of its files may run it."""
     deploys = record.list_operations(Effect.DEPLOYS, migration.started_s - _COMMAND_DELAY_S)
-    if not any(each.reads_files and each.version in (None, migration.version) for each in deploys):
+    if not any(
+        each.reads_files and each.name != "git-rollback" and each.version in (None, migration.version)
+        for each in deploys
+    ):
         record.fail("no-old-migration", f"{migration} runs on the schema of version {schema}")
 
 
