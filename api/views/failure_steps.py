@@ -89,7 +89,8 @@ class _Failure:
             yield NextStep(action="view_logs", text=text, person="investigate", template=template)
             return
         if self._has_newer_settings():
-            yield self._deploy("The settings have changed since this failure, so deploy again")
+            kind = "build" if row is None else "deploy"
+            yield self._deploy(f"The settings have changed since the last failed {kind}, so try its files again")
             return
         if SEND_DOMAIN in self._cause.reason and isinstance(self._spec, AppSpec):
             yield self._send_domain_as_host(self._spec)
