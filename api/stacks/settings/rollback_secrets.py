@@ -7,6 +7,7 @@ restored specs pin, and through the decrypted values that are stored with the fi
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
@@ -34,6 +35,7 @@ from consensus.model.secret_references import PREFIX, VARIABLES_SECRET
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_settings import StackSettings
+from consensus.queries.apps.dependencies import was_one_shot
 from consensus.queries.apps.secret_and_config_usage import (
     list_secret_or_config_mounts,
     transform_secret_and_config_mounts,
@@ -53,11 +55,13 @@ class _RunningSecrets:
     """The secret mounts of a stack's apps, including the new versions that they are about to get."""
 
     def __init__(self, state: State, stack: str) -> None:
-        apps = list_stack_members(state, "apps", stack)
+        apps = list(list_stack_members(state, "apps", stack))
         specs = (to_request_spec(state, find_target_spec(state, app)) for app in apps)
         self._mounts = {
             strip_namespace(spec.name): list(list_secret_or_config_mounts(spec, "secrets")) for spec in specs
         }
+        servers = (strip_namespace(app.name) for app in apps if not was_one_shot(state, app))
+        self._followed = [each for name in servers for each in self._mounts[name] if _follows_updates(each)]
 
     def find_current(self, service: str, mount: DataMount) -> DataMount:
         """Return `mount` with the secret and the version that are now in its place."""
@@ -73,7 +77,15 @@ class _RunningSecrets:
             return _follow_newest_version(mount)
         now = found[0]
         target = mount.target if now.name == mount.name else now.target
+        if _follows_updates(now):
+            # An interrupted deploy may have given a new version to only some services.
+            shared = (each for each in self._followed if each.name == now.name)
+            now = max(shared, key=lambda each: each.version or math.inf, default=now)
         return replace(mount, name=now.name, target=target, version=now.version, skipped=now.skipped, pinned=0)
+
+
+def _follows_updates(mount: DataMount) -> bool:
+    return not mount.has_fixed_version and mount.on_change != "none"
 
 
 def _locate(mount: DataMount) -> str:
