@@ -186,7 +186,7 @@ async def undo_last_deploy(
     plan, row, record = rollback.plan, None, rollback.record
     of_layers = await warn_of_layer_data(call, plan) if failed is None else []
     if is_migration_running(plan) or (failed is None and awaits_restore(plan)):
-        return replace(await _queue_rollback(call, known, plan, source), warnings=[*of_layers, *rollback.warnings])
+        return replace(await _queue_rollback(call, known, rollback, source), warnings=[*of_layers, *rollback.warnings])
     records: list[AnyCommand] = [record, *plan_rendering_write(plan)]
     if plan.state.feature_level >= STACK_DEPLOYS:
         row = make_deploy_record(plan, call.author, DeploySource(), mode="immediate", warnings=tuple(rollback.warnings))
@@ -199,13 +199,18 @@ async def undo_last_deploy(
     return DeployResult(done.objects, warnings, deploy=None if row is None else row.number)
 
 
-async def _queue_rollback(call: Call, known: StackCheckpoint, plan: DeployPlan, source: DeploySource) -> DeployResult:
+async def _queue_rollback(
+    call: Call, known: StackCheckpoint, rollback: CheckpointRollback, source: DeploySource
+) -> DeployResult:
     """Queue the rollback for the leader, which plans it again once the running migration or restore ends."""
-    await dry_run_plan(call, plan.changes, applied=False)
+    plan = rollback.plan
+    # After a restore, a queued deploy brings back the files and settings that were stored with its record.
+    files = rollback.files if awaits_restore(plan) else {}
+    await dry_run_plan(call, plan.changes, files, applied=False)
     row = make_deploy_record(plan, call.author, DeploySource(), mode="immediate", status=StackDeployStatus.QUEUED)
     pending = [each for each in plan.changes if each.kind in MEMBER_KINDS and each.verb != "none"]
     row = replace(row, source=source, checkpoint=known.id)
-    await execute_plan(call, [], {}, [make_begin_deploy_command(plan, row, pending)])
+    await execute_plan(call, [], files, [make_begin_deploy_command(plan, row, pending)])
     return DeployResult(list(map(describe_object_change, plan.changes)), [], deploy=row.number)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 import trio
@@ -216,6 +216,11 @@ async def plan_exact_settings_restore(call: Call, stack: str, objects: ReplacedO
         # A failed deploy of files has changed no variable.
         today = load_own_settings(call, stack)
         earlier = replace(earlier, variables=today.variables, variables_secret=today.variables_secret)
+    elif call.identity.run is not None:
+        # A pipeline run never writes variables, so its services may have other values than the saved ones.
+        today = load_own_settings(call, stack)
+        saved = replace(earlier, variables=today.variables, shared_variables=today.shared_variables)
+        objects = _mark_unapplied(objects, list_changed_settings(earlier, saved))
     secrets = _list_secrets_to_reset(call, stack, objects, earlier)
     return RestoredSettings(objects, _plan_settings_version_write(call, stack, earlier, version), secrets=secrets)
 
@@ -249,14 +254,19 @@ async def plan_failed_deploy_settings_revert(
         operations = _plan_settings_version_write(call, stack, settings, version if is_newest else 0)
     earlier = await _load_rollback_target_settings(call, stack, objects)
     kept = [Unapplied(kind="setting")] if earlier is None else list(list_changed_settings(earlier, settings))
-    if objects.rendering is not None:
-        unapplied = tuple(sorted({*objects.rendering.unapplied, *kept}))
-        objects = replace(objects, rendering=replace(objects.rendering, unapplied=unapplied))
+    objects = _mark_unapplied(objects, kept)
     names = ", ".join(f"{each.name} of {each.service}" if each.service else each.name for each in kept if each.name)
     warnings = [f"these settings are kept, and take effect with the next deploy: {names}"] * bool(names)
     return RestoredSettings(
         objects, operations, warnings, secrets=_list_secrets_to_reset(call, stack, objects, earlier)
     )
+
+
+def _mark_unapplied(objects: ReplacedObjects, settings: Iterable[Unapplied]) -> ReplacedObjects:
+    if objects.rendering is None:
+        return objects
+    unapplied = tuple(sorted({*objects.rendering.unapplied, *settings}))
+    return replace(objects, rendering=replace(objects.rendering, unapplied=unapplied))
 
 
 def _list_secrets_to_reset(
