@@ -60,6 +60,7 @@ from consensus.queries.stacks.stack_deploys import (
     list_deploys,
 )
 from consensus.queries.stacks.stack_rendering import find_rendering
+from consensus.queries.stacks.stack_state import has_deployed_code
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 
@@ -252,7 +253,9 @@ async def submit_deploy(
         now, first = await validate_and_split_plan(call, plan, has_stages=submission.has_stages)
         pending = [] if first is None else first.deferred
     records: list[AnyCommand]
-    if submission.adoption is None and deploys_first_code(plan):
+    if submission.adoption is None and (
+        deploys_first_code(plan) or (submission.atomic and _is_first_deploy_open(plan))
+    ):
         checkpoint, records = None, [SetStackCheckpoint(stack, None)] if stack in state.last_deploys else []
     else:
         record = partial(_make_checkpoint, call, plan, submission, now, first, is_queued=is_queued)
@@ -317,6 +320,17 @@ def _make_checkpoint(
     found = make_checkpoint(state, stack, now, first=first, is_of_run=is_of_run, extends=extends, has_more=is_queued)
     # With a new id, the client of the superseded deploy cannot roll this one back.
     return replace(found, id=make_checkpoint_id(), is_of_run=is_of_run) if found is not None and inherits else found
+
+
+def _is_first_deploy_open(plan: DeployPlan) -> bool:
+    """Return whether the stack's first deploy is atomic and unproven, so that its successor has no previous version."""
+    first = find_deploy_in_progress(plan.state, plan.stack)
+    if first is None or first.checkpoint or first.mode != "atomic" or first.status is StackDeployStatus.FINISHING:
+        return False
+    # Any later deploy that changes a service has a checkpoint.
+    return any(each.kind == "app" and each.change in ("create", "update") for each in first.changes) and (
+        not has_deployed_code(plan.state, plan.stack)
+    )
 
 
 def _inherits_rollback_target(plan: DeployPlan, *, is_queued: bool) -> bool:

@@ -231,7 +231,8 @@ def _decide_after_service_failures(
     if wait is not None:
         # A service that the deploy has changed may yet fail, too.
         return wait
-    if row.has_deferred_changes:
+    # A rollback would discard a setting that is one of several that the failed first deploy needs.
+    if row.has_deferred_changes and not (row.source.settings and _has_only_failed_code(state, row)):
         return make_rollback_or_fail_command(state, row, reason, failures)
     message = f"{reason}; the rest of the deploy stays in place, because it has not broken a working service"
     return _make_advance_command(row, StackDeployStatus.FAILED, message, failures)
