@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import itertools
+
 import trio
 
 from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
 from tests.sim.cluster.histories.saved import may_fail_to_start
-from tests.sim.cluster.histories.versions import list_possible_versions, may_be_mixed
+from tests.sim.cluster.histories.versions import list_possible_versions, list_targets, may_be_mixed
 
 RECOVERY_S = 45.0
 """Covers a deploy's progress deadline with its rollback, or the detection of a lost node with a failover."""
@@ -105,7 +107,12 @@ class Availability:
             return False
         if any(each.name == "cancel" and each.status != "refused" for each in record.operations):
             return False
-        return not any(self._may_fail(each, now_s) for each in versions)
+        times = [now_s]
+        if deploys[-1].status in _ROLLED_BACK:
+            # Its rollback also undoes the deploys that it has superseded, whose settings then wait for the next deploy.
+            undone = itertools.takewhile(lambda each: each.status == "superseded", reversed(deploys[:-1]))
+            times += (each.began_s for each in undone)
+        return not any(self._may_fail(each, at_s) for each in versions for at_s in times)
 
     def _may_fail(self, version: int, at_s: float) -> bool:
         return not self._record.projects[version].can_succeed or may_fail_to_start(self._record, version, at_s)
@@ -127,7 +134,8 @@ class Availability:
         return bool(wanted and names) and wanted.isdisjoint(names)
 
     def _is_doomed(self, deploy: Operation) -> bool:
-        return deploy.version is not None and self._may_fail(deploy.version, deploy.began_s)
+        is_known = deploy.version is not None or deploy.name == "rollback"
+        return is_known and any(self._may_fail(each, deploy.began_s) for each in list_targets(self._record, deploy))
 
     def _restores_outage(self, restore: Operation) -> bool:
         """Return whether the user has asked for a state in which the stack did not work."""

@@ -1,6 +1,7 @@
 """Redeploying a settled stack's own source changes only what its status has reported.
 
-As the manual says, each deploy may run the migration again, and starts the services that were stopped.
+As the manual says, each deploy may run the migration again, and starts the services that were stopped. If a cron job
+mounts a secret that a rollback has left at an earlier version, the deploy writes it again, which restarts its users.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from typing import Any
 
 import yaml
 
+from tests.sim.cluster.histories.pauses import get_extension
 from tests.sim.cluster.histories.project import DATABASES, EXTENSIONS, STACK, VERSION_KEY
 from tests.sim.cluster.histories.record import Container
 from tests.sim.cluster.histories.settled import Complaint
@@ -28,6 +30,7 @@ class Snapshot:
     specs: dict[str, dict[str, Any]]
     generations: dict[str, int]
     servers: list[Container]
+    has_cron_job: bool
 
 
 async def find_own_version(user: User) -> int | None:
@@ -50,7 +53,8 @@ async def take_snapshot(user: User) -> Snapshot:
         generations[name] = app.get("generation", 0)
     running = [*user.record.list_running(), *user.record.list_added()]
     servers = [each for each in running if each.is_serving]
-    return Snapshot(await user.get(f"/stacks/{STACK}", consistent="true") or {}, specs, generations, servers)
+    stack = await user.get(f"/stacks/{STACK}", consistent="true") or {}
+    return Snapshot(stack, specs, generations, servers, await get_extension(user, "cron") is not None)
 
 
 def find_unreported_change(before: Snapshot, after: Snapshot, *, is_cluster: bool) -> Complaint | None:
@@ -58,6 +62,9 @@ def find_unreported_change(before: Snapshot, after: Snapshot, *, is_cluster: boo
     unapplied = [each for each in before.stack.get("unapplied", ()) if each["kind"] != "commit"]
     pending = {name for each in unapplied for name in _list_affected(each, {*before.specs, *after.specs})}
     reported = f"the status had reported {[*manual.items(), *(each['message'] for each in unapplied)] or 'nothing'}"
+    for name, spec in before.specs.items() if before.has_cron_job else ():
+        if any(each["name"] == "password" and each.get("version") for each in spec.get("secrets", ())):
+            manual[name] = [*manual.get(name, ()), "secrets"]
     for name in sorted({*before.specs, *after.specs} - pending):
         old, new = before.specs.get(name), after.specs.get(name)
         if old is None or new is None:

@@ -150,6 +150,7 @@ class Container:
         volume: that of a database.
         data_path: where a database keeps its rows, unless that is `/data`.
         exit_code: None if it was stopped.
+        is_refused: whether a migration has failed because the schema is newer than its own.
     """
 
     role: str
@@ -164,6 +165,7 @@ class Container:
     ended_s: float = math.inf
     is_serving: bool = False
     exit_code: int | None = None
+    is_refused: bool = False
     data_path: Path | None = None
 
     @property

@@ -29,14 +29,16 @@ def list_possible_values(record: Record, key: Key, at_s: float) -> Values:
         if _get_start(operation) > at_s:
             break
         is_over = operation.ended_s <= at_s
+        is_own = operation.change is not None and operation.change.key == key
+        restore = None if is_own or operation.status == "refused" else _find_awaited_restore(record, operation)
+        if restore is not None and restore.began_s <= at_s:
+            values |= list_possible_values(record, key, restore.began_s - _JUST_AFTER_S)
         if (change := operation.change) is not None and change.key == key:
             changed = {change.apply(each) for each in values}
             if change.is_stored or (is_over and operation.status in _KEPT):
                 values = changed
             elif operation.status != "refused" and not (is_over and operation.status == "rolled_back"):
                 values |= changed
-        elif operation.status != "refused" and (restore := _find_awaited_restore(record, operation)):
-            values |= list_possible_values(record, key, restore.began_s - _JUST_AFTER_S)
         elif operation.status != "refused" and (restored := _list_restored(record, key, operation, at_s)):
             is_certain = is_over and (operation.status in ("succeeded", "done") or operation.is_applied)
             if key.kind == "extension" and operation.name in ("rollback", "redeploy", "rollback-data"):
@@ -65,11 +67,10 @@ def _get_start(operation: Operation) -> float:
 
 
 def _find_awaited_restore(record: Record, deploy: Operation) -> Operation | None:
-    """Return the restore behind which a deploy of files was queued, with the settings of that time."""
+    """Return the restore behind which a deploy of files or a rollback was queued, with the settings of that time."""
     restores = (each for each in record.operations if Effect.RESTORES in each.effect and each.status != "refused")
-    return next(
-        (each for each in restores if deploy.reads_files and each.began_s <= deploy.began_s < each.ended_s), None
-    )
+    is_deploy = deploy.reads_files or deploy.name in _ROLLBACKS
+    return next((each for each in restores if is_deploy and each.began_s <= deploy.began_s < each.ended_s), None)
 
 
 def _list_restored(record: Record, key: Key, operation: Operation, at_s: float) -> Values:

@@ -12,7 +12,7 @@ from tests.sim.cluster.histories.project import DATABASES, EXTENSIONS, STACK, Pr
 from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
 from tests.sim.cluster.histories.settings import find_lost_setting, find_stale_extension
 from tests.sim.cluster.histories.user import User
-from tests.sim.cluster.histories.versions import list_possible_versions, may_be_mixed
+from tests.sim.cluster.histories.versions import has_only_repeated_old_migration, list_possible_versions, may_be_mixed
 
 Complaint = tuple[str, str]
 """An invariant, and how it is broken."""
@@ -109,7 +109,8 @@ def _find_half_deploy(record: Record) -> Operation | None:
     for earlier, deploy in itertools.pairwise(record.list_operations(Effect.DEPLOYS)):
         has_served = any(web.started_s < deploy.began_s for web in webs)
         has_target = has_served and earlier.status in ("succeeded", "rolled_back")
-        if deploy.is_atomic and deploy.status == "failed" and has_target and deploy.ended_s < disturbed_s:
+        is_half_done = deploy.status == "failed" and not has_only_repeated_old_migration(record, deploy)
+        if deploy.is_atomic and is_half_done and has_target and deploy.ended_s < disturbed_s:
             return deploy
     return None
 

@@ -130,6 +130,7 @@ class Site:
             schemas = self._list_added_postgres(migration) or databases
             if (schema := max(map(_read_schema, schemas), default=0)) > migration.version:
                 self._record.note(f"{migration} refuses the schema of version {schema}")
+                migration.is_refused = True
                 migrations.check_old_code(self._record, migration, schema)
                 await trio.sleep(_NO_OP_S)
                 migration.exit_code = 1

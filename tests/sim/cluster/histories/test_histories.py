@@ -39,6 +39,10 @@ REGRESSIONS = [
     "1 plain+; deploy; settle; rollback; settle; set stack-variable; advice",
     "1 plain port; set domain; settle; set port; advice",
     "1 plain+ git; deploy needy; advice",
+    "1 plain+; deploy broken; own-source; set stack-variable; settle; stop; settle; start; advice",
+    "1 plain+ empty; deploy; deploy needy no-migration secret; advice",
+    "1 plain; deploy migration secret; until migrating; rollback keep-secrets",
+    "1 plain; set variable; settle; restore first; rollback",
 ]
 SLOW_REGRESSIONS = [
     "1 plain git; set worker; settle; set cron; settle; pause worker; pause cron; deploy webhook; settle; undo-change",
@@ -129,6 +133,18 @@ SLOW_REGRESSIONS = [
     "1 plain git empty; set postgres; settle; deploy needy; settle; set stack-secret wrong; advice",
     "1 plain git invalid; advice",
     "1 plain+ git; deploy migration; settle; git-rollback; advice",
+    "1 plain; deploy migration; until finishing; deploy; rollback; own-source; advice",
+    "3 plain+; deploy broken; own-source; power-off web; wait 40",
+    "1 plain+; deploy broken; own-source; set variable; settle; restart",
+    "1 plain; deploy; own-source; rollback",
+    "1 plain; set cron; restore first; rollback",
+    "1 plain; deploy; settle; restore first; rollback; own-source",
+    "1 plain; set cron; settle; deploy secret; settle; rollback; own-source",
+    "1 plain; set cron; settle; deploy migration; settle; deploy secret; until migrating; rollback; own-source",
+    "3 pooled+ git seed=1019; volume-create; wait 15; move web; until moving; git-variable secret postgres; wait 1;"
+    " restore; until starting",
+    "1 plain+ needy; set stack-secret; settle; set postgres; wait 3; deploy bad-migration broken; advice",
+    "1 plain broken; deploy rename db; settle; rollback; advice",
 ]
 SEEDS = [pytest.param(9, marks=pytest.mark.soak), 12]
 

@@ -12,13 +12,26 @@ def list_possible_versions(record: Record, at_s: float) -> set[int]:
     """Return the versions that the stack may have at this time: one, unless operations overlap or are in progress."""
     versions: set[int] = set()
     for operation in _list_deciding(record, at_s):
-        versions |= _list_targets(record, operation)
+        versions |= list_targets(record, operation)
     return versions
 
 
 def may_be_mixed(record: Record, at_s: float) -> bool:
     """Return whether the cluster has reported that a deploy was left half done, or the user has accepted that."""
     return any(_may_mix(record, operation, at_s) for operation in _list_deciding(record, at_s))
+
+
+def has_only_repeated_old_migration(record: Record, deploy: Operation) -> bool:
+    """Return whether a deploy has failed because the unchanged migration has refused a newer schema.
+
+    It has changed no service, so there is nothing to roll back, and the stack is as whole as before.
+    """
+    runs = (each for each in record.containers if deploy.began_s <= each.started_s <= deploy.ended_s)
+    refused = [each for each in runs if each.is_refused and each.version == deploy.version]
+    if deploy.status != "failed" or not refused:
+        return False
+    servers = [each for each in record.containers if (each.role, each.namespace) == ("web", refused[0].namespace)]
+    return {each.version for each in servers if each.started_s < deploy.began_s < each.ended_s} == {deploy.version}
 
 
 def _list_deciding(record: Record, at_s: float) -> list[Operation]:
@@ -38,7 +51,8 @@ def _has_effect(record: Record, operation: Operation) -> bool:
     return operation.status != "rolled_back"
 
 
-def _list_targets(record: Record, operation: Operation) -> set[int]:
+def list_targets(record: Record, operation: Operation) -> set[int]:
+    """Return the versions that an operation may install."""
     if operation.version is not None:
         return {operation.version}
     sources = list_source_times(record, operation)
@@ -61,7 +75,9 @@ def list_source_times(record: Record, operation: Operation) -> list[float]:
     if operation.name in ("rollback", "rollback-data"):
         for deploy in reversed(record.list_operations(Effect.DEPLOYS, until_s=before_s)):
             times.append(deploy.began_s - _JUST_BEFORE_S)
-            if deploy.reads_files and deploy.status == "succeeded":
+            # A deploy of the files that the stack already has may change nothing, and is then not undone.
+            is_new = deploy.version not in list_possible_versions(record, times[-1])
+            if deploy.reads_files and deploy.status == "succeeded" and is_new:
                 break
     return times
 
@@ -69,7 +85,7 @@ def list_source_times(record: Record, operation: Operation) -> list[float]:
 def _may_mix(record: Record, operation: Operation, at_s: float) -> bool:
     if operation.effect & Effect.DEPLOYS:
         if operation.status in ("failed", "unknown", "removed"):
-            return not operation.is_aborted_by_restore
+            return not (operation.is_aborted_by_restore or has_only_repeated_old_migration(record, operation))
         if not operation.is_atomic and operation.status == "superseded":
             return True
     # A change of settings deploys the whole stack, too.
