@@ -16,6 +16,7 @@ from consensus.queries.apps.rollout_deadline import (
     is_deadline_suspended,
     sanitize_reported_time_s,
 )
+from consensus.queries.stacks.operation_conflicts import find_restart_conflict
 from consensus.store.state import State
 
 _ROUNDING = 1e-6
@@ -83,7 +84,10 @@ def is_undecided_ab_test(deployment: Deployment) -> bool:
 def measure_progress(state: State, app: App, deployment: Deployment, wall_s: float) -> RolloutStepProgress:
     """Return the progress of a deployment that has started. `wall_s` is the current Unix time."""
     strategy = deployment.strategy
-    current = [task for task in _list_desired_tasks(state, app, deployment) if not state.is_outdated(task)]
+    current = _list_desired_tasks(state, app, deployment)
+    # Replicas whose restart waits for another operation still count, or the deployment would miss its deadline.
+    if deployment.one_shot or find_restart_conflict(state, app) is None:
+        current = [task for task in current if not state.is_outdated(task)]
     # An in-place deployment is evaluated by the replicas that it adds, not by the older ones.
     tasks = [task for task in current if not _predates_deployment(task, deployment)]
     checked = app.spec.has_serving_check

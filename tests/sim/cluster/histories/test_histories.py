@@ -145,6 +145,8 @@ SLOW_REGRESSIONS = [
     " restore; until starting",
     "1 plain+ needy; set stack-secret; settle; set postgres; wait 3; deploy bad-migration broken; advice",
     "1 plain broken; deploy rename db; settle; rollback; advice",
+    "1 plain; stop; wait 15; deploy slow-migration secret; until migrating; restart",
+    "1 plain; deploy slow-migration db; until migrating; restart",
 ]
 SEEDS = [pytest.param(9, marks=pytest.mark.soak), 12]
 
