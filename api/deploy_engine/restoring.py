@@ -33,6 +33,7 @@ from consensus.model.stack_rendering import Unapplied
 from consensus.model.stack_state import CurrentDeploy
 from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.apps.dependencies import is_app_stopped, was_one_shot
+from consensus.queries.stacks.migrated_data import has_version_succeeded
 from consensus.queries.stacks.stack_deploys import find_row_by_name, is_migration, list_deploys
 from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.queries.stacks.stack_state import (
@@ -104,7 +105,7 @@ def plan_rollback(
         for name in replaced.completed
         if apps.get(name)
         or ((app := find_row_by_name(state, "apps", stack, name)) and has_one_shot_succeeded(state, app))
-    )
+    ).union(name for name, spec in apps.items() if spec is not None and has_version_succeeded(state, spec))
     for name, old in replaced.apps.items():
         app = find_row_by_name(state, "apps", stack, name)
         if app is None:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from api.views.next_step import NextStep, PersonTask, StepAction
 from consensus.model.app_spec import AppSpec
+from consensus.model.credential_detection import is_probably_secret
 from consensus.model.database_connection_errors import (
     URL_ENGINES,
     advise_disabling_tls,
@@ -25,7 +26,7 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import SETTINGS_SECRET
-from consensus.model.variable_errors import find_missing_variable, find_rejected_variable
+from consensus.model.variable_errors import find_missing_variable, find_rejected_variable, reports_newer_schema
 from consensus.queries.backups.deploy_recovery_points import advise_data_rollback
 from consensus.queries.network.unserved_domains import make_deploy_command
 from consensus.queries.root_causes import RootCause
@@ -88,7 +89,7 @@ class _Failure:
             template = ("stack", "deploy", self._stack, "--adopt")
             yield NextStep(action="view_logs", text=text, person="investigate", template=template)
             return
-        if self._has_newer_settings():
+        if self._has_newer_settings() and not self._still_lacks_variable():
             kind = "build" if row is None else "deploy"
             yield self._deploy(f"The settings have changed since the last failed {kind}, so try its files again")
             return
@@ -118,7 +119,8 @@ class _Failure:
         # The fastest way to end an outage comes first, unless it loses data.
         yield from (each for each in rollbacks if not each.loses)
         yield self._choose_correction()
-        if self._spec is not None and self._cause.stage in _CONTAINER_STAGES and (step := self._set_variable("NAME")):
+        may_lack_variable = self._cause.stage in _CONTAINER_STAGES and not reports_newer_schema(self._cause.last_lines)
+        if self._spec is not None and may_lack_variable and (step := self._set_variable("NAME")):
             later = "" if self._is_in_place else ", and then deploy again"
             yield replace(step, text=f"If a variable is missing or wrong, set it instead{later}.", is_alternative=True)
         yield from (each for each in rollbacks if each.loses)
@@ -155,6 +157,14 @@ class _Failure:
         text = f"Return to deploy {numbers[-1]} instead, which has that commit and does not run its migration again."
         command = ("rollback", self._stack, "--stack", "--to", str(numbers[-1]))
         return NextStep(action="roll_back", text=text, command=command)
+
+    def _still_lacks_variable(self) -> bool:
+        """Return whether the log of a rolled-back deploy of files names a variable that nobody has set since."""
+        if self._spec is None or self._is_in_place or self._discarded or self._cause.stage not in _CONTAINER_STAGES:
+            return False
+        name = find_missing_variable(self._cause.last_lines, self._spec.env)
+        is_database = name in URL_ENGINES
+        return name is not None and not is_database and name not in self._map_saved_variables()
 
     def _has_carried_failed_files(self) -> bool:
         """Return whether a change of settings was applied to the files that an earlier deploy has failed with."""
@@ -201,6 +211,8 @@ class _Failure:
                 return NextStep(action="add_database", text=text, command=command, service=cause.service)
         if name := find_missing_variable(cause.last_lines, given):
             step = self._set_variable(name, is_missing=True)
+            if step is not None and step.template is not None and is_probably_secret(name, ""):
+                step = replace(step, template=(*step.template, "--secret"))
             return step and replace(step, text=f"Set the variable {name}, which {cause.service} lacks.")
         scopes = self._map_saved_variables()
         if name := find_rejected_variable(cause.last_lines, given.intersection(scopes)):
@@ -263,6 +275,9 @@ class _Failure:
         cause, service = self._cause, self._cause.service
         if self._has_lost_node():
             return "Check the lost node and the data", "investigate", "view_nodes"
+        if reports_newer_schema(cause.last_lines):
+            text = "The database has a migration that this code lacks. Put that migration's file back into the code"
+            return text, "correct_code", "view_logs"
         if CANNOT_RUN_IMAGE in cause.reason:
             return "Start a node with Docker or Podman", "provide_node", "view_nodes"
         if "out of memory" in cause.reason:

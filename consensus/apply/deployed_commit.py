@@ -37,6 +37,8 @@ from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
+_STOP_FIELDS = frozenset(("replicas", "suspended"))
+
 
 def record_deployed_commit(draft: Draft, stack: str, current: CurrentDeploy) -> None:
     """Record the commit of a stack's new current deploy.
@@ -97,7 +99,7 @@ def _compute_expected_fingerprints(
         key, rendered = f"{kind}/{strip_namespace(spec.name)}", fingerprint_spec(state, spec)
         fields = dict(present.get(key, rendered))
         # Scaling and stopping count as drift, even when they do not count as manual changes.
-        for name in {each.partition(".")[0] for each in manual.get(strip_namespace(spec.name), ())} | {"replicas"}:
+        for name in {each.partition(".")[0] for each in manual.get(strip_namespace(spec.name), ())} | _STOP_FIELDS:
             is_open = name == "replicas" and strip_namespace(spec.name) in rendering.unsized
             is_changed = key not in old or name in changed.get(key, ()) or (before is None and not is_open)
             origin = old[key] if not is_changed else present.get(key, rendered) if is_open else rendered

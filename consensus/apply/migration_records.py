@@ -11,19 +11,29 @@ from consensus.apply.draft import Draft
 from consensus.log.feature_levels import MIGRATION_RECORDS
 from consensus.model.migration_record import (
     ANY_DATABASE,
+    UNKNOWN_VERSION,
     MigrationRecord,
     MigrationRecords,
     MigrationRun,
     MigrationTarget,
     MigrationVersion,
+    RecordedVersion,
 )
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
-from consensus.queries.stacks.migrated_data import compute_version, describe_skip, get_records, rebuilds_earlier_commit
-from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, list_deploys
+from consensus.queries.stacks.migrated_data import (
+    compute_version,
+    describe_skip,
+    get_records,
+    is_recorded_migration,
+    list_stack_records,
+    list_targets,
+    rebuilds_earlier_commit,
+)
+from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, find_row_by_name, list_deploys
 from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.queries.volumes.databases import list_volume_databases
 from consensus.store.state import State
@@ -116,6 +126,22 @@ def record_run(
                     each = each.with_start(versions, at_s)
                 records[index] = each.with_success(run.version) if has_succeeded else each
         _store(draft, stack, target.volume, records)
+
+
+def record_unknown_successors(draft: Draft, stack: str, names: Iterable[str]) -> None:
+    """Record that a newer version has superseded these migrations, unless they have records.
+
+    That is all that a backup or a cluster from before feature level 9 may say about a rolled-back migration.
+    """
+    for name in sorted(names):
+        state, app = draft.state, find_row_by_name(draft.state, "apps", stack, name)
+        if app is None or not is_recorded_migration(state, app.name, stack) or list_stack_records(state, stack, name):
+            continue
+        own = RecordedVersion(version=compute_version(state, app.spec), has_succeeded=True)
+        versions = own, RecordedVersion(version=UNKNOWN_VERSION)
+        for target in list_targets(state, app.spec, None):
+            record = MigrationRecord(migration=name, database=target.database, versions=versions)
+            _store(draft, stack, target.volume, (*get_records(draft.state, stack, target.volume), record))
 
 
 def record_changed_commands(draft: Draft, row: StackDeploy) -> None:

@@ -5,14 +5,14 @@ from __future__ import annotations
 import math
 
 from consensus.apply.draft import Draft
-from consensus.apply.migration_records import record_run
+from consensus.apply.migration_records import record_run, record_unknown_successors
 from consensus.apply.stack_objects import list_stack_members
 from consensus.model.migration_record import MigrationRun, MigrationTarget
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_deploy import MigrationStatus, StackDeploy
 from consensus.queries.backups.restores import list_restores
 from consensus.queries.stacks.migrated_data import compute_version, is_recorded_migration, list_targets
-from consensus.queries.stacks.stack_deploys import list_deploys
+from consensus.queries.stacks.stack_deploys import list_deploys, list_desired_replicas
 from consensus.store.state import State
 
 
@@ -35,6 +35,11 @@ def derive_migration_records(draft: Draft) -> None:
                 run = MigrationRun(version=compute_version(state, spec), targets=targets)
                 has_succeeded = migration.status is MigrationStatus.SUCCEEDED
                 record_run(draft, stack, name, run, members, at_s=row.created_at_s, has_succeeded=has_succeeded)
+        # A clone or a restored stack has no history of the rollback, but it has skipped the migration.
+        tasks = (task for app in list_stack_members(state, "apps", stack) for task in list_desired_replicas(state, app))
+        record_unknown_successors(
+            draft, stack, {strip_namespace(each.app) for each in tasks if each.is_completion_placeholder}
+        )
 
 
 def _map_present_targets(state: State, stack: str) -> dict[str, tuple[MigrationTarget, ...]]:

@@ -136,6 +136,8 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
         # A restore does not change external databases, so the stack's own records are the newer ones.
         if (present := draft.state.stack_states.get(row.stack)) is not None and not present.migrations:
             migration_records.set_stack_records(draft, row.stack, row.contents.objects.migrations)
+        superseded = set(swapped.completed).intersection(row.contents.objects.completed)
+        migration_records.record_unknown_successors(draft, row.stack, superseded)
     return Done()
 
 

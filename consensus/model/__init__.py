@@ -71,6 +71,7 @@ image_scan.py                  vulnerabilities of images; security_policy.py: wh
 certificate.py                 certificates of domains; domain_settings.py: settings of domains
 added_database.py              naming conventions of added databases, which users add through a stack's settings
 database_connections.py        the address, account and URL with which clients log in to an added database
+credential_detection.py        recognises variables that probably hold credentials
 database_addresses.py          the databases that a container's variables, command and secrets name
 migration_record.py            which versions of a migration have started on some data
 database_variables.py          the variables that added databases define, and `${NAME}` expansion in settings

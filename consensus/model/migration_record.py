@@ -30,6 +30,10 @@ class MigrationVersion(Struct, frozen=True):
     command: str
 
 
+UNKNOWN_VERSION = MigrationVersion("", "", "")
+"""Stands for a newer version that ran before records were kept."""
+
+
 class RecordedVersion(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A version in a record.
 
@@ -60,14 +64,13 @@ class MigrationRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.database == database or ANY_DATABASE in (self.database, database)
 
     def supersedes(self, version: MigrationVersion) -> bool:
-        """Return whether a newer version has started, and the work of `version` is done.
+        """Return whether a newer version has started, and the work of `version` is done."""
+        return self.has_done(version) and self._find_position(version) != len(self.versions) - 1
 
-        The work is done once that version or a newer one has succeeded. Until then the schema may not exist at all.
-        """
+    def has_done(self, version: MigrationVersion) -> bool:
+        """Return whether `version` or a newer one has succeeded. Until then the schema may not exist at all."""
         index = self._find_position(version)
-        if index is None or index == len(self.versions) - 1:
-            return False
-        return any(each.has_succeeded for each in self.versions[index:])
+        return index is not None and any(each.has_succeeded for each in self.versions[index:])
 
     def with_start(self, versions: Iterable[MigrationVersion], at_s: float) -> MigrationRecord:
         """Return the record with those of `versions` that it lacks, which are newer than all others."""

@@ -1,4 +1,4 @@
-"""Finds the environment variables that a program's last log lines complain about."""
+"""Finds the environment variables and the schema that a program's last log lines complain about."""
 
 from __future__ import annotations
 
@@ -18,6 +18,11 @@ _MISSING = (
     re.compile(rf"Set the {_QUOTED} environment variable"),
 )
 _REJECTION = re.compile(r"invalid|wrong|incorrect|malformed|must be|too short", re.IGNORECASE)
+_NEWER_SCHEMA = re.compile(
+    # Alembic, Flyway, golang-migrate, Knex and sqlx.
+    "Can't locate revision identified by|applied migration not resolved locally|no migration found for version"
+    "|migration directory is corrupt, the following files are missing|previously applied but is missing"
+)
 _LOG_LEVELS = ("ERROR", "FATAL", "CRITICAL", "WARN", "WARNING", "INFO", "DEBUG", "PANIC")
 _MAX_LINE_LENGTH = 1000
 
@@ -26,6 +31,11 @@ def find_missing_variable(lines: Sequence[str], given: Container[str]) -> str | 
     """Return the last variable that the log calls missing, unless the container was `given` a value for it."""
     names = (name for line in reversed(lines) for each in _MISSING for name in each.findall(line[:_MAX_LINE_LENGTH]))
     return next((name for name in names if name not in given and name not in _LOG_LEVELS), None)
+
+
+def reports_newer_schema(lines: Sequence[str]) -> bool:
+    """Return whether a migration tool says that the database has a migration that the code lacks."""
+    return any(_NEWER_SCHEMA.search(line[:_MAX_LINE_LENGTH]) for line in lines)
 
 
 def find_rejected_variable(lines: Sequence[str], candidates: Container[str]) -> str | None:

@@ -15,7 +15,13 @@ from consensus.model.added_database import find_added_database_volume
 from consensus.model.app_spec import AppSpec
 from consensus.model.database_addresses import MAX_TEXT_LENGTH, DatabaseAddress, list_database_addresses
 from consensus.model.dependency import Dependency
-from consensus.model.migration_record import ANY_DATABASE, MigrationRecords, MigrationTarget, MigrationVersion
+from consensus.model.migration_record import (
+    ANY_DATABASE,
+    MigrationRecord,
+    MigrationRecords,
+    MigrationTarget,
+    MigrationVersion,
+)
 from consensus.model.namespace import strip_namespace
 from consensus.model.secret import SecretUnavailable
 from consensus.model.secret_and_config_versions import make_version_row_key
@@ -100,6 +106,18 @@ def is_superseded(state: State, spec: WorkloadSpec, targets: Iterable[MigrationT
         for target in targets
         for record in get_records(state, spec.namespace, target.volume)
     )
+
+
+def list_stack_records(state: State, stack: str, name: str) -> list[MigrationRecord]:
+    """Return the records of the migration `name` on all of the stack's data."""
+    volumes = ("", *list_keys(state, "volumes", stack)) if stack in state.stack_states else ()
+    return [each for volume in volumes for each in get_records(state, stack, volume) if each.migration == name]
+
+
+def has_version_succeeded(state: State, spec: WorkloadSpec) -> bool:
+    """Return whether this version of a migration, or a newer one, has succeeded on any of the stack's data."""
+    records = list_stack_records(state, spec.namespace, strip_namespace(spec.name))
+    return any(each.has_done(compute_version(state, spec)) for each in records)
 
 
 def describe_skip(stack: str, name: str) -> str:

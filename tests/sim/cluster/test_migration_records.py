@@ -318,28 +318,63 @@ def test_a_job_runs_its_old_version_only_if_it_is_triggered(shop):
     assert wait_until(shop.take_runs, 30, "the run") == [1]
 
 
-@pytest.mark.parametrize(("database", "with_data"), [("url", False), ("external", False), ("url", True)])
-def test_an_upgrade_derives_the_record_from_the_history(tmp_path, database, with_data):
+def test_a_rollback_of_a_variable_reaches_a_migration_that_was_changed_while_stopped(shop):
+    shop.roll_back()
+    shop.run("stack", "stop", "shop")
+    shop.set("KEY=kept")
+    shop.run("stack", "start", "shop")
+    shop.set("KEY=undone")
+    shop.run("rollback", "shop")
+    assert json.loads(shop.run("app", "info", "shop/migrate", "-o", "json"))["env"]["KEY"] == "kept"
+    assert shop.take_runs() == []
+
+
+@pytest.fixture
+def old_shop(tmp_path):
+    """A shop at feature level 8, with the function `upgrade`."""
+
+    def get_level():
+        done = shop.cluster.cli(1, "cluster", "status", "-o", "json")
+        return None if done.returncode else json.loads(done.stdout)["feature_level"]
+
+    def upgrade():
+        shop.take_runs()
+        old.undo()
+        shop.cluster.node(1).stop()
+        shop.cluster.node(1).start()
+        wait_until(lambda: get_level() == feature_levels.LEVEL, 60, "the new feature level")
+        time.sleep(5)  # simulated
+        assert shop.take_runs() == []
+
     with pytest.MonkeyPatch.context() as old:
         old.setattr(feature_levels, "LEVEL", feature_levels.MIGRATION_RECORDS - 1)
         with open_shop(tmp_path) as shop:
-            shop.database = database
-            shop.set("--secret", f"URL={EXTERNAL}")
-            for version in (1, 2):
-                shop.deploy(version)
-            shop.run("stack", "rollback", "shop", *("--with-data", "--yes") * with_data)
-            shop.take_runs()
-            old.undo()
-            shop.cluster.node(1).stop()
-            shop.cluster.node(1).start()
+            shop.upgrade = upgrade
+            yield shop
 
-            def get_level():
-                done = shop.cluster.cli(1, "cluster", "status", "-o", "json")
-                return None if done.returncode else json.loads(done.stdout)["feature_level"]
 
-            wait_until(lambda: get_level() == feature_levels.LEVEL, 60, "the new feature level")
-            time.sleep(5)  # simulated
-            assert shop.take_runs() == []
-            assert shop.count_runs_at_restart() == with_data
-            shop.set("--secret", "NAME=other", f"URL={EXTERNAL.replace('db.', 'db2.')}")
-            assert shop.take_runs() == [1]
+@pytest.mark.parametrize(("database", "with_data"), [("url", False), ("external", False), ("url", True)])
+def test_an_upgrade_derives_the_record_from_the_history(old_shop, database, with_data):
+    shop, shop.database = old_shop, database
+    shop.set("--secret", f"URL={EXTERNAL}")
+    for version in (1, 2):
+        shop.deploy(version)
+    shop.run("stack", "rollback", "shop", *("--with-data", "--yes") * with_data)
+    shop.upgrade()
+    assert shop.count_runs_at_restart() == with_data
+    shop.set("--secret", "NAME=other", f"URL={EXTERNAL.replace('db.', 'db2.')}")
+    assert shop.take_runs() == [1]
+
+
+def test_backups_and_clones_from_before_the_upgrade_keep_their_migration_skipped(old_shop):
+    shop = old_shop
+    shop.init_backups()
+    shop.roll_back()
+    shop.run("backup", "run", "shop")
+    shop.run("stack", "clone", "shop", "staging")
+    shop.upgrade()
+    assert SKIPPED in shop.run("stack", "restart", "staging")
+    shop.run("backup", "restore", "shop", "--yes")
+    assert shop.count_runs_at_restart() == 0
+    shop.deploy(2)
+    assert (shop.take_runs(), shop.count_runs_at_restart()) == ([2], 1)

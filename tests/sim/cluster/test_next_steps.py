@@ -15,6 +15,9 @@ NEEDS = ("MAIL_KEY", "SESSION_KEY")
 
 async def web(process):
     environment = process.read_environment()
+    if "REVISION" in process.argv:
+        process.print("FAILED: Can't locate revision identified by '2'", "stderr")
+        return 255
     for name in (name for name in process.argv[1:] if not environment.get(name)):
         process.print(f"KeyError: '{name}'", "stderr")
         return 1
@@ -84,7 +87,10 @@ def test_settings_alone_repair_a_first_deploy(shop, beginning):
     shop.write(*NEEDS)
     output = shop.run("stack deploy shop", code=1)
     assert "Rolled back" not in output
-    assert shop.follow(output) == ["env set -n shop MAIL_KEY=VALUE", "env set -n shop --service web SESSION_KEY=VALUE"]
+    assert shop.follow(output) == [
+        "env set -n shop MAIL_KEY=VALUE --secret",
+        "env set -n shop --service web SESSION_KEY=VALUE --secret",
+    ]
     assert {each["name"]: each["status"] for each in shop.read()["services"]}["web"] == "running"
 
 
@@ -99,7 +105,7 @@ def test_a_wrong_value_is_corrected_where_it_was_set(shop, scope):
 def test_a_variable_that_the_files_override_is_set_for_the_service(shop):
     shop.write("MAIL_KEY", environment={"MAIL_KEY": ""})
     typed = shop.follow(shop.run("stack deploy shop", code=1))
-    assert typed[-1] == "env set -n shop --service web MAIL_KEY=VALUE"
+    assert typed[-1] == "env set -n shop --service web MAIL_KEY=VALUE --secret"
 
 
 def test_a_second_failed_deploy_with_a_new_service_stays_for_its_settings(shop):
@@ -108,7 +114,7 @@ def test_a_second_failed_deploy_with_a_new_service_stays_for_its_settings(shop):
     shop.write("MAIL_KEY", services=("web", "worker"))
     output = shop.run("stack deploy shop", code=1)
     assert "hivemind stack rollback" not in output
-    assert shop.follow(output) == ["env set -n shop MAIL_KEY=VALUE"]
+    assert shop.follow(output) == ["env set -n shop MAIL_KEY=VALUE --secret"]
     assert [each["name"] for each in shop.read()["services"]] == ["web", "worker"]
 
 
@@ -118,7 +124,26 @@ def test_the_steps_lead_from_a_rollback_to_the_new_version(shop):
     shop.write("MAIL_KEY", "REDIS_URL")
     typed = shop.follow(shop.run("stack deploy shop", code=1))
     deploy = "stack deploy shop"
-    assert typed == ["env set -n shop MAIL_KEY=VALUE", deploy, "database add redis -n shop", deploy]
+    assert typed == ["env set -n shop MAIL_KEY=VALUE --secret", deploy, "database add redis -n shop", deploy]
+
+
+def test_an_unrelated_setting_does_not_hide_the_missing_variable(shop):
+    shop.write()
+    shop.run("stack deploy shop")
+    shop.write("SESSION_KEY")
+    shop.run("stack deploy shop", code=1)
+    shop.run("env set -n shop OTHER=1")
+    assert shop.follow(shop.run("stack info shop"))[-2:] == [
+        "env set -n shop --service web SESSION_KEY=VALUE --secret",
+        "stack deploy shop",
+    ]
+
+
+def test_code_that_lacks_an_applied_migration_is_told_so(shop):
+    shop.write("REVISION")
+    shop.run("stack deploy shop", code=1)
+    (step,) = shop.read()["next_steps"]
+    assert step["text"].startswith("The database has a migration that this code lacks. Put that migration's file back")
 
 
 def test_a_domain_that_waits_for_the_first_deploy_is_not_to_be_removed(shop):

@@ -96,8 +96,8 @@ def _change_variables(
 
 def _warn_of_likely_secrets(session: Session, stack: str, service: str | None, variables: Mapping[str, Any]) -> None:
     """Warn about values that look like secrets but will be stored as plain text, unless the user passed --no-secret."""
+    from consensus.model.credential_detection import is_probably_secret
     from hivemind.client import ApiError
-    from hivemind.progress.deploy_changes import is_probably_secret
 
     names = [
         name

@@ -125,10 +125,12 @@ class Follower:
             case ["backup", "restore", stack] if stack == STACK:
                 await self._send("restore")
             case ["env", "set", "-n", _, *rest]:
+                rest, flags = (rest[:-1], rest[-1:]) if rest[-1] == "--secret" else (rest, [])
                 service, assignments = (rest[1], rest[2:]) if rest[0] == "--service" else (None, rest)
                 keys = [Key("variable", each.removesuffix("=VALUE"), service) for each in assignments]
                 values = {key: self._choose_value(key) for key in keys}
-                await self._type([*words[: -len(keys)], *(f"{key.name}={values[key]}" for key in keys)], values)
+                typed = (f"{key.name}={values[key]}" for key in keys)
+                await self._type([*words[: -len(keys) - len(flags)], *typed, *flags], values)
             case ["database", "add", "redis", "-n", _]:
                 await self._type(words, {Key("database", DATABASES["redis"].engine): ""})
             case ["domain", "add", route, service, "-n", _, "--save"]:
@@ -156,7 +158,9 @@ class Follower:
         """Run a command that changes these settings, and record an operation for each of them."""
         user, now_s = self._user, trio.current_time()
         operations = [
-            Operation(("set", *words), Effect.DEPLOYS, now_s, change=Change(key, text, None, now_s))
+            Operation(
+                ("set", *words), Effect.DEPLOYS, now_s, change=Change(key, text, "--secret" in words or None, now_s)
+            )
             for key, text in values.items()
         ]
         before = await self._find_newest_deploy()
