@@ -15,6 +15,7 @@ from msgspec import inspect
 from api.deploy_engine.settings_patch import StackSettingsChange
 from api.views.address import NewAddressBody
 from api.views.namespace import NamespaceItem
+from api.views.next_step import NextStep
 from api.views.reboot import RebootBody
 from api.views.stack_git_source import RepositoryInspectionBody, StackSourceBody
 from api.views.volume_replication import ReplicationView, VolumeCopyView
@@ -220,6 +221,7 @@ _REPLICATION: dict[str, Any] = {
     **dict.fromkeys(("move", "failed_move", "pending_failover", "last_failover")),
 }
 _EXAMPLES_BY_TYPE: Mapping[type[msgspec.Struct], dict[str, Any]] = {
+    NextStep: {"action": "start", "text": "Start the stopped services.", "command": ["stack", "start", "shop"]},
     ReplicationView: _REPLICATION,
     VolumeCopyView: _COPIES[1],
     AppSpec: _APP,

@@ -6,9 +6,7 @@ import msgspec
 
 from consensus.apply.deployed_commit import resolve_failed_run_if_deployed
 from consensus.apply.draft import Draft
-from consensus.apply.migration_records_backfill import derive_migration_records
-from consensus.apply.pauses import derive_pauses
-from consensus.apply.stack_state_backfill import derive_stack_states
+from consensus.apply.level_backfills import derive_new_rows
 from consensus.commands import (
     FoundCluster,
     RaiseFeatureLevel,
@@ -21,11 +19,8 @@ from consensus.commands import (
 from consensus.log.feature_levels import (
     GUARDED_PLACEMENT,
     MEASURED_STATES,
-    MIGRATION_RECORDS,
-    PAUSES,
     SAFE_RESTARTS,
     STACK_INTENT,
-    STACK_STATES,
 )
 from consensus.model.cluster import Cluster
 from consensus.model.feature_level_upgrade import Upgrade
@@ -140,15 +135,10 @@ def raise_feature_level(draft: Draft, command: RaiseFeatureLevel) -> AnyOutcome:
         if cluster.feature_level < SAFE_RESTARTS <= command.level:
             _record_hostnames(draft)
         draft.put_cluster(msgspec.structs.replace(cluster, feature_level=command.level))
-        if cluster.feature_level < STACK_STATES <= command.level:
-            derive_stack_states(draft)
+        derive_new_rows(draft, cluster.feature_level)
         if cluster.feature_level < STACK_INTENT <= command.level:
             for stack in sorted(draft.state.list_terms(secondary_indexes.GIT_STACKS)):
                 resolve_failed_run_if_deployed(draft, stack)
-        if cluster.feature_level < PAUSES <= command.level:
-            derive_pauses(draft)
-        if cluster.feature_level < MIGRATION_RECORDS <= command.level:
-            derive_migration_records(draft)
     return Done()
 
 

@@ -20,12 +20,10 @@ from consensus.apply import (
 from consensus.apply import node as nodes
 from consensus.apply import user as users
 from consensus.apply.draft import Draft
-from consensus.apply.migration_records_backfill import derive_migration_records
-from consensus.apply.pauses import derive_pauses
-from consensus.apply.stack_state_backfill import derive_stack_states
+from consensus.apply.level_backfills import derive_new_rows
 from consensus.commands import RemoveNode
 from consensus.log.entry import CommandId
-from consensus.log.feature_levels import GUARDED_PLACEMENT, MIGRATION_RECORDS, PAUSES, STACK_STATES
+from consensus.log.feature_levels import GUARDED_PLACEMENT
 from consensus.model.anonymous_volume import VolumeAdoption
 from consensus.model.cluster import Cluster
 from consensus.model.data_transfer import DataTransfer
@@ -74,16 +72,11 @@ def convert_backup_snapshot(
         before = replace(before, unguarded=find_unguarded(image.state))
     index = image.index + 1
     draft = Draft(image.state, index=index, time_s=time_s, command_id=CommandId(f"restored-{cluster.epoch}", 1))
-    if before.feature_level < STACK_STATES <= cluster.feature_level:
-        # No log entry raises the feature level here, so run its migration directly. It must run first, because it reads
-        # the tasks and restores that are dropped below.
+    if before.feature_level < cluster.feature_level:
+        # No log entry raises the feature level here, so run its backfills directly. They must run first, because they
+        # read the tasks and restores that are dropped below.
         draft.put_cluster(replace(before, feature_level=cluster.feature_level))
-        derive_stack_states(draft)
-    if before.feature_level < MIGRATION_RECORDS <= cluster.feature_level:
-        draft.put_cluster(replace(before, feature_level=cluster.feature_level))
-        derive_migration_records(draft)
-    if before.feature_level < PAUSES <= cluster.feature_level:
-        derive_pauses(draft)
+        derive_new_rows(draft, before.feature_level)
     for node_id in sorted(image.state.nodes):
         nodes.remove(draft, RemoveNode(node_id, force=True))
     for node_id in sorted(draft.state.removed_nodes):

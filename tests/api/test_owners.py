@@ -209,6 +209,8 @@ NEVER_FOR_A_PERSON = {
     "pool_reports": "likewise",
     "provider_users": "people",
     "volumes": "mounted only for a container",
+    "kept_copies": "their migration records hold only the digest of a command",
+    "databases": "likewise",
     "last_deploys": "specs to which a request can return",
     "stack_states": "likewise",
     "volume_policies": "they only tune the replication of a volume",

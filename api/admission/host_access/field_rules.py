@@ -27,6 +27,7 @@ from consensus.model.health_check import GrpcProbe, HealthCheck, HttpProbe, Life
 from consensus.model.http_route import HttpRoute, Redirect
 from consensus.model.image_update import ImageUpdates
 from consensus.model.job import JobSpec, KeptRuns
+from consensus.model.migration_record import MigrationRecord, MigrationVersion, RecordedVersion
 from consensus.model.mounts import BindMount, DataDirectory, DataMount, ScratchMount, VolumeMount
 from consensus.model.pipeline import PipelineBuild, PipelineDeployment, PipelineRuns, PipelineSpec, PipelineTests
 from consensus.model.pipeline_cache import PipelineCache
@@ -232,6 +233,10 @@ RULES: Mapping[type[Struct], Mapping[str, FieldAccessRule]] = {
         **_map_fields_to_rule(UNRESTRICTED, "restored_line migrations"),
         "access": CONFINED,
     },
+    # The cluster records these digests, which can only make it skip a migration of the volume's own namespace.
+    MigrationRecord: _map_fields_to_rule(UNRESTRICTED, "migration database versions"),
+    RecordedVersion: _map_fields_to_rule(UNRESTRICTED, "version at_s has_succeeded"),
+    MigrationVersion: _map_fields_to_rule(UNRESTRICTED, "image files command"),
     # The API sets both. The encrypted options differ from `mount_options` only in passwords, which contain no commas.
     ServerAccess: _map_fields_to_rule(CONFINED, "options_sealed guarded"),
     BackupSpec: {

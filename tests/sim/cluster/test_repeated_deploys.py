@@ -11,8 +11,8 @@ import pytest
 import trio
 import yaml
 
+from consensus.model.credential_detection import CREDENTIAL, PUBLIC
 from hivemind.dashboard import load_static_files
-from hivemind.progress.deploy_changes import CREDENTIAL, PUBLIC
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.waiting import wait_until
