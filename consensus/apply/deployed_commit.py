@@ -14,7 +14,7 @@ from consensus.apply import alert
 from consensus.apply.draft import Draft
 from consensus.apply.manual_changes import map_manual_changes
 from consensus.apply.stack_checkpoint import delete_checkpoint_if_unneeded
-from consensus.log.feature_levels import STACK_INTENT
+from consensus.log.feature_levels import PAUSES, STACK_INTENT
 from consensus.model.alert import AlertKind
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
@@ -36,8 +36,6 @@ from consensus.queries.stacks.stack_drift import fingerprint_spec, fingerprint_s
 from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
-
-_STOP_FIELDS = frozenset(("replicas", "suspended"))
 
 
 def record_deployed_commit(draft: Draft, stack: str, current: CurrentDeploy) -> None:
@@ -91,6 +89,7 @@ def _compute_expected_fingerprints(
         if key in changed or (key.startswith("config-file/") and key not in old)
     }
     manual = map_manual_changes(state, stack, rendering)
+    stop_fields = {"replicas", "suspended"} if state.feature_level >= PAUSES else {"replicas"}
     specs: list[tuple[str, AppSpec | JobSpec]] = [
         *(("app", each) for each in rendering.apps.values()),
         *(("job", each) for each in rendering.jobs.values()),
@@ -99,7 +98,7 @@ def _compute_expected_fingerprints(
         key, rendered = f"{kind}/{strip_namespace(spec.name)}", fingerprint_spec(state, spec)
         fields = dict(present.get(key, rendered))
         # Scaling and stopping count as drift, even when they do not count as manual changes.
-        for name in {each.partition(".")[0] for each in manual.get(strip_namespace(spec.name), ())} | _STOP_FIELDS:
+        for name in {each.partition(".")[0] for each in manual.get(strip_namespace(spec.name), ())} | stop_fields:
             is_open = name == "replicas" and strip_namespace(spec.name) in rendering.unsized
             is_changed = key not in old or name in changed.get(key, ()) or (before is None and not is_open)
             origin = old[key] if not is_changed else present.get(key, rendered) if is_open else rendered

@@ -286,6 +286,8 @@ The latest release supports level 8. Changes before the next release belong to l
 """
 MIGRATION_RECORDS = 9
 """From this level on, data records which versions of a migration have started on it, and older ones are skipped."""
+REDIRECT_ADVICE = 9
+"""From this level on, the alert about an unserved redirect advises a command without a port."""
 UDP_ALERTS = 8
 """From this level on, a node raises an alert while its gossip works only over TCP."""
 RESTIC_FORMAT = 7

@@ -16,6 +16,21 @@ each_release = pytest.mark.parametrize("release", FULLY_RECORDED, ids=name_folde
 HARMLESS_TEXTS = {
     # The same text is now composed of two parts.
     ("consensus.queries.owners.find_owner_fault", "its owner {} lacks permission {}{}"),
+    # The same texts are now composed from the arguments of their commands.
+    (
+        "consensus.queries.network.unserved_domains.explain_unserved_domain",
+        "`hivemind domain add {} {} -n {} --save` serves it from {}",
+    ),
+    (
+        "consensus.queries.network.unserved_domains.explain_unserved_domain",
+        "`hivemind domain rm {} {} -n {}` removes it",
+    ),
+    ("consensus.queries.network.unserved_domains.suggest_deploy_command", "`hivemind catalog install {} --name {}`"),
+    ("consensus.queries.network.unserved_domains.suggest_deploy_command", "`hivemind pipeline trigger {} -n {}`"),
+    (
+        "consensus.queries.network.unserved_domains.suggest_deploy_command",
+        "`hivemind stack deploy {}` in the project's directory",
+    ),
     # A part of a regular expression in 0.5.0. Later releases parse escapes in character classes, and that must stay.
     ("consensus.model.path_patterns._translate", "[{}]"),
 }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 
+from consensus.log.feature_levels import REDIRECT_ADVICE
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import HttpRoute
@@ -94,7 +95,8 @@ def _choose_route_port_suffix(state: State, target: AppSpec, domain: Unapplied) 
     ports = sorted({port.container_port for port in target.ports if port.protocol == "tcp"})
     specs = (spec for spec in list_rollback_target_specs(state, target.namespace) if isinstance(spec, AppSpec))
     routes = [(spec, route) for spec in specs for route in spec.routes if _format_route(route) == domain.name]
-    if len(ports) == 1 or (routes and routes[-1][1].redirect is not None):
+    is_redirect = bool(routes) and routes[-1][1].redirect is not None
+    if len(ports) == 1 or (is_redirect and state.feature_level >= REDIRECT_ADVICE):
         return ""
     earlier = [spec.find_route_port(route) for spec, route in routes]
     fitting = (port for port in reversed(earlier) if port is not None and (port in ports or not ports))
