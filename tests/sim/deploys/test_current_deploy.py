@@ -85,7 +85,7 @@ async def test_every_rollback_restores_the_old_migration_without_running_it(cloc
     assert world.migrations == {"1": 1, "2": 1}
     await post(world, f"/stacks/{STACK}/start")
     await trio.sleep(30)
-    assert world.migrations == {"1": 2, "2": 1}
+    assert (world.migrations, world.serving()) == ({"1": 1, "2": 1}, {"web": {"1"}})
 
 
 @pytest.mark.parametrize("is_first_migration", [False, True])
