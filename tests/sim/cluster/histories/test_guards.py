@@ -45,7 +45,7 @@ GUARDS = {
     "consensus.apply.task:restore_completion": (
         nothing,
         "migration-runs-once",
-        "1 plain+; deploy; settle; rollback",
+        "1 plain+; set stack-variable; settle; rollback",
     ),
     "api.deploy_engine.stages:plan_first_stage": (nothing, "no-gap", "1 plain; deploy rename broken"),
     "api.deploy_engine.second_writers:check_writers": (empty, "one-writer", "1 plain; deploy rename rename-db"),
