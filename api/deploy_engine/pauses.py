@@ -8,7 +8,7 @@ from api.deploy_engine.changes import PlannedChange
 from api.deploy_engine.stages import DeployPlan
 from consensus.apply.pipeline_run import USER_RUN_REASONS
 from consensus.model.app_spec import AppSpec
-from consensus.model.job import JobSpec
+from consensus.model.job import Job, JobSpec
 from consensus.model.stack_rendering import Rendering
 from consensus.queries.stacks.pauses import (
     find_service,
@@ -51,7 +51,13 @@ def select_pauses_for_rollback(
     has `scaled` since.
     """
     resumed = set() if is_requested else set(get_pause_records(state, stack)).difference(scaled)
-    return frozenset(resumed.union(list_paused_services(state, stack)))
+    return frozenset(resumed.union(list_paused_services(state, stack), select_suspended_jobs(state, stack, scaled)))
+
+
+def select_suspended_jobs(state: State, stack: str, names: Collection[str]) -> frozenset[str]:
+    """Return those of `names` that are suspended jobs, also if their whole stack was stopped."""
+    services = {name: find_service(state, stack, name) for name in names}
+    return frozenset(name for name, each in services.items() if isinstance(each, Job) and each.is_paused)
 
 
 def describe_pauses(plan: DeployPlan, noun: str = "deploy") -> Iterator[str]:

@@ -19,7 +19,7 @@ from api.deploy_engine.changes import DISMISS, PlannedChange, convert_pinned_ver
 from api.deploy_engine.checkpoints import make_checkpoint, plan_checkpoint_write
 from api.deploy_engine.deploy_records import MEMBER_KINDS, describe_changes, plan_rendering_write
 from api.deploy_engine.execution import execute_plan
-from api.deploy_engine.pauses import select_pauses_for_rollback, select_pauses_for_run
+from api.deploy_engine.pauses import select_pauses_for_rollback, select_pauses_for_run, select_suspended_jobs
 from api.deploy_engine.restoring import omit_objects, plan_object_restore
 from api.deploy_engine.stages import DeployPlan, FirstStage, plan_adoption_stage
 from api.deploy_engine.submission import validate_and_split_plan
@@ -138,8 +138,9 @@ def _select_desired_objects(row: StackDeploy, changes: Iterable[ObjectChange]) -
 def _select_pauses(state: State, row: StackDeploy) -> frozenset[str]:
     """Return the services that a queued deploy leaves paused, including those that were paused while it waited."""
     if row.source.kind == "rollback":
-        return select_pauses_for_rollback(state, row.stack, is_requested=True)
-    return select_pauses_for_run(state, row.stack, row.source.run_id, row.objects.rendering)
+        return select_pauses_for_rollback(state, row.stack, is_requested=True, scaled=row.scaled)
+    paused = select_pauses_for_run(state, row.stack, row.source.run_id, row.objects.rendering)
+    return paused | select_suspended_jobs(state, row.stack, row.scaled)
 
 
 def _plan_first_stage(state: State, row: StackDeploy, dismisses: bool) -> DeployPlan:

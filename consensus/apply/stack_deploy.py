@@ -36,9 +36,10 @@ from consensus.apply.stack_objects import (
     list_stack_members,
 )
 from consensus.commands import AdvanceStackDeploy, BeginStackDeploy
-from consensus.log.feature_levels import OPERATIONS, STACK_INTENT, STACK_STATES, STORED_SOURCES
+from consensus.log.feature_levels import OPERATIONS, PAUSES, STACK_INTENT, STACK_STATES, STORED_SOURCES
 from consensus.model.app import App
 from consensus.model.compose_adoption import Adoption, AdoptionStage
+from consensus.model.job import Job
 from consensus.model.namespace import strip_namespace
 from consensus.model.operation import OperationStep
 from consensus.model.restore import make_restore_id
@@ -470,7 +471,12 @@ def _record_manual_change(draft: Draft, row: StackDeploy, table: str, key: str) 
     )
     if name in row.overridden or not (name in row.objects.apps or any(each.name == name for each in row.changes)):
         return
-    if before is None or after is None or _was_workload_spec_updated(draft, before, after):
+    if draft.state.feature_level >= PAUSES and _was_job_suspended_or_resumed(before, after):
+        # As with a stopped app, the remaining steps and the rollback still choose its version.
+        if name not in row.scaled:
+            warning = f"{name} was suspended or resumed manually during the deploy, and stays so"
+            store_deploy_changes(draft, row, scaled=(*row.scaled, name), warnings=(*row.warnings, warning))
+    elif before is None or after is None or _was_workload_spec_updated(draft, before, after):
         warning = (
             f"{name} was {'deleted' if after is None else 'changed'} manually during the deploy, and is left alone"
         )
@@ -478,6 +484,12 @@ def _record_manual_change(draft: Draft, row: StackDeploy, table: str, key: str) 
     elif isinstance(after, App) and name not in row.scaled and _was_app_scaled_or_stopped(draft, before, after):
         warning = f"{name} was scaled or stopped manually during the deploy, and keeps its number of replicas"
         store_deploy_changes(draft, row, scaled=(*row.scaled, name), warnings=(*row.warnings, warning))
+
+
+def _was_job_suspended_or_resumed(before: object, after: object) -> bool:
+    if not (isinstance(before, Job) and isinstance(after, Job)) or after.spec.schedule is None:
+        return False
+    return before.is_paused != after.is_paused and before.unpaused_spec == after.unpaused_spec
 
 
 def _was_workload_spec_updated(draft: Draft, before: Any, after: Any) -> bool:

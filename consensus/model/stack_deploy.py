@@ -192,7 +192,8 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         objects: the desired state of all the stack's objects, with their digests and secret versions.
         unsized: the apps whose replica count the deploy does not specify.
         down: the apps that were not serving before the deploy, and so need not serve after a rollback.
-        scaled: the apps that a user scaled or stopped during the deploy. They keep their replica count.
+        scaled: the apps that a user scaled or stopped during the deploy, and the jobs that one suspended or resumed.
+            They keep their replica count or suspension.
         overridden: the apps and jobs that a user updated or deleted during the deploy. They are left alone.
         rollback_changes: None until the rollback has been submitted.
         message: why the deploy failed.

@@ -133,7 +133,7 @@ SLOW_REGRESSIONS = [
     "1 plain git empty; set postgres; settle; deploy needy; settle; set stack-secret wrong; advice",
     "1 plain git invalid; advice",
     "1 plain+ git; deploy migration; settle; git-rollback; advice",
-    "1 plain; deploy migration; until finishing; deploy; rollback; own-source; advice",
+    "1 plain; deploy migration; settle; deploy; until migrating; rollback; own-source; advice",
     "3 plain+; deploy broken; own-source; power-off web; wait 40",
     "1 plain+; deploy broken; own-source; set variable; settle; restart",
     "1 plain; deploy; own-source; rollback",
@@ -147,6 +147,9 @@ SLOW_REGRESSIONS = [
     "1 plain broken; deploy rename db; settle; rollback; advice",
     "1 plain; stop; wait 15; deploy slow-migration secret; until migrating; restart",
     "1 plain; deploy slow-migration db; until migrating; restart",
+    "1 plain; set cron; settle; deploy migration; until migrating; stop; settle; start",
+    "1 plain; set cron; settle; deploy bad-migration; until migrating; pause cron",
+    "1 plain; set cron; settle; deploy migration; until migrating; deploy; pause cron",
 ]
 SEEDS = [pytest.param(9, marks=pytest.mark.soak), 12]
 
