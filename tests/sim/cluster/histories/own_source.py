@@ -62,9 +62,11 @@ def find_unreported_change(before: Snapshot, after: Snapshot, *, is_cluster: boo
     unapplied = [each for each in before.stack.get("unapplied", ()) if each["kind"] != "commit"]
     pending = {name for each in unapplied for name in _list_affected(each, {*before.specs, *after.specs})}
     reported = f"the status had reported {[*manual.items(), *(each['message'] for each in unapplied)] or 'nothing'}"
-    for name, spec in before.specs.items() if before.has_cron_job else ():
-        if any(each["name"] == "password" and each.get("version") for each in spec.get("secrets", ())):
-            manual[name] = [*manual.get(name, ()), "secrets"]
+    mounts = {
+        name: it for name, spec in before.specs.items() for it in spec.get("secrets", ()) if it["name"] == "password"
+    }
+    if before.has_cron_job and any(each.get("version") for each in mounts.values()):
+        manual |= {name: [*manual.get(name, ()), "secrets"] for name in mounts}
     for name in sorted({*before.specs, *after.specs} - pending):
         old, new = before.specs.get(name), after.specs.get(name)
         if old is None or new is None:

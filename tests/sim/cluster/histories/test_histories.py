@@ -137,6 +137,7 @@ SLOW_REGRESSIONS = [
     "3 plain+; deploy broken; own-source; power-off web; wait 40",
     "1 plain+; deploy broken; own-source; set variable; settle; restart",
     "1 plain; deploy; own-source; rollback",
+    "1 plain+; set cron; settle; deploy secret bad-migration now; settle; redeploy first; own-source",
     "1 plain; set cron; restore first; rollback",
     "1 plain; deploy; settle; restore first; rollback; own-source",
     "1 plain; set cron; settle; deploy secret; settle; rollback; own-source",
