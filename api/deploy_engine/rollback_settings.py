@@ -40,6 +40,7 @@ def merge_rollback_settings(
         kept, gone = added - extensions, set(earlier.added_services - added)
     apps = source.apps.keys() | kept | (earlier.added_services - gone)
     today = _restore_redirects(earlier, _restore_domains(earlier, today, apps), source)
+    today = _restore_route_ports(earlier, today, source)
     services = {
         name: today.services[name] if name in kept else _keep_volumes_and_routes(earlier.get_service(name), today, name)
         for name in sorted({*earlier.services, *today.services} - gone - (added - kept - earlier.added_services))
@@ -126,6 +127,24 @@ def _restore_redirects(earlier: StackSettings, today: StackSettings, source: Sto
             if old is not None and new is not None and old.redirection != new.redirection and not new.is_guarded:
                 now = now | {key: old} if key in then else {each: now[each] for each in now if each != key}
                 services[name] = replace(today.get_service(name), routes=tuple(now.values()))
+    return replace(today, services=services)
+
+
+def _restore_route_ports(earlier: StackSettings, today: StackSettings, source: StoredSource) -> StackSettings:
+    """Return the current settings, with each domain on the port that it had in the `earlier` settings.
+
+    The port belongs to the code and variables that return. Newer domains follow the others that share their port.
+    """
+    services = dict(today.services)
+    for name, own in today.services.items():
+        declared = source.apps[name].routes if name in source.apps else ()
+        then = {each.key: each.port for each in (*declared, *earlier.get_service(name).routes) if not each.redirect}
+        moved = {each.port: then[each.key] for each in own.routes if each.key in then and not each.redirect}
+        routes = (
+            each if each.redirect else replace(each, port=then.get(each.key, moved.get(each.port, each.port)))
+            for each in own.routes
+        )
+        services[name] = replace(own, routes=tuple(routes))
     return replace(today, services=services)
 
 

@@ -6,6 +6,7 @@ command that deploys the correction, and a failure that predates the current set
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 from msgspec.structs import replace
@@ -21,6 +22,7 @@ from consensus.model.database_connection_errors import (
 )
 from consensus.model.failure_advice import CANNOT_RUN_IMAGE
 from consensus.model.host_advice import ADD_HEADER, SEND_DOMAIN, make_host_command
+from consensus.model.http_route import AUTO, OFF, HttpRoute
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
@@ -37,6 +39,7 @@ from consensus.queries.stacks.stack_state import find_current_deploy, has_deploy
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
+_CLOSED_PORT = re.compile(r"nothing listens on ([0-9]+) in ")
 _CONTAINER_STAGES = ("start", "migration", "health_check")
 
 
@@ -95,6 +98,9 @@ class _Failure:
             return
         if SEND_DOMAIN in self._cause.reason and isinstance(self._spec, AppSpec):
             yield self._send_domain_as_host(self._spec)
+        if (step := self._move_domains_with_port()) is not None:
+            yield step
+            return
         if self._discarded and self._has_carried_failed_files():
             fact = "This change of settings also deployed the files of a failed deploy"
             rollbacks = [each for each in self._list_rollbacks() if not each.loses]
@@ -136,6 +142,29 @@ class _Failure:
             text = f"{fact}, let its health check send the domain."
             return NextStep(action="edit_service", text=text, command=command, service=service)
         return NextStep(action="edit_service", text=f"{fact}, {ADD_HEADER}.", person="correct_setting", service=service)
+
+    def _move_domains_with_port(self) -> NextStep | None:
+        """Return the step after a change of PORT has failed because a domain names the old port.
+
+        Neither change can succeed alone.
+        """
+        spec, service, ports = self._spec, self._cause.service, _CLOSED_PORT.search(self._cause.reason)
+        changes_port = not {"variable PORT", f"variable PORT of {service}"}.isdisjoint(self._discarded)
+        if ports is None or not changes_port or not isinstance(spec, AppSpec):
+            return None
+        old, new = int(ports[1]), spec.env.get("PORT", "")
+        if not (routes := [each for each in spec.routes if each.port == old]) or new == ports[1] or not new.isdecimal():
+            return None
+        text = f"A domain of {service} names port {old}, so change PORT and the domain's port together."
+        plain = (HttpRoute(domain=each.domain, path=each.path, port=old, tls=each.tls) for each in routes)
+        if [*plain] != routes or any(each.tls not in (AUTO, OFF) for each in routes):
+            # The flag would replace the domain's guards and other options.
+            text = f"{text} Keep the domain's other options."
+            return NextStep(action="edit_service", text=text, person="correct_setting", service=service)
+        domains = (f"{'http://' * (each.tls != AUTO)}{each.domain + each.path.rstrip('/')}={new}" for each in routes)
+        flags = (word for each in domains for word in ("--domain", each))
+        command = ("set", service, "-n", self._stack, "--env", f"PORT={new}", *flags)
+        return NextStep(action="edit_service", text=text, command=command, service=service)
 
     def _has_newer_settings(self) -> bool:
         """Return whether there are settings that the failed version did not have."""

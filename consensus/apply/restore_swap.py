@@ -6,6 +6,8 @@ It is one batch, so it takes effect completely or not at all. The batch starts w
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from msgspec import UNSET
 from msgspec.structs import replace
 
@@ -23,9 +25,10 @@ from consensus.apply import (
 )
 from consensus.apply.draft import Draft
 from consensus.apply.pauses import store_pauses
+from consensus.apply.stack_objects import list_stack_members
 from consensus.apply.task import delete_task_record
 from consensus.commands import BeginSwap, FinishSwap, PushImage
-from consensus.log.feature_levels import STACK_STATES
+from consensus.log.feature_levels import PAUSES, STACK_STATES
 from consensus.model.anonymous_volume import AnonymousMount, AppVolumes
 from consensus.model.app import App, StoppedApp
 from consensus.model.backup_policy import StackBackup, StackBackupSettings
@@ -39,9 +42,10 @@ from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.volume import ServerAccess, Volume
 from consensus.model.volume_copies import Undo, copy_id
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
+from consensus.queries.apps.dependencies import is_app_stopped, list_transitive_dependencies
 from consensus.queries.backups import restores
 from consensus.queries.backups.host_path_backups import list_stranded_host_volumes
-from consensus.queries.stacks.stack_deploys import find_row_by_name
+from consensus.queries.stacks.stack_deploys import find_row_by_name, is_migration
 from consensus.queries.volumes.copy_records import find_live_copy, is_node_lost_or_removed
 from consensus.queries.volumes.databases import find_line_migrations
 from consensus.store.state import State
@@ -124,7 +128,7 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
         is_swapping=False,
         swapped_at_s=draft.time_s,
         warnings=tuple(dict.fromkeys((*row.warnings, *command.warnings))),
-        completed=() if row.contents is None else _list_skipped_one_shots(row, row.contents.objects),
+        completed=() if row.contents is None else _list_skipped_one_shots(draft.state, row, row.contents.objects),
     )
     if row.kind == "clone" and draft.state.feature_level >= STACK_STATES:
         _record_cloned_objects(draft, row.stack)
@@ -160,17 +164,31 @@ def _record_cloned_objects(draft: Draft, namespace: str) -> None:
         draft.put(replace(clone, copied={table: list_new(table) for table in _COPIED_TABLES}))
 
 
-def _list_skipped_one_shots(row: Restore, wanted: StackContents) -> tuple[str, ...]:
+def _list_skipped_one_shots(state: State, row: Restore, wanted: StackContents) -> tuple[str, ...]:
     """Return the one-shot services (those that run to completion) that need not run again after the restore.
 
-    A one-shot that writes to a volume without restored data must run.
+    A one-shot that writes to a volume without restored data must run. A migration whose database is restored as stopped
+    could only fail.
     """
     empty = {name for name, volume in wanted.volumes.items() if volume.type == "local" and row.source.point}
     empty.difference_update(each.name for each in row.volumes if each.source != "empty")
-    specs = (wanted.apps[name] for name in wanted.completed if name in wanted.apps)
+    stranded = _list_migrations_of_stopped_services(state, row.stack) if state.feature_level >= PAUSES else ()
+    names = (*wanted.completed, *(name for name in stranded if name not in wanted.interrupted))
+    specs = (wanted.apps[name] for name in names if name in wanted.apps)
     return tuple(
         sorted({*row.completed, *(spec.name for spec in specs if empty.isdisjoint(spec.sharing_by_writable_volume))})
     )
+
+
+def _list_migrations_of_stopped_services(state: State, stack: str) -> Iterator[str]:
+    for app in list_stack_members(state, "apps", stack):
+        needed = (state.apps.get(each.app) for each in list_transitive_dependencies(state, [app.name]))
+        if (
+            app.spec.replicas
+            and is_migration(state, app)
+            and any(each and is_app_stopped(state, each) for each in needed)
+        ):
+            yield strip_namespace(app.name)
 
 
 def _explain_unusable_data(state: State, row: Restore, new: VolumeRestore) -> str:

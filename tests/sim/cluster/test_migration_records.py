@@ -244,6 +244,19 @@ def test_backups_clones_and_undos_carry_the_record(shop):
     assert shop.count_runs_at_restart() == 0
 
 
+def test_a_restore_does_not_run_a_migration_without_its_database(shop):
+    shop.init_backups()
+    shop.deploy(1)
+    shop.run("stop", "db", "-n", "shop")
+    shop.run("backup", "run", "shop")
+    shop.run("start", "db", "-n", "shop")
+    shop.take_runs()
+    assert "hivemind start db -n shop" in shop.run("backup", "restore", "shop", "--yes") + shop.run(
+        "stack", "info", "shop"
+    )
+    assert (shop.take_runs(), shop.count_runs_at_restart()) == ([], 1)
+
+
 def test_snapshots_and_retained_copies_carry_the_record(shop):
     shop.deploy(1)
     shop.run("volume", "snapshot", "data", "first", "-n", "shop")
@@ -327,6 +340,17 @@ def test_a_rollback_of_a_variable_reaches_a_migration_that_was_changed_while_sto
     shop.run("rollback", "shop")
     assert json.loads(shop.run("app", "info", "shop/migrate", "-o", "json"))["env"]["KEY"] == "kept"
     assert shop.take_runs() == []
+
+
+def test_a_rollback_to_a_deploy_of_the_stopped_stack_removes_the_new_migration(shop):
+    shop.deploy(1)
+    shop.run("stack", "stop", "shop")
+    shop.set("KEY=1")
+    shop.run("stack", "start", "shop")
+    shop.deploy(2)
+    shop.take_runs()
+    shop.run("rollback", "shop")
+    assert shop.count_runs_at_restart() == 0
 
 
 @pytest.fixture

@@ -27,6 +27,13 @@ async def web(process):
     return await process.serve()
 
 
+async def listen(process):
+    """Serve only on the port in PORT."""
+    port = int(process.read_environment()["PORT"])
+    process.port_map = {port: process.port_map[port]} if port in process.port_map else {}
+    return await process.serve()
+
+
 class Shop:
     def __init__(self, cluster, folder):
         self.cluster, self.file = cluster, folder / "compose.yaml"
@@ -62,7 +69,7 @@ def shop(simulate, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     programs = dict.fromkeys(("redis-server", "postgres", "other"), lambda process: process.serve())
     monkeypatch.setattr("consensus.model.process_engine_support._runs_program_from_image", lambda _: False)
-    return Shop(simulate(nodes=1, programs={"web": web, **programs}), tmp_path)
+    return Shop(simulate(nodes=1, programs={"web": web, "listen": listen, **programs}), tmp_path)
 
 
 def add_service(shop):
@@ -144,6 +151,22 @@ def test_code_that_lacks_an_applied_migration_is_told_so(shop):
     shop.run("stack deploy shop", code=1)
     (step,) = shop.read()["next_steps"]
     assert step["text"].startswith("The database has a migration that this code lacks. Put that migration's file back")
+
+
+def test_a_domain_that_names_its_port_moves_with_port_and_returns_in_a_rollback(shop):
+    def list_ports():
+        web = json.loads(shop.cluster.cli(1, "app", "info", "shop/web", "-o", "json").stdout)
+        return [each["port"] for each in web["routes"]]
+
+    shop.write(command=["listen"], environment={"PORT": "${PORT:-8000}"}, expose=["${PORT:-8000}"])
+    shop.run("stack deploy shop")
+    shop.run("domain add http://shop.example.com=8000 web -n shop --save")
+    typed = shop.follow(shop.run("env set -n shop PORT=9000", code=1))
+    assert typed == ["set web -n shop --env PORT=9000 --domain http://shop.example.com=9000"]
+    shop.run("domain add http://www.example.com=9000 web -n shop --save")
+    assert list_ports() == [9000, 9000]
+    shop.run("rollback shop --to 2")
+    assert list_ports() == [8000, 8000]
 
 
 def test_a_domain_that_waits_for_the_first_deploy_is_not_to_be_removed(shop):
