@@ -51,7 +51,12 @@ def choose_stack_steps(
     settings = (step for each in orphans for step in _list_setting_repairs(state, name, each))
     steps = [*_list_prerequisites(state, stack), *deploys, *settings]
     if entries and isinstance(restore := entries[-1].row, Restore) and restore.status == "failed":
-        steps.append(_restore_again(name, f"Restore {entries[-1].number} has failed"))
+        # After the swap, the data is in place. Restoring it again would only discard the writes since then.
+        steps += (
+            []
+            if restore.is_swapped
+            else [_restore_again(name, f"Restore {entries[-1].number} has failed", restore.source.point)]
+        )
     return steps
 
 
@@ -218,11 +223,11 @@ def _list_setting_repairs(state: State, stack: str, setting: StackUnapplied) -> 
         )
 
 
-def _restore_again(stack: str, fact: str) -> NextStep:
+def _restore_again(stack: str, fact: str, point: str = "") -> NextStep:
     return NextStep(
         action="restore",
         text=f"{fact}. Remove the cause, then restore it again.",
         person="investigate",
-        template=("backup", "restore", stack),
+        template=("backup", "restore", stack, *(("--point", point) if point else ())),
         loses="all writes since the recovery point, whose time the command shows first",
     )

@@ -39,7 +39,7 @@ class Shop:
         self.folder, self.runs, self.database, self.code = folder, [], "url", "image"
         self.servers, self.repository = {}, MemoryRepository()
         self.programs = {"db": self._serve, "web": self._serve, "migrate": self._migrate, "chown": self._chown}
-        self.owners = []
+        self.owners, self.is_broken = [], False
 
     async def _serve(self, process):
         if process.argv[0] == "db":
@@ -59,7 +59,7 @@ class Shop:
         folder = self.servers.get(url.hostname) or process.volumes.get("/data") or self.folder / url.hostname
         folder.mkdir(exist_ok=True)
         schema = folder / url.path.rpartition("/")[2]
-        if variables.get("FAIL") or (schema.exists() and int(schema.read_text()) > version):
+        if self.is_broken or variables.get("FAIL") or (schema.exists() and int(schema.read_text()) > version):
             return 1
         schema.write_text(str(version))
         return 0
@@ -255,6 +255,18 @@ def test_a_restore_does_not_run_a_migration_without_its_database(shop):
         "stack", "info", "shop"
     )
     assert (shop.take_runs(), shop.count_runs_at_restart()) == ([], 1)
+
+
+def test_a_restore_whose_services_have_started_since_is_not_advised_again(shop):
+    shop.init_backups()
+    shop.deploy(1)
+    shop.run("backup", "run", "shop")
+    shop.is_broken = True
+    shop.run("backup", "restore", "shop", "--yes", fails=True)
+    shop.is_broken = False
+    shop.run("stack", "start", "shop")
+    stack = json.loads(shop.cluster.cli(1, "stack", "info", "shop", "-o", "json").stdout)
+    assert (stack["status"], stack["next_steps"]) == ("running", [])
 
 
 def test_snapshots_and_retained_copies_carry_the_record(shop):

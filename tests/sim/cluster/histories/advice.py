@@ -38,6 +38,11 @@ async def find_missing_advice(user: User) -> Complaint | None:
     if _is_serving(user) and stack["summary"]["status"] in ("partly_stopped", "rolled_back"):
         # The user has chosen this.
         return None
+    if _is_serving(user) and stack["summary"]["status"] == "restore_failed":
+        # Its services have started since, on the restored data.
+        restores = user.record.list_operations(Effect.RESTORES)
+        if restores and restores[-1].is_applied:
+            return None
     site = "serves" if _is_serving(user) else "is down"
     return INVARIANT, f"the site {site}, and the status has no next step: {stack['summary']['message']}"
 
@@ -122,7 +127,7 @@ class Follower:
                 await self._send("start")
             case ["rollback", stack, "--stack", "--to", number] if stack == STACK:
                 await self._send("undo-change", number)
-            case ["backup", "restore", stack] if stack == STACK:
+            case ["backup", "restore", stack, *_] if stack == STACK:
                 await self._send("restore")
             case ["env", "set", "-n", _, *rest]:
                 rest, flags = (rest[:-1], rest[-1:]) if rest[-1] == "--secret" else (rest, [])
