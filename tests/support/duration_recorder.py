@@ -99,7 +99,7 @@ class DurationRecorder:
 
 def update_record(root: Path, folder: Path) -> int:
     """Store the newest measurement of each file in `folder`, drop deleted files, and return how many were measured."""
-    record, measured = read_record(root), set()
+    record, measured = read_record(root), set[str]()
     for path in sorted(folder.glob("*.json")):
         for tier, files in msgspec.json.decode(path.read_bytes(), type=Record).items():
             record.setdefault(tier, {}).update(files)

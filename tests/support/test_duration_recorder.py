@@ -51,8 +51,9 @@ def test_a_run_records_cpu_time_only_for_in_process_tests(tmp_path: Path, worker
     unit, rest = ({Path(file).stem: each for file, each in read_record(tmp_path)[t].items()} for t in ("unit", "rest"))
     assert unit.keys() == {"test_waits", "test_child", "test_server", "test_tiers", "test_fails"}
     assert unit["test_fails"] == Duration(7.0)
-    assert unit["test_waits"].cpu_s < CPU_S < unit["test_waits"].elapsed_s
+    cpu_s = {name: each.cpu_s for name, each in unit.items() if each.cpu_s is not None}
+    assert cpu_s["test_waits"] < CPU_S < unit["test_waits"].elapsed_s
     # The kernel rounds each of a process's times down to 10 ms.
-    assert min(unit["test_child"].cpu_s, unit["test_server"].cpu_s) >= CPU_S - 0.05
+    assert min(cpu_s["test_child"], cpu_s["test_server"]) >= CPU_S - 0.05
     assert {name: each.cpu_s for name, each in rest.items()} == dict.fromkeys(("test_tiers", "test_real", "test_long"))
     assert rest["test_long"].elapsed_s == 0
