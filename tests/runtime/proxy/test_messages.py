@@ -77,6 +77,8 @@ class Replica(traefik.Quiet):
         else:
             time.sleep(float(end))
             self.wfile.write(last.encode())
+            # Closing without notice would race with HAProxy's reuse of the connection, and refuse another request.
+            self.close_connection = framing == "close"
 
 
 GOT_FIRST_PART = threading.Semaphore(0)
