@@ -34,6 +34,9 @@ async def cause_rare_events(world):
     await world.do(commands.RemoveTasks(task_ids=[world.values["container"]], preempted_by="db"))
     await world.do(commands.AnnounceHolder("10.0.0.50", "node-2"))
     await world.do(commands.ReportNodePool(NodePoolReport(name="demo", message="full")))
+    await world.do(commands.RequestCertificate("refused.example", "default", "acme"))
+    (key,) = (key for key in world.fsm.state.certificates if key.endswith("refused.example"))
+    await world.do(commands.ReportOrder(key, failure="refused"))
     await world.copy("moved")
     await world.do(commands.BeginHandover("moved", "node-2"))
     group, names = (
