@@ -21,6 +21,7 @@ from api.deploy_engine.settings_store import (
 )
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
+from api.http.errors import Conflict
 from api.resources.name_resolution import get_read_permission
 from consensus.authorization.access import VIEW_ENV
 from consensus.commands import AnyCommand, CreateSecret, UpdateSecret
@@ -30,8 +31,11 @@ from consensus.model.ownership import lowest_permission_level
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.secret import Secret
 from consensus.model.stack_settings import SETTINGS_SECRET, PipelineVariableFields, StackSettings
+from consensus.queries.backups.restores import find_restore_in_progress
 from consensus.queries.security.version_authors import find_author_permission_level
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
+from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
+from consensus.store.state import State
 
 
 def add_stack_variables_to_pipeline(call: Call, stack: str, config: PipelineStack) -> PipelineStack:
@@ -91,7 +95,21 @@ def _plan_settings_command(call: Call, stack: str, config: PipelineStack | None)
         # A new pipeline shows all variables, except for those whose secrets were deleted.
         old = settings.git_variables if before is None else get_git_variables(before)
         data = store.encode_if_changed(apply_pipeline_variable_changes(settings, old, get_git_variables(config)))
+        if data is not None and get_git_variables(config) != old:
+            _refuse_if_settings_will_be_replaced(call.state, stack)
     return None if data is None else _make_settings_command(call, stack, store, settings, data)
+
+
+def _refuse_if_settings_will_be_replaced(state: State, stack: str) -> None:
+    """Raise `Conflict` if a restore or a queued rollback is about to overwrite the variables that a request stores."""
+    restore, deploy = find_restore_in_progress(state, stack), find_deploy_in_progress(state, stack)
+    if restore is not None and restore.contents is not None:
+        raise Conflict(f"stack {stack!r} is being restored, which replaces its variables; repeat this afterwards")
+    if deploy is not None and deploy.is_queued_rollback:
+        raise Conflict(
+            f"a rollback of stack {stack!r} is queued, and replaces its variables;"
+            f" repeat this after `hivemind stack wait {stack}`"
+        )
 
 
 def _make_settings_command(

@@ -426,6 +426,8 @@ async def _stop_start_or_restart_apps(
         if changes.get(strip_namespace(app.name)) in ("start", "restart")
     ]
     warnings = list(warn_of_skipped_migrations(call.state, started, call.deps.secret_values.open))
+    if not (objects or list_stack_members(call.state, "jobs", name)):
+        warnings.append(f"stack {name} has no services yet, so nothing is running; deploy it first")
     return Response(StackAnswer(name=name, message=message, objects=objects, warnings=warnings))
 
 

@@ -91,7 +91,13 @@ def _find_promise(record: Record) -> Operation | None:
         return None
     *earlier, last = changes
     is_start = (last.name, last.status) == ("start", "done") and all(each.ended_s <= last.began_s for each in earlier)
-    if is_start and is_whole and not may_be_mixed(record, trio.current_time()):
+    # A stack that has only settings has nothing to start.
+    if (
+        is_start
+        and is_whole
+        and record.list_operations(Effect.DEPLOYS)
+        and not may_be_mixed(record, trio.current_time())
+    ):
         return last
     for operation in reversed(record.list_operations(Effect.DEPLOYS)):
         if operation.status == "succeeded" and operation.name not in ("rollback", "undo-change", "set"):

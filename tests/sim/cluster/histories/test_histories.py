@@ -45,6 +45,9 @@ REGRESSIONS = [
     "1 plain; set variable; settle; restore first; rollback",
 ]
 SLOW_REGRESSIONS = [
+    "1 plain git; deploy migration; until migrating; rollback-data; git-variable secret",
+    "1 plain git; deploy migration; until migrating; rollback; git-variable variable",
+    "1 plain invalid; set build; start",
     "1 plain git; set worker; settle; set cron; settle; pause worker; pause cron; deploy webhook; settle; undo-change",
     "1 plain git; set build; deploy; settle; backup; settle; set no-build; deploy broken; settle; restore; own-source",
     "1 plain; set database; settle; backup; settle; database-password redis; wait 3; deploy broken; settle; restore",
