@@ -567,7 +567,9 @@ async def _leave(call: Call) -> None:
     undo_data: list[str] = []
 
     def has_ended(node: Any) -> bool:
-        waits = node["drain"]["copies"] if node and node["drain"] and not node["drain"]["remaining"] else []
+        drain = node and node["drain"]
+        # A replica that its volume pins to the node stays until the node leaves.
+        waits = drain["copies"] if drain and all(each["pinned"] for each in drain["remaining"]) else []
         undo_data[:] = re.findall(r"`hivemind volume kept delete (\w+)", " ".join(waits))
         return node is None or node["status"] == "left" or not node["maintenance"]
 

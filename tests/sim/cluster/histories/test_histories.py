@@ -45,6 +45,7 @@ REGRESSIONS = [
     "1 plain; set variable; settle; restore first; rollback",
 ]
 SLOW_REGRESSIONS = [
+    "3 pooled+; restore; settle; leave data",
     "1 plain git; deploy migration; until migrating; rollback-data; git-variable secret",
     "1 plain git; deploy migration; until migrating; rollback; git-variable variable",
     "1 plain invalid; set build; start",
