@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from consensus import clock
 from consensus.model.task import Task
-from consensus.queries.stacks.migrated_data import OpenSecret
+from consensus.queries.apps.unresolved_secret_references import OpenSecret
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.orchestrator.membership_view import MemberSource

@@ -24,7 +24,7 @@ class Duration(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         elapsed_s: the wall time, by which the scheduler orders the files.
-        cpu_s: the CPU time, with that of child processes. None if a test uses real daemons or other programs, because
+        cpu_s: the CPU time, including child processes. None if a test uses real daemons or other programs, because
             such tests mostly wait, and much of their work happens in processes that are not their children.
     """
 

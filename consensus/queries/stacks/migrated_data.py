@@ -6,7 +6,7 @@ The records are described in `consensus.model.migration_record`.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
@@ -30,13 +30,11 @@ from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps.dependencies import list_transitive_dependencies
+from consensus.queries.apps.unresolved_secret_references import OpenSecret
 from consensus.queries.stacks.stack_deploys import find_deploy_in_progress, find_row_by_name, is_migration
 from consensus.store import secondary_indexes
 from consensus.store.state import State
 from consensus.store.tables import list_keys
-
-OpenSecret = Callable[[State, str, int], bytes]
-"""Decrypts a version of the secret with this key. Raises `SecretUnavailable`."""
 
 
 def is_recorded_migration(state: State, key: str, stack: str) -> bool:

@@ -81,7 +81,7 @@ class OperationClaim(Struct, frozen=True, kw_only=True):
     def describe_in_status(self, state: State) -> str:
         """Describe the operation for a status line, which suggests cancelling it only if the wait is abnormal.
 
-        That is so if the operation never ends by itself, or if the stack has an alert about a long wait.
+        That is so if the operation cannot end without a user, or if the stack has an alert about a long wait.
         """
         needs_user = self.activity in (OperationStage.RESTORE_INCOMPLETE, OperationStage.RESTORE_UNDOABLE)
         is_overdue = AlertKind.OPERATION_WAITS.get_lifecycle_id(self.stack) in state.alerts

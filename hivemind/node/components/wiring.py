@@ -16,7 +16,7 @@ from api.restores.contents import collect_namespace_contents
 from consensus import clock
 from consensus.model.setting import read_settings_section
 from consensus.model.trusted_ca_settings import TlsSettings
-from consensus.queries.stacks.migrated_data import OpenSecret
+from consensus.queries.apps.unresolved_secret_references import OpenSecret
 from hivemind.api_server.server import ApiServer
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.backups.backup_run import BackupRunDeps

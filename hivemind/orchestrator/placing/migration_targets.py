@@ -8,7 +8,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.commands import PlaceTasks
-from consensus.queries.stacks.migrated_data import OpenSecret, is_recorded_migration, list_targets
+from consensus.queries.apps.unresolved_secret_references import OpenSecret
+from consensus.queries.stacks.migrated_data import is_recorded_migration, list_targets
 from consensus.store.state import State
 from runtime.supervision.error_boundary import catch_and_report
 

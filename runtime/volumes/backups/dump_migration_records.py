@@ -1,7 +1,7 @@
 """Stores the migration records of a scheduled dump, in a small object next to the dump.
 
 A dump has no room for them: older versions reject any data before or after its compressed output. The object's name
-is not that of a backup, so listings skip it. It is encrypted like its dump, and is written only once.
+is not a backup's name, so listings skip it. It is encrypted like its dump, and is written only once.
 """
 
 from __future__ import annotations

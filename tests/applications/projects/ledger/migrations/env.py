@@ -1,4 +1,4 @@
-"""Alembic's entry point. Also records each start, with the newest revision of the code and that of the database."""
+"""Alembic's entry point. Also records each start, with the code's newest revision and the database's."""
 
 import os
 
