@@ -56,7 +56,7 @@ manual_changes.py           drift between running and rendered specs; content_dr
                             files
 stack_migrations.py         the migrations of a deploy, and their results
 superseded_migrations.py    cancels pending migrations that a newer deploy does not have
-level_backfills.py          the rows that each feature level derives from older state
+level_backfills.py          the state migrations of each feature level, for upgrades and restores
 stack_state_backfill.py     migrates stack rows from feature level 6
 migration_records.py        which migrations have started on which data; migration_records_backfill.py: derives that
                             from feature level 8

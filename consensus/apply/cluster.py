@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from consensus.apply.deployed_commit import resolve_failed_run_if_deployed
 from consensus.apply.draft import Draft
-from consensus.apply.level_backfills import derive_new_rows
+from consensus.apply.level_backfills import migrate_state
 from consensus.commands import (
     FoundCluster,
     RaiseFeatureLevel,
@@ -16,20 +15,10 @@ from consensus.commands import (
     StartEpoch,
     StepCaRotation,
 )
-from consensus.log.feature_levels import (
-    GUARDED_PLACEMENT,
-    MEASURED_STATES,
-    SAFE_RESTARTS,
-    STACK_INTENT,
-)
 from consensus.model.cluster import Cluster
-from consensus.model.feature_level_upgrade import Upgrade
 from consensus.model.secret import DataKey
 from consensus.outcomes import AnyOutcome, Done, conflict
-from consensus.queries.apps.hostnames import map_engine_hostnames
-from consensus.queries.network.isolation_needs import find_unguarded
 from consensus.queries.security import encrypted_values
-from consensus.store import secondary_indexes
 
 
 def bootstrap(draft: Draft, command: FoundCluster) -> AnyOutcome:
@@ -128,22 +117,5 @@ def raise_feature_level(draft: Draft, command: RaiseFeatureLevel) -> AnyOutcome:
         if node.facts.feature_level < command.level:
             return conflict(f"node {node.id!r} knows feature level {node.facts.feature_level} only: upgrade it")
     if command.level > cluster.feature_level:
-        if cluster.feature_level < GUARDED_PLACEMENT <= command.level:
-            cluster = msgspec.structs.replace(cluster, unguarded=find_unguarded(draft.state))
-        if cluster.feature_level < MEASURED_STATES <= command.level and draft.state.apps:
-            draft.put(Upgrade(str(MEASURED_STATES), draft.index))
-        if cluster.feature_level < SAFE_RESTARTS <= command.level:
-            _record_hostnames(draft)
-        draft.put_cluster(msgspec.structs.replace(cluster, feature_level=command.level))
-        derive_new_rows(draft, cluster.feature_level)
-        if cluster.feature_level < STACK_INTENT <= command.level:
-            for stack in sorted(draft.state.list_terms(secondary_indexes.GIT_STACKS)):
-                resolve_failed_run_if_deployed(draft, stack)
+        migrate_state(draft, command.level)
     return Done()
-
-
-def _record_hostnames(draft: Draft) -> None:
-    """Record the engine-assigned hostnames of running replicas, because their data may depend on them."""
-    for name, app in sorted(draft.state.apps.items()):
-        if hostnames := map_engine_hostnames(draft.state, name):
-            draft.put_app(msgspec.structs.replace(app, hostnames=hostnames))

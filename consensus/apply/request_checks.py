@@ -61,7 +61,7 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
             outcome = check_quotas(draft) or outcome
         if isinstance(outcome, Refusal):
             return draft.make_fresh_draft(), outcome
-        _update_derived_rows(draft)
+        update_derived_rows(draft)
         return draft, outcome
     remembered = _find_idempotent_outcome(draft, origin)
     if remembered is not None:
@@ -82,7 +82,7 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
     if isinstance(outcome, Refusal):
         draft = draft.make_fresh_draft()
     else:
-        _update_derived_rows(draft)
+        update_derived_rows(draft)
     if origin.once is not None and not isinstance(outcome, Refusal):
         once = origin.once
         draft.put_idempotency_record(
@@ -98,7 +98,7 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
     return draft, outcome
 
 
-def _update_derived_rows(draft: Draft) -> None:
+def update_derived_rows(draft: Draft) -> None:
     """Update the derived rows that depend on everything that the entry has written."""
     ownership.update_owners_after_entry(draft)
     stack_restore.delete_restores_of_empty_stacks(draft)

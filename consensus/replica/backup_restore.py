@@ -20,10 +20,10 @@ from consensus.apply import (
 from consensus.apply import node as nodes
 from consensus.apply import user as users
 from consensus.apply.draft import Draft
-from consensus.apply.level_backfills import derive_new_rows
+from consensus.apply.level_backfills import migrate_state
+from consensus.apply.request_checks import update_derived_rows
 from consensus.commands import RemoveNode
 from consensus.log.entry import CommandId
-from consensus.log.feature_levels import GUARDED_PLACEMENT
 from consensus.model.anonymous_volume import VolumeAdoption
 from consensus.model.cluster import Cluster
 from consensus.model.data_transfer import DataTransfer
@@ -32,7 +32,6 @@ from consensus.model.join_token import JoinToken
 from consensus.model.node import RemovedNode
 from consensus.model.operation import Operation
 from consensus.model.user import User
-from consensus.queries.network.isolation_needs import find_unguarded
 from consensus.replica.event_history import EventLogSnapshot
 from consensus.replica.fingerprint import Fingerprint, sum_row_hashes
 from consensus.replica.snapshot import KEYED_TABLES, StateSnapshot
@@ -65,18 +64,18 @@ def convert_backup_snapshot(
     Raises:
         ValueError: the backup's cluster had not been bootstrapped yet.
     """
-    before = image.state.cluster
-    if before is None:
+    if image.state.cluster is None:
         raise ValueError("its cluster was not bootstrapped yet, so there is nothing to restore")
-    if before.feature_level < GUARDED_PLACEMENT <= cluster.feature_level:
-        before = replace(before, unguarded=find_unguarded(image.state))
-    index = image.index + 1
-    draft = Draft(image.state, index=index, time_s=time_s, command_id=CommandId(f"restored-{cluster.epoch}", 1))
-    if before.feature_level < cluster.feature_level:
-        # No log entry raises the feature level here, so run its backfills directly. They must run first, because they
-        # read the tasks and restores that are dropped below.
-        draft.put_cluster(replace(before, feature_level=cluster.feature_level))
-        derive_new_rows(draft, before.feature_level)
+    index, session = image.index + 1, f"restored-{cluster.epoch}"
+    if image.state.feature_level < cluster.feature_level:
+        # Upgrade first, because the migrations read the nodes, tasks and restores that are dropped below.
+        upgrade = Draft(image.state, index=index, time_s=time_s, command_id=CommandId(session, 0))
+        migrate_state(upgrade, cluster.feature_level)
+        update_derived_rows(upgrade)
+        image = replace(image, state=upgrade.state)
+    before = image.state.cluster
+    assert before is not None
+    draft = Draft(image.state, index=index, time_s=time_s, command_id=CommandId(session, 1))
     for node_id in sorted(image.state.nodes):
         nodes.remove(draft, RemoveNode(node_id, force=True))
     for node_id in sorted(draft.state.removed_nodes):

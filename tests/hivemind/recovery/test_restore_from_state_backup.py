@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import fields, replace
 
 from consensus.apply.draft import Draft
-from consensus.apply.level_backfills import derive_new_rows
+from consensus.apply.level_backfills import migrate_state
 from consensus.log.entry import CommandId
 from consensus.log.feature_levels import LEVEL
 from consensus.model.anonymous_volume import VolumeAdoption
@@ -112,10 +112,8 @@ def test_each_field_of_the_cluster_is_kept_or_renewed(tmp_path: Path) -> None:
 
 def upgrade_stacks(state: State, time_s: float) -> State:
     """Return the state with the rows that an upgrade of its cluster would have derived."""
-    assert state.cluster is not None
     draft = Draft(state, index=0, time_s=time_s, command_id=CommandId("upgrade", 1))
-    draft.put_cluster(replace(state.cluster, feature_level=LEVEL))
-    derive_new_rows(draft, state.cluster.feature_level)
+    migrate_state(draft, LEVEL)
     return draft.state
 
 
