@@ -5,6 +5,7 @@ The saved contents are converted into ordinary API operations, so that a restore
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import Any
@@ -47,6 +48,7 @@ from consensus.model.stack_backup_contents import (
 )
 from consensus.outcomes import Refusal
 from consensus.queries.backups.restores import is_completed_standalone_app, list_workloads_to_delete
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.store.state import State
 
@@ -167,10 +169,17 @@ class _SwapPlanner:
             elif each.verb not in ("none", "run"):
                 changes.append(each.with_spec_as_body(lambda spec: spec))
         changes += self._plan_service_settings()
-        if lacking := sorted(set(self._contents.omitted) - set(list_omitted_objects(self._state, self._stack))):
-            self._warnings.append(f"not part of a stack's backup, so not restored: {', '.join(lacking)}")
-        self._warnings += self._contents.warnings
+        self._warnings += (*self._warn_of_omitted_objects(), *self._contents.warnings)
         return SwapPlan(changes, [*self._warnings, *values.warnings])
+
+    def _warn_of_omitted_objects(self) -> Iterator[str]:
+        lacking = set(self._contents.omitted) - set(list_omitted_objects(self._state, self._stack))
+        if (source := self._contents.git_source) is not None and find_stack_pipeline(self._state, self._stack) is None:
+            lacking.discard(f"pipeline {self._stack}")
+            command = shlex.join(source.make_reconnect_command(self._stack))
+            yield f"the restored stack does not deploy pushes until you reconnect its repository: `hivemind {command}`"
+        if lacking:
+            yield f"not part of a stack's backup, so not restored: {', '.join(sorted(lacking))}"
 
     def _plan_deletions(self) -> Iterator[PlannedChange]:
         """Plan the deletion of the objects that the restore removes, or cannot update in place.

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from api.views.failure_steps import choose_steps_after_failure, make_correction_step, make_deploy_step
 from api.views.next_step import NextStep
+from api.views.reconnect_step import make_reconnect_step
 from api.views.stack_drift import StackUnapplied
 from api.views.stack_failure_cause import compute_site_status, find_current_failure
 from api.views.stack_summary import SummaryInputs, find_entry_in_progress, format_name_list
@@ -20,6 +21,7 @@ from consensus.model.stack_rendering import Unapplied
 from consensus.queries.backups.restores import explain_stop_by_restore
 from consensus.queries.network.unserved_domains import list_domain_commands
 from consensus.queries.root_causes import find_root_cause
+from consensus.queries.stacks.git_stacks import find_disconnected_source
 from consensus.queries.stacks.stack_deploys import find_row_by_name, list_desired_replicas
 from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from consensus.queries.stacks.stack_rendering import find_rendering
@@ -49,6 +51,9 @@ def choose_stack_steps(
     # Before the first deploy of the files, a setting has not lost its service, but waits for it.
     orphans = stack.unapplied if _has_code(state, name) else ()
     settings = (step for each in orphans for step in _list_setting_repairs(state, name, each))
+    if (source := find_disconnected_source(state, name)) is not None:
+        # Reconnecting deploys the newest commit, and the other ways to deploy need the project's directory.
+        deploys = [make_reconnect_step(name, source), *repairs]
     steps = [*_list_prerequisites(state, stack), *deploys, *settings]
     if entries and isinstance(restore := entries[-1].row, Restore) and restore.status == "failed":
         # After the swap, the data is in place. Restoring it again would only discard the writes since then.

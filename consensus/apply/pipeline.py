@@ -8,6 +8,7 @@ from consensus.apply import alert, generic_rows
 from consensus.apply.draft import Draft
 from consensus.apply.pipeline_run import end_with_status, queue_run, resolve_pipeline_failed_alert, runs_of
 from consensus.apply.stack_checkpoint import delete_checkpoint_if_unneeded
+from consensus.apply.stack_state import set_disconnected_source
 from consensus.commands import (
     CreatePipeline,
     DeletePipeline,
@@ -53,6 +54,8 @@ def create(draft: Draft, command: CreatePipeline) -> AnyOutcome:
     row = replace(command.row, created_at_s=now_s, updated_at_s=now_s, scheduled_until_s=now_s)
     if row.spec.stack_config is not None and strip_namespace(row.name) != row.namespace:
         return invalid(f"namespace: expected {strip_namespace(row.name)!r}: a stack lives in the namespace of its name")
+    if row.spec.stack_config is not None:
+        set_disconnected_source(draft, row.namespace, None)
     return _check_secrets_exist(draft, row) or generic_rows.create(draft, CreatePipeline(row))
 
 

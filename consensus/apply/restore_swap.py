@@ -137,6 +137,7 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
         rendering = content_drift.renumber_restored_versions(draft.state, row.stack, row.contents.objects)
         stack_rendering.install_rendered_specs_directly(draft, row.stack, rendering)
         stack_state.record_restore_as_current_deploy(draft, swapped, row.contents.objects.deploy)
+        stack_state.set_disconnected_source(draft, row.stack, row.contents.objects.git_source)
         # A restore does not change external databases, so the stack's own records are the newer ones.
         if (present := draft.state.stack_states.get(row.stack)) is not None and not present.migrations:
             migration_records.set_stack_records(draft, row.stack, row.contents.objects.migrations)

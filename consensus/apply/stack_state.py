@@ -19,9 +19,10 @@ from consensus.apply.stack_objects import (
     list_stack_members,
     list_succeeded_one_shots,
 )
-from consensus.log.feature_levels import STACK_STATES, STORED_SOURCES
+from consensus.log.feature_levels import SAVED_GIT_SOURCES, STACK_STATES, STORED_SOURCES
 from consensus.model.namespace import strip_namespace
 from consensus.model.restore import Restore
+from consensus.model.saved_git_source import SavedGitSource
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import SavedDeploy, StackDeploy, StackDeployStatus, make_deploy_id
 from consensus.model.stack_state import CurrentDeploy, StackState
@@ -31,6 +32,7 @@ from consensus.queries.apps.dependencies import (
     list_unmet_dependencies,
     will_never_serve,
 )
+from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.legacy_state_inference import infer_current_deploy
 from consensus.queries.stacks.pauses import list_paused_services
 from consensus.queries.stacks.stack_deploys import find_row_by_name, is_migration, list_deploys, list_desired_replicas
@@ -52,6 +54,14 @@ def update(draft: Draft, stack: str, **changes: Any) -> None:
     new, old = changed.current, None if row is None else row.current
     if new is not None and (old is None or (old.number, old.restore) != (new.number, new.restore)):
         deployed_commit.record_deployed_commit(draft, stack, new)
+        if new.source.kind in ("files", "template") and not (new.restore or new.source.settings):
+            set_disconnected_source(draft, stack, None)
+
+
+def set_disconnected_source(draft: Draft, stack: str, source: SavedGitSource | None) -> None:
+    """Store the repository that the stack's status advises to reconnect. A stack with a pipeline has none."""
+    if draft.state.feature_level >= SAVED_GIT_SOURCES and stack in draft.state.stack_states:
+        update(draft, stack, disconnected=source if find_stack_pipeline(draft.state, stack) is None else None)
 
 
 def record_pre_deploy_state(draft: Draft, stack: str) -> None:

@@ -286,6 +286,8 @@ The latest release supports level 8. Changes before the next release belong to l
 """
 MIGRATION_RECORDS = 9
 """From this level on, data records which versions of a migration have started on it, and older ones are skipped."""
+SAVED_GIT_SOURCES = 9
+"""From this level on, recovery points name a git stack's repository, and a restore remembers to reconnect it."""
 REDIRECT_ADVICE = 9
 """From this level on, the alert about an unserved redirect advises a command without a port."""
 UDP_ALERTS = 8
@@ -835,6 +837,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (ReplacedObjects, "settings_version"): STACK_SETTINGS,
     **{(kind, "rendering"): STORED_SOURCES for kind in (ReplacedObjects, StackContents)},
     (StackContents, "pauses"): PAUSES,
+    (StackContents, "git"): SAVED_GIT_SOURCES,
     (StackDeploy, "previous_settings"): STORED_SOURCES,
     (StackDeploy, "replaces"): STORED_SOURCES,
     (DataMount, "skipped"): STACK_STATES,

@@ -51,6 +51,7 @@ network_isolation.py           networks of containers; network_policy.py: polici
 ownership.py                   the owner on whose behalf an object acts
 pipeline.py                    pipelines; pipeline_trigger.py: which pushes begin a run; pipeline_step.py: custom steps
 pipeline_stack.py              a stack as the target of a pipeline
+saved_git_source.py            a stack's repository in a recovery point, and the command that reconnects it
 stack_deploy.py                the deploys of stacks
 stack_settings.py              what users have set for a stack outside of its files
 stack_state.py                 the current deploy of a stack

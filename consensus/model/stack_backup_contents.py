@@ -26,6 +26,7 @@ from consensus.model.migration_record import MigrationRecords
 from consensus.model.namespace import Name
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.ownership import AuthorRights
+from consensus.model.saved_git_source import UNKNOWN_GIT_SOURCE, SavedGitSource
 from consensus.model.service import Service
 from consensus.model.stack_deploy import SavedDeploy
 from consensus.model.stack_rendering import Rendering
@@ -87,6 +88,7 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
         interrupted: the migrations that had started to change the data but had not succeeded.
         rendering: the stack's source and rendered specs; None in recovery points of versions before 0.8.0.
         migrations: see `StackState`. Each volume has its own.
+        git: the repository that the stack followed; None in recovery points of versions before 0.9.0.
     """
 
     namespace: Name
@@ -118,6 +120,14 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
     rendering: Rendering | None = None
     pauses: tuple[Name, ...] = ()
     migrations: MigrationRecords = ()
+    git: SavedGitSource | None = None
+
+    @property
+    def git_source(self) -> SavedGitSource | None:
+        """The repository that the stack followed. An older recovery point only shows that there was one."""
+        is_from_git = self.deploy is None or bool(self.deploy.source.commit)
+        had_pipeline = is_from_git and f"pipeline {self.namespace}" in self.omitted
+        return self.git or (UNKNOWN_GIT_SOURCE if had_pipeline else None)
 
     @property
     def warnings(self) -> list[str]:

@@ -9,6 +9,7 @@ from msgspec import Struct, field
 
 from consensus.model.compose_adoption import AdoptedProject
 from consensus.model.migration_record import MigrationRecords
+from consensus.model.saved_git_source import SavedGitSource
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeploySource, SavedDeploy
 from consensus.model.stack_rendering import RenderedUpdate, Rendering
@@ -60,6 +61,8 @@ class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
         paused: the apps and jobs that a user has stopped individually. See `consensus.queries.stacks.pauses`.
         migrations: the versions of the migrations that have started on data outside the stack's volumes, such as an
             external database.
+        disconnected: the repository of a restored stack that has no pipeline, until a user connects a repository or
+            deploys other files.
     """
 
     stack: str
@@ -73,3 +76,4 @@ class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
     adopted: AdoptedProject | None = None
     paused: tuple[str, ...] = ()
     migrations: MigrationRecords = ()
+    disconnected: SavedGitSource | None = None

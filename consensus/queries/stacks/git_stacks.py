@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from itertools import chain
 
+from consensus.log.feature_levels import SAVED_GIT_SOURCES
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineRun, PipelineRunStatus
 from consensus.model.pipeline_stack import PipelineStack
+from consensus.model.saved_git_source import SavedGitSource, save_git_source
 from consensus.model.secret_and_config_versions import make_version_row_key
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.store import secondary_indexes
@@ -18,6 +20,20 @@ def find_stack_pipeline(state: State, stack: str) -> Pipeline | None:
     """Return the pipeline that deploys `stack`, or None if the stack is not deployed from git."""
     key = find_row_key(make_namespace_lookup(state, "pipelines"), stack, stack)
     return None if key is None or state.pipelines[key].spec.stack_config is None else state.pipelines[key]
+
+
+def find_disconnected_source(state: State, stack: str) -> SavedGitSource | None:
+    """Return the repository that a restored stack followed, if it has not been reconnected."""
+    row = state.stack_states.get(stack)
+    return None if row is None else row.disconnected
+
+
+def find_git_source_to_save(state: State, stack: str) -> SavedGitSource | None:
+    """Return the repository that a recovery point of `stack` records. Previews are not reconnected."""
+    pipeline = find_stack_pipeline(state, stack)
+    if pipeline is None:
+        return find_disconnected_source(state, stack)
+    return save_git_source(pipeline) if state.feature_level >= SAVED_GIT_SOURCES and not pipeline.preview_of else None
 
 
 def find_commit(state: State, pipeline: Pipeline, commit_hash: str) -> Commit | None:

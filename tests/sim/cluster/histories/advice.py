@@ -13,7 +13,7 @@ from typing import Any
 import trio
 
 from tests.hivemind.manual.parsing import refusal
-from tests.sim.cluster.histories.commands import Call
+from tests.sim.cluster.histories.commands import REPOSITORY, Call
 from tests.sim.cluster.histories.notation import Step
 from tests.sim.cluster.histories.project import DATABASES, STACK, WRONG
 from tests.sim.cluster.histories.record import Change, Effect, Key, Operation
@@ -123,6 +123,8 @@ class Follower:
                 is_unreadable = self._user.project.is_invalid and not self._record.history.is_git
                 is_new = has_new_code or is_unreadable or not self._record.projects
                 await self._send("deploy" if is_new else "deploy-again")
+            case ["stack", "deploy", stack, "--repository", url, *_] if (stack, url) == (STACK, REPOSITORY):
+                await self._send("deploy-again")
             case ["stack", "start", stack] if stack == STACK:
                 await self._send("start")
             case ["rollback", stack, "--stack", "--to", number] if stack == STACK:

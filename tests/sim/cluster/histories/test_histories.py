@@ -136,6 +136,7 @@ SLOW_REGRESSIONS = [
     "1 plain git; set domain; settle; set worker; settle; deploy rename; advice",
     "1 plain git empty; set postgres; settle; deploy needy; settle; set stack-secret wrong; advice",
     "1 plain git invalid; advice",
+    "1 plain git; backup; settle; rm volumes; settle; restore; advice",
     "1 plain+ git; deploy migration; settle; git-rollback; advice",
     "1 plain; deploy migration; settle; deploy; until migrating; rollback; own-source; advice",
     "3 plain+; deploy broken; own-source; power-off web; wait 40",
