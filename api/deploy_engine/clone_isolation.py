@@ -68,7 +68,9 @@ def is_shared(volume: Volume) -> bool:
 
 
 def isolate_cloned_volume(volume: Volume) -> Volume:
-    return make_empty_local_volume(volume) if is_shared(volume) else volume
+    # Without origins, because the clone was not deployed from the original's folder.
+    sources = volume.sources and tuple(replace(each, origins=()) for each in volume.sources)
+    return replace(make_empty_local_volume(volume) if is_shared(volume) else volume, sources=sources, separations=())
 
 
 def list_host_access_fields(spec: WorkloadSpec) -> list[str]:

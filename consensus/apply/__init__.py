@@ -76,6 +76,7 @@ pre_update_snapshot.py      snapshots of volumes before updates
 second_factor.py            two-factor authentication
 user.py                     users, API keys and revoked tokens
 volume.py                   volumes; anonymous_volume.py: anonymous volumes
+mount_sources.py            the mounted sources whose home a volume is
 container_file_transfer.py  copies files from a replica's container into new volumes
 volume_data_replacement.py  replaces a volume's data; volume_copy_tracking.py: tracks the copies of that data
 volume_group.py             replicated volumes; volume_writer_change.py: their handovers and failovers
@@ -122,6 +123,7 @@ from consensus.apply import (
     job,
     join_token,
     login_provider,
+    mount_sources,
     name_resolution,
     network_policy,
     node,
@@ -228,6 +230,9 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.CreateVolume: volume.create,
     commands.BindVolume: volume_data_replacement.bind_to_node,
     commands.SealMountOptions: volume.encrypt_mount_options,
+    commands.RecordSources: mount_sources.record,
+    commands.BindSource: mount_sources.bind,
+    commands.SeparateSource: mount_sources.separate,
     commands.ResetVolume: volume_data_replacement.reset,
     commands.RestoreKeptCopy: volume_data_replacement.restore_kept,
     commands.ClaimCopy: volume_data_replacement.claim_copy_for_node,

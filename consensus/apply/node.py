@@ -266,7 +266,7 @@ def record_node_facts(draft: Draft, command: ReportFacts) -> AnyOutcome:
         return not_found("node", command.node_id)
     if command.boot_id != node.boot_id:
         return conflict(f"node {node.id!r} was started again meanwhile")
-    draft.put_node(replace(node, facts=command.facts))
+    draft.put_node(replace(node, facts=command.facts, machine=command.machine))
     subnets.allocate_subnets(draft)
     return Done()
 

@@ -24,6 +24,7 @@ from consensus.apply import (
     volume_data_replacement,
 )
 from consensus.apply.draft import Draft
+from consensus.apply.mount_sources import restore_sources
 from consensus.apply.pauses import store_pauses
 from consensus.apply.stack_objects import list_stack_members
 from consensus.apply.task import delete_task_record
@@ -106,6 +107,7 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
     volumes = tuple(_swap_in_restored_volume_data(draft, row, each) for each in row.volumes)
     if row.contents is not None:
         _restore_state_not_in_specs(draft, row.contents.objects)
+        restore_sources(draft, row.contents.objects)
         _restore_backup_settings(draft, row, row.contents.objects)
         _restore_permission_limits(draft, row.contents.objects)
     for key in list_keys(draft.state, "apps", row.stack):

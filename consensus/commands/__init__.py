@@ -292,6 +292,7 @@ from consensus.commands.tenant import (
 )
 from consensus.commands.user import CreateApiKey, CreateUser, DeleteApiKey, DeleteUser, RevokeToken, UpdateUser
 from consensus.commands.volume import (
+    BindSource,
     BindVolume,
     ClaimCopy,
     CreateVolume,
@@ -300,6 +301,7 @@ from consensus.commands.volume import (
     EndDumpLoad,
     ExpireKeptCopy,
     KeepForUndo,
+    RecordSources,
     RecordUpdateSnapshot,
     RenewCopy,
     ReportComparisons,
@@ -308,6 +310,7 @@ from consensus.commands.volume import (
     ResetVolume,
     RestoreKeptCopy,
     SealMountOptions,
+    SeparateSource,
     UndoVolume,
 )
 from consensus.commands.volume_group import (
@@ -594,6 +597,9 @@ AnyCommand = (
     | SetStackCheckpoint
     | SetStackRendering
     | RecordStackStop
+    | RecordSources
+    | BindSource
+    | SeparateSource
     | AdvanceRestore
     | BeginFetch
     | BeginRestore

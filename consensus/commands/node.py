@@ -110,6 +110,7 @@ class ReportFacts(Command, frozen=True):
     node_id: str
     boot_id: str
     facts: NodeFacts
+    machine: str = ""
 
 
 class ReportConditions(Command, frozen=True):

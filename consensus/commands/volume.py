@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from consensus.commands.base import Command
 from consensus.model.migration_record import MigrationRecords
+from consensus.model.mount_source import MountSource, Separation
 from consensus.model.volume import Volume
 from consensus.model.volume_copies import Comparison, CopyName, DumpLoad, FoundCopy
 from consensus.model.volume_group import VolumePolicy
@@ -34,6 +35,32 @@ class SealMountOptions(Command, frozen=True):
     name: str
     created_at_s: float
     options_sealed: bytes
+
+
+class RecordSources(Command, frozen=True):
+    """Record the sources that a stack mounts, by the unqualified names of their volumes. A named volume has none.
+
+    Missing volumes are skipped. If the sources were `is_derived` from stored files, so are volumes that have a record.
+    """
+
+    stack: str
+    sources: dict[str, tuple[MountSource, ...]]
+    is_derived: bool = False
+
+
+class BindSource(Command, frozen=True):
+    """Make a path in a volume the home of a source of the volume's stack, at a user's request."""
+
+    name: str
+    source: str
+    sub_path: str = ""
+
+
+class SeparateSource(Command, frozen=True):
+    """Record a user's decision that a source does not get a volume's data."""
+
+    name: str
+    separation: Separation
 
 
 class BindVolume(Command, frozen=True):

@@ -186,6 +186,7 @@ from consensus.commands.tenant import (
 )
 from consensus.commands.user import DeleteUser, RevokeToken, UpdateUser
 from consensus.commands.volume import (
+    BindSource,
     BindVolume,
     ClaimCopy,
     CreateVolume,
@@ -193,6 +194,7 @@ from consensus.commands.volume import (
     EndDumpLoad,
     ExpireKeptCopy,
     KeepForUndo,
+    RecordSources,
     RecordUpdateSnapshot,
     RenewCopy,
     ReportComparisons,
@@ -201,6 +203,7 @@ from consensus.commands.volume import (
     ResetVolume,
     RestoreKeptCopy,
     SealMountOptions,
+    SeparateSource,
     UndoVolume,
 )
 from consensus.commands.volume_group import (
@@ -288,6 +291,8 @@ MIGRATION_RECORDS = 9
 """From this level on, data records which versions of a migration have started on it, and older ones are skipped."""
 SAVED_GIT_SOURCES = 9
 """From this level on, recovery points name a git stack's repository, and a restore remembers to reconnect it."""
+SOURCE_HOMES = 9
+"""From this level on, a volume records the mounted sources whose data it holds."""
 REDIRECT_ADVICE = 9
 """From this level on, the alert about an unserved redirect advises a command without a port."""
 UDP_ALERTS = 8
@@ -655,6 +660,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     RecordUpdateSnapshot: 4,
     ReportCopies: 4,
     SealMountOptions: 4,
+    **dict.fromkeys((RecordSources, BindSource, SeparateSource), SOURCE_HOMES),
     PinHostKey: DEPLOY_KEYS,
     StopApp: 4,
     BeginSecondFactor: 4,
@@ -805,6 +811,9 @@ _REPLICA = (
 FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Placement, "migrates"): MIGRATION_RECORDS,
     (Volume, "migrations"): MIGRATION_RECORDS,
+    (Volume, "sources"): SOURCE_HOMES,
+    (Volume, "separations"): SOURCE_HOMES,
+    (ReportFacts, "machine"): SOURCE_HOMES,
     (BindVolume, "migrations"): MIGRATION_RECORDS,
     (EndDumpLoad, "migrations"): MIGRATION_RECORDS,
     (RestoreDatabase, "migrations"): MIGRATION_RECORDS,

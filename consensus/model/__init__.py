@@ -5,6 +5,7 @@ workload.py                    the common part of the specs of apps and jobs: th
 container_settings.py          the settings of every container; container_value_parsers.py: parses devices, capabilities
                                and so on
 side_container.py              sidecars and init containers; host_access.py: settings that give node access
+mount_source.py                the mounted paths whose home a volume is
 mounts.py                      mounts in containers; secret_and_config_mounts.py: validates the mounts of secrets and
                                configs
 tmpfs.py                       Docker's short syntax for tmpfs mounts

@@ -136,6 +136,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
         conditions: the problems that the daemon last reported, at most one of each kind.
         evacuated: whether replicas that can run elsewhere are being moved off the node because a condition has lasted
             too long.
+        machine: identifies the node's machine, so that deploys from it are recognised. Empty if its engine is remote.
     """
 
     id: str
@@ -160,6 +161,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
     host_paths: dict[str, bool] = field(default_factory=dict)
     devices: dict[str, tuple[str, ...]] = field(default_factory=dict)
     holdings: dict[str, DeviceAllocation] = field(default_factory=dict)
+    machine: str = ""
 
     def has_host_path(self, path: str, *, unless_known: bool) -> bool:
         """Return whether a host path exists on the node.

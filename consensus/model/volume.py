@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from consensus.model.image_and_env_validation import HIDDEN
 from consensus.model.migration_record import MigrationRecords
 from consensus.model.mount_passwords import hide_passwords
+from consensus.model.mount_source import MountSource, Separation
 from consensus.model.namespace import DEFAULT, strip_namespace
 from consensus.model.sizes_and_durations import Memory, memory_bytes
 
@@ -66,6 +67,9 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
             replaced data are normally flagged, because the volume may be empty by accident. Backups of this data are
             not, because a user chose it.
         migrations: the versions of the stack's migrations that have started on the data.
+        sources: the mounted sources whose home it is. Empty for a named volume, and None if that is not recorded, as
+            for a volume that an earlier version has created.
+        separations: the sources that a user has decided to keep apart from this data.
     """
 
     name: str
@@ -85,6 +89,8 @@ class Volume(Struct, frozen=True, kw_only=True, omit_defaults=True):
     access: ServerAccess | None = None
     restored_line: str = ""
     migrations: MigrationRecords = ()
+    sources: tuple[MountSource, ...] | None = None
+    separations: tuple[Separation, ...] = ()
 
     @property
     def mount_options_sealed(self) -> bytes | None:

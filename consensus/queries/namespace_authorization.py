@@ -69,6 +69,8 @@ def list_touched(state: State, command: commands.AnyCommand) -> Iterator[str | N
             yield from _list_key_namespaces(state, "volumes", command.policy.volume)
         case commands.SetStackBackupSettings() | commands.ForgetRecoveryPoint() | commands.RecordStackStop():
             yield command.stack
+        case commands.RecordSources():
+            yield command.stack
         case commands.CreateClone():
             yield command.row.namespace
         case commands.RequestRestoreTests():
@@ -119,6 +121,8 @@ _ROWS: dict[type[commands.Command], tuple[str, str]] = {
     commands.DeleteJob: ("jobs", "name"),
     commands.EndRun: ("runs", "run_id"),
     commands.BindVolume: ("volumes", "name"),
+    commands.BindSource: ("volumes", "name"),
+    commands.SeparateSource: ("volumes", "name"),
     commands.DeleteVolume: ("volumes", "name"),
     commands.ResetVolume: ("volumes", "name"),
     commands.UndoVolume: ("volumes", "name"),

@@ -237,6 +237,10 @@ POLICIES_BY_SELECTED_NAMESPACE: SecondaryIndex[str] = _declare(
 VOLUMES_BY_COMPOSE_NAME: SecondaryIndex[str] = _declare(
     "volumes", "compose name", lambda _, row: filter(None, (row.labels.get(COMPOSE_NAME_LABEL),))
 )
+VOLUMES_BY_ORIGIN_MACHINE: SecondaryIndex[str] = _declare(
+    "volumes", "origin", lambda _, row: {origin.machine for each in row.sources or () for origin in each.origins}
+)
+"""Volumes by the machines from which their sources were deployed."""
 REMOTE_VOLUMES: SecondaryIndex[str] = _declare("volumes", "remoteness", lambda _, row: (True,) if row.is_remote else ())
 DEPLOYMENTS_BY_APP: SecondaryIndex[str] = _declare("deployments", "app", lambda _, row: (row.app,))
 DEPLOYMENTS_BY_END: SecondaryIndex[str] = _declare("deployments", "end", lambda _, row: (row.status.finished,))

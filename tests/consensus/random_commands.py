@@ -27,6 +27,7 @@ from consensus.model.job import JobSpec, KeptRuns
 from consensus.model.job_run import JobRunStatus
 from consensus.model.join_token import JoinToken
 from consensus.model.login_provider import GroupMapping, LoginProvider
+from consensus.model.mount_source import MountSource, Separation
 from consensus.model.mounts import DataMount, VolumeMount
 from consensus.model.node import NodeStatus, Taint
 from consensus.model.overlay_network import Encryption, OverlayMode, OverlayReport, OverlayStatus
@@ -618,6 +619,9 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.DeleteVolume(rng.choice(_VOLUMES), force=rng.random() < 0.5),
     lambda rng, _: c.ResetVolume(rng.choice(_VOLUMES)),
     lambda rng, _: c.SealMountOptions(rng.choice(_VOLUMES), 0.0, b"sealed"),
+    lambda rng, _: c.RecordSources("default", {rng.choice(_VOLUMES): (MountSource(path=rng.choice(["./a", "./b"])),)}),
+    lambda rng, _: c.BindSource(rng.choice(_VOLUMES), rng.choice(["./a", "./b", "named"])),
+    lambda rng, _: c.SeparateSource(rng.choice(_VOLUMES), Separation("default", "./a")),
     lambda rng, _: c.ClaimCopy(rng.choice(_VOLUMES), rng.choice(_NODES), rng.choice(["", *_COPIES])),
     lambda rng, _: c.RenewCopy(rng.choice(_VOLUMES), rng.choice(_NODES), rng.choice(_COPIES)),
     lambda rng, _: c.ReportReversion(rng.choice(_NODES), "its log is shorter"),

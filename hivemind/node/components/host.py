@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from hivemind.node.core import NodeCore
 from hivemind.node.host.facts_reporter import FactsReporter
+from runtime.file_identity import read_machine_id
 from runtime.node.conditions import NodeConditions, make_condition_reporter
 from runtime.node.devices import DeviceWatch
 from runtime.node.disks import DiskWatch
@@ -29,6 +30,7 @@ class HostComponents:
             gather=core.gather_facts,
             conditions=self.conditions,
             data_dir=config.data_dir,
+            machine=read_machine_id() if core.engine_is_local else "",
         )
         self.device_watch = DeviceWatch(
             node_id, core.boot_id, fsm, core.proposer, core.engine, local=core.engine_is_local

@@ -16,6 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.commands import ReportFacts
+from consensus.log.feature_levels import SOURCE_HOMES
 from consensus.model.node import ConditionKind, Node, NodeFacts
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -64,6 +65,7 @@ class FactsReporter:
         gather: computes the facts from the engine's info.
         conditions: the node's conditions. They show when the engine is reachable again, and this class sets
             `no_memory_limits` in them.
+        machine: see `Node.machine`.
     """
 
     def __init__(
@@ -78,7 +80,11 @@ class FactsReporter:
         gather: Callable[[EngineInfo], NodeFacts],
         conditions: NodeConditions,
         data_dir: Path,
+        machine: str = "",
     ) -> None:
+        self._fsm = fsm
+        self._level = 0
+        """The cluster's feature level when the facts were last compared with the record."""
         self._engine = engine
         self._facts = facts
         self._gather = gather
@@ -89,7 +95,11 @@ class FactsReporter:
         """The machine's resources at the time the facts were last gathered."""
 
         def due(node: Node) -> ReportFacts | None:
-            return None if node.facts == self._facts else ReportFacts(node_id, boot_id=boot_id, facts=self._facts)
+            self._level = fsm.state.feature_level
+            known = machine if self._level >= SOURCE_HOMES else ""
+            if (node.facts, node.machine) == (self._facts, known):
+                return None
+            return ReportFacts(node_id, boot_id=boot_id, facts=self._facts, machine=known)
 
         self._reporter = NodeRecordReporter(
             node_id, boot_id, fsm, proposer, due=due, changed=self._refresh_when_outdated
@@ -105,9 +115,15 @@ class FactsReporter:
         self._outdated.set()
 
     async def _refresh_when_outdated(self) -> None:
-        await wait_first(self._wait_for_engine_recovery, self._wait_for_machine_change, self._outdated.wait)
+        waits = (self._wait_for_engine_recovery, self._wait_for_machine_change, self._wait_for_new_level)
+        await wait_first(*waits, self._outdated.wait)
         self._outdated = trio.Event()
         await self._gather_and_report_facts()
+
+    async def _wait_for_new_level(self) -> None:
+        if self._level >= SOURCE_HOMES:
+            await trio.sleep_forever()
+        await self._fsm.watch.wait_until(lambda: self._fsm.state.feature_level != self._level)
 
     async def _wait_for_machine_change(self) -> None:
         while True:

@@ -10,6 +10,7 @@ import trio
 from msgspec.structs import replace
 from trio.testing import wait_all_tasks_blocked
 
+from consensus.log.feature_levels import LEVEL
 from consensus.model.node import ConditionKind, NodeFacts
 from hivemind.config import DaemonConfig
 from hivemind.machine import doctor
@@ -56,8 +57,8 @@ async def test_facts_are_gathered_again_after_the_machine_changes(fact, tmp_path
         "emulated_architectures": (facts_reporter, lambda: ["arm64"] * (size.total // 200)),
     }.get(fact, (psutil, lambda *_: size))
     monkeypatch.setattr(owner, fact, read)
-    nodes = {"n1": SimpleNamespace(boot_id="b", facts=facts)}
-    fsm = SimpleNamespace(watch=SimpleNamespace(index=1), state=SimpleNamespace(nodes=nodes))
+    nodes = {"n1": SimpleNamespace(boot_id="b", facts=facts, machine="")}
+    fsm = SimpleNamespace(watch=SimpleNamespace(index=1), state=SimpleNamespace(nodes=nodes, feature_level=LEVEL))
     parts = {"gather": lambda _: gathered.append(size.total) or facts, "conditions": NodeConditions()}
     nursery.start_soon(FactsReporter("n1", "b", fsm, None, FakeEngine(), facts=facts, data_dir=tmp_path, **parts).run)
     for total in (100, 102, 200):

@@ -1,0 +1,107 @@
+"""Applies the commands that record which sources have their homes in a stack's volumes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from consensus.apply.draft import Draft
+from consensus.commands import BindSource, RecordSources, SeparateSource
+from consensus.model.mount_source import MountSource, SourceOrigin, find_relative_path, is_path_source
+from consensus.model.namespace import strip_namespace
+from consensus.model.stack_backup_contents import StackContents
+from consensus.model.volume import Volume
+from consensus.outcomes import AnyOutcome, Done, conflict, not_found
+from consensus.queries.volumes.source_homes import map_stack_volumes
+
+_KEPT_ORIGINS = 4
+"""The number of origins that a source keeps besides those on nodes. Each CI job may be a new machine."""
+_KEPT_FORMER_SOURCES = 50
+
+
+def record(draft: Draft, command: RecordSources) -> AnyOutcome:
+    volumes = map_stack_volumes(draft.state, command.stack)
+    given = {
+        name: sources
+        for name, sources in command.sources.items()
+        if name in volumes and not (command.is_derived and volumes[name].sources is not None)
+    }
+    _merge_sources(draft, volumes, given)
+    return Done()
+
+
+def bind(draft: Draft, command: BindSource) -> AnyOutcome:
+    volume = draft.state.volumes.get(command.name)
+    if volume is None:
+        return not_found("volume", command.name)
+    name = strip_namespace(volume.name)
+    if volume.is_read_only or volume.type == "ephemeral":
+        return conflict(f"volume {name!r} cannot keep written data")
+    if volume.sources == ():
+        # Older versions of the project must still reach a named volume by its key.
+        draft.put(replace(volume, sources=(MountSource(path=name, is_written=True),)))
+    source = MountSource(path=command.source, sub_path=command.sub_path, is_written=True, is_chosen=True)
+    _merge_sources(draft, map_stack_volumes(draft.state, volume.namespace), {name: (source,)})
+    volume = draft.state.volumes[command.name]
+    others = (each for each in volume.separations if (each.stack, each.source) != (volume.namespace, command.source))
+    draft.put(replace(volume, separations=tuple(others)))
+    return Done()
+
+
+def separate(draft: Draft, command: SeparateSource) -> AnyOutcome:
+    volume = draft.state.volumes.get(command.name)
+    if volume is None:
+        return not_found("volume", command.name)
+    if command.separation not in volume.separations:
+        draft.put(replace(volume, separations=(*volume.separations, command.separation)))
+    return Done()
+
+
+def restore_sources(draft: Draft, contents: StackContents) -> None:
+    """Give the volumes that a restore has created the sources of their backup."""
+    for name, volume in map_stack_volumes(draft.state, contents.namespace).items():
+        saved = contents.volumes.get(name)
+        if volume.sources is None and saved is not None and saved.sources is not None:
+            draft.put(replace(volume, sources=saved.sources, separations=saved.separations))
+
+
+def _merge_sources(draft: Draft, volumes: dict[str, Volume], given: dict[str, tuple[MountSource, ...]]) -> None:
+    """Make `given` the current sources of their volumes. What they replace becomes a former source."""
+    homes = {each.path: name for name, sources in given.items() for each in sources}
+    node_machines = {node.machine for node in draft.state.nodes.values()}
+    for name, volume in volumes.items():
+        if name not in given and not volume.sources:
+            continue
+        known = {each.path: each for each in volume.sources or ()}
+        renamed = list(_list_renamed_paths(known, given.get(name, ())))
+        for path, each in known.items():
+            is_renamed = path not in homes and any(find_relative_path(path, old) is not None for old in renamed)
+            if is_renamed or homes.get(path, name) != name:
+                known[path] = replace(each, is_former=True, is_chosen=False)
+        for new in given.get(name, ()):
+            old = known.pop(new.path, None)
+            known[new.path] = new if old is None else _update_source(old, new, node_machines)
+        forgotten = [path for path, each in known.items() if each.is_former][:-_KEPT_FORMER_SOURCES]
+        sources = tuple(each for path, each in known.items() if path not in forgotten)
+        if sources != volume.sources:
+            draft.put(replace(volume, sources=sources))
+
+
+def _list_renamed_paths(known: dict[str, MountSource], given: Iterable[MountSource]) -> Iterable[str]:
+    """Yield the recorded paths whose home a source gets that did not have it before."""
+    for new in given:
+        old = known.get(new.path)
+        if is_path_source(new.path) and (old is None or old.is_former or old.sub_path != new.sub_path):
+            yield from (path for path, each in known.items() if each.sub_path == new.sub_path and is_path_source(path))
+
+
+def _update_source(old: MountSource, new: MountSource, node_machines: set[str]) -> MountSource:
+    is_same_home = old.sub_path == new.sub_path
+    origins: dict[str, SourceOrigin] = {each.machine: each for each in old.origins if is_same_home}
+    for each in new.origins:
+        earlier = origins.pop(each.machine, each)
+        origins[each.machine] = replace(each, names_stack=each.names_stack or earlier.names_stack)
+    forgotten = [machine for machine in origins if machine not in node_machines][:-_KEPT_ORIGINS]
+    kept = tuple(each for machine, each in origins.items() if machine not in forgotten)
+    return replace(new, is_written=new.is_written or old.is_written, origins=kept)
