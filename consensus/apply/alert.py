@@ -15,6 +15,8 @@ from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.event import EventType
 from consensus.outcomes import AnyOutcome, Done, not_found
 
+_PAST_EVENTS = (AlertKind.DISK_REVERTED, AlertKind.ARCHIVE_GAP, AlertKind.OUT_OF_MEMORY, AlertKind.HOST_PATH_SPLIT)
+
 
 def raise_alert(draft: Draft, command: RaiseAlert) -> AnyOutcome:
     known = draft.state.alerts.get(command.alert.id)
@@ -66,7 +68,7 @@ def acknowledge(draft: Draft, command: AcknowledgeAlert) -> AnyOutcome:
         alert.topic[0] is AlertKind.NODE_CLONED
         and draft.state.feature_level >= ALERT_KINDS_SINCE[AlertKind.NODE_CLONED]
     )
-    if is_clone or alert.kind in (AlertKind.DISK_REVERTED, AlertKind.ARCHIVE_GAP, AlertKind.OUT_OF_MEMORY):
+    if is_clone or alert.kind in _PAST_EVENTS:
         # These alerts report a past event, so acknowledging them is the only way to resolve them.
         return resolve(draft, ResolveAlert(alert.id))
     draft.put(replace(alert, acknowledged_by=command.username, acknowledged_at_s=draft.time_s))

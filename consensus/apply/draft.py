@@ -213,6 +213,7 @@ class Draft:
             or old.node_id != task.node_id
             or old.is_finished_job_attempt is not task.is_finished_job_attempt
             or (task.node_id is None and task.status.final)
+            or old.failover_from != task.failover_from  # The scheduler runs again when the index is a new object.
         ):
             if old is not None:
                 changes |= self._unindex_task_placement(old)

@@ -10,11 +10,13 @@ from msgspec.structs import replace
 
 from consensus.apply.deployed_commit import resolve_failed_run_if_deployed
 from consensus.apply.draft import Draft
+from consensus.apply.host_path_home import derive_homes
 from consensus.apply.migration_records_backfill import derive_migration_records
 from consensus.apply.pauses import derive_pauses
 from consensus.apply.stack_state_backfill import derive_stack_states
 from consensus.log.feature_levels import (
     GUARDED_PLACEMENT,
+    HOST_PATH_HOMES,
     MEASURED_STATES,
     MIGRATION_RECORDS,
     PAUSES,
@@ -58,6 +60,7 @@ _BACKFILLS = (
     (STACK_INTENT, _resolve_repaired_runs),
     (PAUSES, derive_pauses),
     (MIGRATION_RECORDS, derive_migration_records),
+    (HOST_PATH_HOMES, derive_homes),
 )
 
 

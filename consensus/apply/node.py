@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import alert, floating_address, pre_update_snapshot, subnets, volume_group
+from consensus.apply import alert, floating_address, host_path_home, pre_update_snapshot, subnets, volume_group
 from consensus.apply.draft import Draft
 from consensus.apply.task import release
 from consensus.commands import (
@@ -219,6 +219,7 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
     _change_status(draft, node, NodeStatus.LEFT, "removed")
     draft.delete_node(node.id)
     floating_address.release_addresses_of_node(draft, node.id)
+    host_path_home.release_node(draft, node.id)
     volume_group.delete_node_pool_and_mirror_rows(draft, node.id)
     pre_update_snapshot.drop_snapshots_of_removed_node(draft, node.id)
     for kind in (AlertKind.CLOCK_WRONG, AlertKind.DISK_REVERTED, AlertKind.DAEMON_RESTARTING, AlertKind.OUT_OF_MEMORY):
@@ -246,7 +247,9 @@ def record_host_paths(draft: Draft, command: ReportPaths) -> AnyOutcome:
         return not_found("node", command.node_id)
     if command.boot_id != node.boot_id:
         return conflict(f"node {node.id!r} was started again meanwhile")
-    draft.put_node(replace(node, host_paths=command.found))
+    node = replace(node, host_paths=command.found, path_kinds=command.kinds)
+    draft.put_node(node)
+    host_path_home.release_homeless_paths(draft, node)
     return Done()
 
 

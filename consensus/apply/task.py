@@ -9,12 +9,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.apply import job_run, migration_records, secret_config_versions
+from consensus.apply import host_path_home, job_run, migration_records, secret_config_versions
 from consensus.apply.draft import Draft
 from consensus.apply.replica_slots import choose_free_slots
 from consensus.apply.volume import bind_unbound_volumes
-from consensus.commands import CreateTasks, PlaceTasks, RemoveTasks, ReportTasks, RescheduleTasks
-from consensus.log.feature_levels import AWAITED_REPLICAS, NAMES_PER_NAMESPACE, PATIENT_ROLLOUTS
+from consensus.commands import CreateTasks, Placement, PlaceTasks, RemoveTasks, ReportTasks, RescheduleTasks
+from consensus.log.feature_levels import AWAITED_REPLICAS, HOST_PATH_HOMES, NAMES_PER_NAMESPACE, PATIENT_ROLLOUTS
 from consensus.model.app import App, ObservedPorts
 from consensus.model.devices import choose_devices
 from consensus.model.event import EventType
@@ -31,6 +31,7 @@ from consensus.queries.backups.restores import is_task_blocked_by_restore
 from consensus.queries.stacks import migrated_data
 from consensus.queries.stacks.operation_conflicts import find_migration_conflict
 from consensus.queries.stacks.stack_state import is_migration_blocked_by_rollback
+from consensus.queries.volumes.host_path_homes import map_data_paths, map_pinned_paths
 from consensus.queries.volumes.single_writer_rule import belongs_to_app, must_wait_for_lost_node
 from consensus.queries.volumes.volume_drain_blockers import find_draining_node_to_resume_on
 from consensus.queries.volumes.volume_groups import may_mount_volumes_on_node
@@ -89,7 +90,7 @@ def _create_finished_tasks(draft: Draft, app: App, status: TaskStatus) -> None:
 
 def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
     """Assign tasks to nodes. Tasks that are gone or already placed are skipped, as the decision may be stale."""
-    for placement in command.placements:
+    for placement in _sort_host_path_readers_last(draft, command.placements):
         task = draft.state.tasks.get(placement.task_id)
         if task is None or task.node_id is not None or not task.wanted or task.status.final:
             continue
@@ -102,6 +103,8 @@ def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
         if node is not None and _can_place_on(draft, node, task) and not is_task_blocked_by_restore(draft.state, task):
             if find_migration_conflict(draft.state, task) is not None:
                 continue
+            if any(home != node.id for home in map_pinned_paths(draft.state, task).values()):
+                continue  # An earlier placement has recorded the home.
             if placement.migrates and (task := _admit_migration(draft, task, placement.migrates)).status.final:
                 continue
             if not may_mount_volumes_on_node(draft.state, task, node.id) or not _reserve_devices(draft, node, task):
@@ -110,7 +113,19 @@ def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
             task = replace(task, node_id=node.id, placement_message="", waits_for=None, status=status)
             draft.put_task(task)
             bind_unbound_volumes(draft, task)
+            host_path_home.record_placement(draft, task)
     return Done()
+
+
+def _sort_host_path_readers_last(draft: Draft, placements: list[Placement]) -> list[Placement]:
+    """Order the placements so that writers record the homes of their host paths before any reader is placed."""
+    state = draft.state
+
+    def only_reads(placement: Placement) -> bool:
+        task = state.tasks.get(placement.task_id) if placement.node_id else None
+        return task is not None and set(map_data_paths(state, state.specs[task.app, task.revision]).values()) == {False}
+
+    return placements if state.feature_level < HOST_PATH_HOMES else sorted(placements, key=only_reads)
 
 
 def _admit_migration(draft: Draft, task: Task, targets: tuple[MigrationTarget, ...]) -> Task:

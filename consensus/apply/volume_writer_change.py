@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.apply import legacy_conflicts, task, volume_copy_tracking
+from consensus.apply import host_path_home, legacy_conflicts, task, volume_copy_tracking
 from consensus.apply.draft import Draft
 from consensus.apply.volume_group import find_group_at_epoch_or_refuse, make_group, put_group
 from consensus.commands import (
@@ -363,6 +363,7 @@ def _change_writer(draft: Draft, group: VolumeGroup, to: str) -> None:
     put_group(draft, changed)
     if to == former:
         return
+    host_path_home.follow_volumes(draft, group.volumes, former, to)
     for each in list_group_tasks(draft.state, group):
         if each.node_id == former and not each.is_finished_job_attempt and each.id in draft.state.tasks:
             task.release(draft, each)

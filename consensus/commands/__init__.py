@@ -47,6 +47,7 @@ tenant.py           tenants
 second_factor.py    two-factor authentication
 user.py             users and their credentials
 volume.py           volumes; anonymous_volume.py: volumes that no spec names; volume_group.py: volume replication
+host_path_home.py   the nodes that have the files of written host paths
 data_transfer.py    copying the files in a replica's container into new volumes
 domain.py           how domains respond to probes, and their custom and maintenance pages
 database.py         databases: the streams of their WAL, their restores and their major upgrades
@@ -173,6 +174,7 @@ from consensus.commands.deployment import (
     RollbackDeployment,
 )
 from consensus.commands.domain import ReportDomains, SetDomainPage
+from consensus.commands.host_path_home import AllowHostPathFailover
 from consensus.commands.image_scan import RecordImageScan
 from consensus.commands.image_update import DeployNewImages, RecordImageCheck
 from consensus.commands.job import (
@@ -416,6 +418,7 @@ AnyCommand = (
     | AdoptAnonymousVolumes
     | EndVolumeAdoption
     | FinishDataTransfer
+    | AllowHostPathFailover
     | ResetVolume
     | SealMountOptions
     | RestoreKeptCopy

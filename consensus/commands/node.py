@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import field
 
 from consensus.commands.base import Command
+from consensus.model.host_path_home import PathKind
 from consensus.model.node import HostPort, NodeCondition, NodeFacts, NodeStatus, Taint
 
 
@@ -89,11 +90,12 @@ class ReportPorts(Command, frozen=True):
 
 
 class ReportPaths(Command, frozen=True):
-    """Record which of the host paths that containers mount exist on a node."""
+    """Record which of the host paths that containers mount exist on a node, and what they contain."""
 
     node_id: str
     boot_id: str
     found: dict[str, bool]
+    kinds: dict[str, PathKind] = field(default_factory=dict)
 
 
 class ReportDevices(Command, frozen=True):

@@ -110,6 +110,7 @@ from consensus.commands.database import (
 )
 from consensus.commands.deployment import AdvanceDeployment, CreateDeployment, DismissDeployment
 from consensus.commands.domain import ReportDomains, SetDomainPage
+from consensus.commands.host_path_home import AllowHostPathFailover
 from consensus.commands.image_scan import RecordImageScan
 from consensus.commands.image_update import DeployNewImages, RecordImageCheck
 from consensus.commands.job import ReleaseJob
@@ -293,6 +294,8 @@ SAVED_GIT_SOURCES = 9
 """From this level on, recovery points name a git stack's repository, and a restore remembers to reconnect it."""
 SOURCE_HOMES = 9
 """From this level on, a volume records the mounted sources whose data it holds."""
+HOST_PATH_HOMES = 9
+"""From this level on, a written host path has a recorded home, to which its users are pinned."""
 REDIRECT_ADVICE = 9
 """From this level on, the alert about an unserved redirect advises a command without a port."""
 UDP_ALERTS = 8
@@ -652,6 +655,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     AdoptAnonymousVolumes: 4,
     EndVolumeAdoption: 4,
     FinishDataTransfer: DATA_TRANSFERS,
+    AllowHostPathFailover: HOST_PATH_HOMES,
     ResetVolume: 4,
     RestoreKeptCopy: 4,
     DeleteKeptCopy: 4,
@@ -810,6 +814,7 @@ _REPLICA = (
 )
 FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Placement, "migrates"): MIGRATION_RECORDS,
+    (ReportPaths, "kinds"): HOST_PATH_HOMES,
     (Volume, "migrations"): MIGRATION_RECORDS,
     (Volume, "sources"): SOURCE_HOMES,
     (Volume, "separations"): SOURCE_HOMES,
@@ -1080,6 +1085,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.REHEARSAL: 6,
     AlertKind.UNRESOLVED_SECRET: 6,
     AlertKind.DATA_OUTSIDE_VOLUME: DATA_HOLDS,
+    AlertKind.HOST_PATH_SPLIT: HOST_PATH_HOMES,
     AlertKind.PROJECT_RETURNED: ADOPTED_PROJECTS,
     AlertKind.DAEMON_RESTARTING: 6,
     AlertKind.STACK_BACKUP_FAILED: BACKUP_POLICY,

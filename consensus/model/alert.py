@@ -89,6 +89,7 @@ class AlertKind(enum.StrEnum):
     DOMAIN_UNSERVED = "domain-unserved"
     PROJECT_RETURNED = "project-returned"
     DATA_OUTSIDE_VOLUME = "data-outside-volume"
+    HOST_PATH_SPLIT = "host-path-split"
 
     def get_lifecycle_id(self, subject: str = "") -> str:
         """Return the id of this kind's alert about `subject`. It contains no slash, so that it fits in a URL path."""

@@ -10,6 +10,7 @@ from msgspec import Struct, field
 
 from consensus.model.architecture import can_run_architecture
 from consensus.model.devices import DeviceAllocation
+from consensus.model.host_path_home import PathKind, list_parents
 from consensus.model.overlay_network import OverlayMode, OverlayReport
 
 MAX_HOST_PATHS = 200
@@ -129,6 +130,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
         taken_ports: published ports that another program is using on this node.
         host_paths: maps each host path that containers mount to whether it exists on this node. At most MAX_HOST_PATHS
             paths are tracked; any others are unknown.
+        path_kinds: what each existing host path contains, by normalized path; from feature level 9 on.
         devices: maps the CDI name of each device to the individual devices that the name stands for; see
             `consensus.model.devices`.
         holdings: the devices allocated to tasks on this node, by task id. Entries for tasks that no longer exist are
@@ -162,6 +164,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
     devices: dict[str, tuple[str, ...]] = field(default_factory=dict)
     holdings: dict[str, DeviceAllocation] = field(default_factory=dict)
     machine: str = ""
+    path_kinds: dict[str, PathKind] = field(default_factory=dict)
 
     def has_host_path(self, path: str, *, unless_known: bool) -> bool:
         """Return whether a host path exists on the node.
@@ -170,6 +173,13 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
         maximum number of paths, an unchecked path is assumed to exist.
         """
         return self.host_paths.get(path, unless_known or len(self.host_paths) >= MAX_HOST_PATHS)
+
+    def find_path_kind(self, path: str) -> PathKind | None:
+        """Return what the node has reported for a normalized host path or its nearest parent, or None."""
+        kinds = self.path_kinds
+        return (
+            next((kinds[each] for each in (path, *list_parents(path)[:-1]) if each in kinds), None) if kinds else None
+        )
 
     @property
     def all_labels(self) -> dict[str, str]:

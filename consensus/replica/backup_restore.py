@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from consensus.apply import (
     backup_policy,
     floating_address,
+    host_path_home,
     ownership,
     rolling_reboot,
     second_factor,
@@ -76,6 +77,7 @@ def convert_backup_snapshot(
     before = image.state.cluster
     assert before is not None
     draft = Draft(image.state, index=index, time_s=time_s, command_id=CommandId(session, 1))
+    host_path_home.forget_cluster(draft)
     for node_id in sorted(image.state.nodes):
         nodes.remove(draft, RemoveNode(node_id, force=True))
     for node_id in sorted(draft.state.removed_nodes):

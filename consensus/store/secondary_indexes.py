@@ -15,6 +15,7 @@ from typing import Any, Generic, TypeVar
 from consensus.model.app import App
 from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL, AppSpec
 from consensus.model.cluster_image import tagged
+from consensus.model.host_path_home import list_index_terms
 from consensus.model.http_route import AUTO, wildcard_of
 from consensus.model.image import repository
 from consensus.model.image_pin import iter_pinned_images
@@ -256,6 +257,19 @@ VOLUMES_BY_PATH: SecondaryIndex[str] = _declare(
     "volumes", "path", lambda _, row: (row.path,) if row.is_per_node and row.path else ()
 )
 """Volumes that are a host directory on every node, by path."""
+BY_PATH_TREE = _declare_all(
+    _SPECS[:2], "path tree", lambda spec: {term for path in spec.host_paths for term in list_index_terms(path)}
+)
+"""Apps and jobs by their bind mounts. Query this and the next two indexes with `list_overlap_terms`."""
+VOLUMES_BY_PATH_TREE: SecondaryIndex[str] = _declare(
+    "volumes", "path tree", lambda _, row: list_index_terms(row.path or "") if row.type == "hostpath" else ()
+)
+HOMES_BY_PATH_TREE: SecondaryIndex[str] = _declare("host_path_homes", "path tree", lambda key, _: list_index_terms(key))
+HOMES_BY_NODE: SecondaryIndex[str] = _declare("host_path_homes", "node", lambda _, row: row.node_ids)
+HOMES_BY_PINNED_USER: SecondaryIndex[str] = _declare(
+    "host_path_homes", "pinned user", lambda _, row: row.users.items() if row.node_id else ()
+)
+"""The homes of host paths by the (app or job, node) of each user that they pin."""
 UNSEALED_VOLUMES: SecondaryIndex[str] = _declare(
     "volumes", "open options", lambda _, row: (True,) if row.mount_options and not row.mount_options_sealed else ()
 )

@@ -36,6 +36,7 @@ from consensus.model.deployment import Deployment, compute_replicas_per_revision
 from consensus.model.domain_health import DomainHealth
 from consensus.model.feature_level_upgrade import Upgrade
 from consensus.model.floating_address import FloatingAddress
+from consensus.model.host_path_home import HostPathHome
 from consensus.model.image import get_digest_from_reference
 from consensus.model.image_scan import ImageScan
 from consensus.model.image_update import ImageCheck, RolledBackImages
@@ -260,6 +261,7 @@ class State(Struct, frozen=True, kw_only=True):
     observed_ports: Annotated[Map[str, ObservedPorts], TableDeclaration(key="app", level=7)] = Map()
     stack_states: Annotated[Map[str, StackState], TableDeclaration(key="stack", level=7)] = Map()
     data_transfers: Annotated[Map[str, DataTransfer], TableDeclaration(key="task_id", level=8)] = Map()
+    host_path_homes: Annotated[Map[str, HostPathHome], TableDeclaration(key="path", level=9)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()
@@ -603,6 +605,9 @@ class State(Struct, frozen=True, kw_only=True):
         if task.bound_to or spec.keep_lost or (task.has_completed and not task.run):
             return False
         if any(mount.name in self.volumes and self.volumes[mount.name].is_bound for mount in spec.all_volume_mounts):
+            return False
+        is_at_home = self.get_indexed_keys(secondary_indexes.HOMES_BY_PINNED_USER, (task.app, node.id))
+        if is_at_home and spec.max_replicas <= 1 and (spec.host_paths or self.list_per_node_volume_paths(spec)):
             return False
         return not task.serving or node.condition(ConditionKind.ENGINE_UNAVAILABLE) is not None
 

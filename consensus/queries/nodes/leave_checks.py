@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from consensus.model.namespace import format_for_command
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
+from consensus.queries.volumes.host_path_homes import map_path_users, suggest_path_move
 from consensus.queries.volumes.volume_groups import find_volume_group
+from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 _MAX_NAMED = 5
@@ -33,7 +35,7 @@ def explain_last_node(state: State, node_id: str) -> str:
 
 
 def describe_left_behind(state: State, node_id: str) -> list[str]:
-    """Return warnings for the unreplicated volumes whose data would stay on the machine and be lost to the cluster."""
+    """Return warnings for the unreplicated volumes and the host paths whose data would stay on the machine."""
     volumes = [
         volume
         for _, volume in sorted(state.volumes.items())
@@ -45,4 +47,16 @@ def describe_left_behind(state: State, node_id: str) -> list[str]:
         f" `hivemind volume move {format_for_command(each.name, each.namespace)} NODE`"
         for each in left[:_MAX_NAMED]
     ]
-    return [*warnings, f"so do {len(left) - _MAX_NAMED} more volumes"] if len(left) > _MAX_NAMED else warnings
+    if len(left) > _MAX_NAMED:
+        warnings.append(f"so do {len(left) - _MAX_NAMED} more volumes")
+    paths = [
+        path
+        for path in state.find(secondary_indexes.HOMES_BY_NODE, node_id)
+        if any(state.host_path_homes[path].users.get(owner) == node_id for owner in map_path_users(state, path))
+    ]
+    if paths:
+        warnings.append(
+            f"the files of host path {', '.join(paths)} stay on this machine, and their apps then start without them:"
+            f" {suggest_path_move(*paths[:_MAX_NAMED])}"
+        )
+    return warnings

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from consensus.encoding.timestamp import format_utc
 from consensus.log.feature_levels import HOST_PATH_MOVES
 from consensus.model.namespace import format_for_command, strip_namespace
-from consensus.model.node import NodeStatus
+from consensus.model.node import Node, NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.queries.backups.recovery_options import (
@@ -22,6 +22,7 @@ from consensus.queries.volumes.copy_records import (
     list_reachable_mirror_nodes,
     suggest_mirror_promotion,
 )
+from consensus.queries.volumes.host_path_homes import map_pinned_paths, suggest_path_move
 from consensus.queries.volumes.volume_groups import find_volume_group, is_in_pool, predict_failover_problem
 from consensus.store.state import State
 
@@ -39,9 +40,17 @@ def list_stranded_volumes(state: State, task: Task) -> list[Volume]:
 def explain_stranded_task(state: State, task: Task) -> str:
     """Explain where the task's data is, why it cannot run there, and which commands help. Return "" if it can run."""
     volumes = list_stranded_volumes(state, task)
-    if not volumes:
+    pins = map_pinned_paths(state, task)
+    node_id = (
+        volumes[0].node_id
+        if volumes
+        else next((each for each in pins.values() if not _accepts_task(state, each, task)), None)
+    )
+    if node_id is None:
         return ""
-    node_id = str(volumes[0].node_id)
+    paths = [path for path, each in pins.items() if each == node_id]
+    if not volumes:
+        return _explain_stranded_paths(state.nodes[node_id], paths)
     node = state.nodes.get(node_id)
     names = ", ".join(strip_namespace(volume.name) for volume in volumes)
     place = f"the data of volume{'s' * (len(volumes) > 1)} {names} is on node {node_id}"
@@ -65,7 +74,23 @@ def explain_stranded_task(state: State, task: Task) -> str:
     else:
         cause = f"cannot start containers ({node.obstacle and node.obstacle.message})"
         ways = [f"repair that machine, whose state `hivemind node info {node_id}` shows"]
-    return f"{place}, which {cause}: {', or '.join(filter(None, ways))}"
+    also = f". The files of host path {', '.join(paths)} are there too: to move, {suggest_path_move(*paths)}"
+    return f"{place}, which {cause}: {', or '.join(filter(None, ways))}{also if paths else ''}"
+
+
+def _explain_stranded_paths(node: Node, paths: Sequence[str]) -> str:
+    activate = f"run `hivemind node activate {node.id}`"
+    is_inactive = node.draining or node.maintenance
+    if node.status is NodeStatus.LOST:
+        cause, way = "is down", f"start that machine and {activate}" if is_inactive else "start that machine"
+    elif node.status is not NodeStatus.READY:
+        cause, way = f"is {node.status}", f"when it is ready, {activate}" if is_inactive else "wait for it"
+    elif is_inactive:
+        cause, way = "is drained" if node.draining else "is in maintenance", activate
+    else:
+        cause, way = f"cannot start containers ({node.obstacle and node.obstacle.message})", "repair that machine"
+    place = f"the files of host path {', '.join(paths)} are on node {node.id}"
+    return f"{place}, which {cause}: {way}, or {suggest_path_move(*paths)}"
 
 
 def describe_mirror_takeover(state: State, volume: Volume) -> str:

@@ -10,15 +10,16 @@ from __future__ import annotations
 
 import enum
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
-from consensus.commands import CreateTasks, RemoveTasks, RescheduleTasks
+from consensus.commands import AllowHostPathFailover, CreateTasks, RemoveTasks, RescheduleTasks
 from consensus.log.feature_levels import AWAITED_REPLICAS
 from consensus.model.app import App
 from consensus.model.node import Node, NodeStatus
 from consensus.model.task import Task, TaskState
 from consensus.queries.apps.lost_replicas import is_on_lost_node
 from consensus.queries.stacks import migrations
+from consensus.queries.volumes.host_path_homes import is_lost, map_pinned_paths
 from consensus.queries.volumes.single_writer_rule import must_wait_for_lost_node, waits_only_for_task_to_stop
 from consensus.queries.volumes.volume_groups import list_task_groups
 from consensus.store.anonymous_volumes import list_anonymous_mounts
@@ -43,11 +44,12 @@ class _RescheduleAction(enum.Enum):
 
 
 def has_tasks_on_lost_nodes(state: State) -> bool:
-    """Whether a lost node has tasks, which may have to be replaced after some time."""
-    return any(node.status is NodeStatus.LOST and state.task_ids_by_node.get(node.id) for node in state.nodes.values())
+    """Whether a lost node has tasks or the host paths of waiting replicas, which may have to move after some time."""
+    lost = (node for node in state.nodes.values() if node.status is NodeStatus.LOST)
+    return any(state.task_ids_by_node.get(node.id) for node in lost) or any(_list_replicas_awaiting_host_paths(state))
 
 
-def plan(state: State, wall_s: float) -> list[RescheduleTasks | CreateTasks | RemoveTasks]:
+def plan(state: State, wall_s: float) -> list[RescheduleTasks | CreateTasks | RemoveTasks | AllowHostPathFailover]:
     """Return commands that replace the tasks that should no longer wait for their node. `wall_s` is Unix time.
 
     After a mass loss of nodes all tasks wait: the other nodes would lack the capacity, and the lost ones may come back.
@@ -76,7 +78,33 @@ def plan(state: State, wall_s: float) -> list[RescheduleTasks | CreateTasks | Re
         *map(RescheduleTasks, batched(chosen[_RescheduleAction.RELEASE])),
         *map(RemoveTasks, batched(chosen[_RescheduleAction.REMOVE])),
         *(CreateTasks(app, batch, revision) for (app, revision), free in slots.items() for batch in batched(free)),
+        *_plan_host_path_failovers(state, wall_s),
     ]
+
+
+def _list_replicas_awaiting_host_paths(state: State) -> Iterator[tuple[Task, App, Node]]:
+    """Yield each unplaced replica that may fail over, with its app and the lost node that has its host paths."""
+    if not state.host_path_homes or not any(node.status is NodeStatus.LOST for node in state.nodes.values()):
+        return
+    for task in map(state.tasks.__getitem__, sorted(state.unplaced_task_ids)):
+        app = state.apps.get(task.app)
+        if app is None or task.run or not task.wanted or app.spec.keep_lost or is_lost(state, task.failover_from):
+            continue
+        if lost := [node_id for node_id in map_pinned_paths(state, task).values() if is_lost(state, node_id)]:
+            yield task, app, state.nodes[lost[0]]
+
+
+def _plan_host_path_failovers(state: State, wall_s: float) -> list[AllowHostPathFailover]:
+    """Return commands that let replicas leave their host paths behind, once their node has been lost long enough.
+
+    The delay also holds for a replica that a deploy or a restart has created meanwhile.
+    """
+    due: dict[str, list[str]] = defaultdict(list)
+    for task, app, node in _list_replicas_awaiting_host_paths(state):
+        delay_s = GRACE_S if app.spec.reschedule_after is None else app.spec.reschedule_after_s
+        if wall_s - node.status_since_s >= delay_s:
+            due[node.id].append(task.id)
+    return [AllowHostPathFailover(node_id, batch) for node_id, ids in due.items() for batch in batched(ids)]
 
 
 def _choose_reschedule_action(state: State, task: Task, successors: Sequence[Task], wall_s: float) -> _RescheduleAction:

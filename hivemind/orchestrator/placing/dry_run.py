@@ -7,7 +7,15 @@ from msgspec.structs import replace
 
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
-from consensus.commands import DeleteApp, DeployApp, Placement, PlaceTasks, RemoveTasks, RescheduleTasks
+from consensus.commands import (
+    AllowHostPathFailover,
+    DeleteApp,
+    DeployApp,
+    Placement,
+    PlaceTasks,
+    RemoveTasks,
+    RescheduleTasks,
+)
 from consensus.log.entry import CommandId
 from consensus.model.app_spec import AppSpec
 from consensus.model.node import NodeStatus
@@ -112,6 +120,7 @@ def explain_stuck_apps_if_node_lost(state: State, node_id: str) -> dict[str, str
     draft.put_node(replace(state.nodes[node_id], status=NodeStatus.LOST))
     moving = [task for task in state.list_node_tasks(node_id) if task.wanted and not task.run and not task.bound_to]
     apply_command(draft, RescheduleTasks([task.id for task in moving if not task.has_completed]))
+    apply_command(draft, AllowHostPathFailover(node_id, sorted(draft.state.unplaced_task_ids)))
     after = draft.state
     tasks = [
         replace(each, demand=each.demand.assume_unchecked_paths_exist())

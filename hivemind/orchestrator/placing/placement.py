@@ -65,7 +65,16 @@ def select_placement_inputs(state: State) -> tuple[Any, ...]:
     data = state.volumes, state.backup_schedules, state.volume_groups, state.volume_policies, state.storage_pools
     operations = state.restores, state.stack_deploys, state.databases, state.operations
     rules = *operations, state.settings, state.network_policies, state.tenants
-    return (state.nodes, state.task_ids_by_node, state.unplaced_task_ids, state.live_copies, *data, *rules, *anonymous)
+    return (
+        state.nodes,
+        state.task_ids_by_node,
+        state.unplaced_task_ids,
+        state.live_copies,
+        state.host_path_homes,
+        *data,
+        *rules,
+        *anonymous,
+    )
 
 
 def plan(
@@ -160,7 +169,11 @@ def _with_unavailable_data_reason(state: State, task: Task, wish: PendingTask, d
 
     The message describes that node.
     """
-    if decision.node_id is not None or decision.waits_for is not None or not wish.demand.volumes:
+    if (
+        decision.node_id is not None
+        or decision.waits_for is not None
+        or not (wish.demand.volumes or wish.demand.path_homes)
+    ):
         return decision
     return replace(decision, message=explain_stranded_task(state, task) or decision.message)
 

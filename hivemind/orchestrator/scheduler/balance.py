@@ -25,6 +25,7 @@ from consensus.model.task import Health, Task
 from consensus.model.workload import has_untolerated_taint
 from consensus.queries.network.endpoints import is_reached_at_own_nodes
 from consensus.queries.network.isolation_needs import needs_isolation
+from consensus.queries.volumes.host_path_homes import depends_on_local_files
 from consensus.queries.volumes.single_writer_rule import list_single_writer_volumes
 from consensus.store.anonymous_volumes import list_anonymous_mounts
 from consensus.store.persistent_map import Map
@@ -295,7 +296,9 @@ class Balancer:
         if len(tasks) == 1 and tasks[0].status.health is Health.NONE:
             return False
         return len(tasks) == spec.replicas and all(
-            task.serving and not state.is_outdated(task) and not self._move_failed_recently(task) for task in tasks
+            task.serving
+            and not (state.is_outdated(task) or self._move_failed_recently(task) or depends_on_local_files(state, task))
+            for task in tasks
         )
 
     def _list_local_volumes(self, app: App) -> frozenset[str]:

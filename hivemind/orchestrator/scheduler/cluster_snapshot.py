@@ -20,6 +20,7 @@ from consensus.queries.network.endpoints import is_reached_at_own_nodes
 from consensus.queries.network.isolation_needs import needs_isolation
 from consensus.queries.security.process_engine_confinement import is_kept_off_process_engine
 from consensus.queries.stacks.adoptions import find_adoption_in_progress
+from consensus.queries.volumes.host_path_homes import NodePreferences, list_unchecked_paths, map_pinned_paths
 from consensus.queries.volumes.per_replica_volumes import find_volume_not_owned_by_app, list_pending_pooled_volumes
 from consensus.queries.volumes.volume_drain_blockers import find_draining_node_to_resume_on
 from consensus.store import secondary_indexes
@@ -48,6 +49,7 @@ class PendingTask(Struct, frozen=True):
             still there.
         preferred_node: the node to use if the task fits there, because clients could reach the task's predecessor only
             at that node.
+        near_files: sets of nodes to prefer because of the task's host paths, the most important first.
     """
 
     task_id: str
@@ -58,6 +60,7 @@ class PendingTask(Struct, frozen=True):
     room_on: str | None = None
     resumes: bool = False
     preferred_node: str | None = None
+    near_files: tuple[frozenset[str], ...] = ()
 
     @property
     def spread_key(self) -> str:
@@ -115,7 +118,7 @@ def attach_scheduling_requirements(state: State, found: Iterable[Task]) -> list[
             task.id,
         )
     )
-    taken = taken_ports(state)
+    taken, preferences = taken_ports(state), NodePreferences(state)
     reached_at = {name: _map_slots_to_host_port_nodes(state, name) for name in {task.app for task in tasks}}
     demands: dict[tuple[str, int, int], TaskRequirements] = {}
     pending = []
@@ -145,13 +148,30 @@ def attach_scheduling_requirements(state: State, found: Iterable[Task]) -> list[
                     volume_paths=state.list_per_node_volume_paths(spec),
                     pool=find_pool_requirement(state, demand.volumes, list_pending_pooled_volumes(state, spec, slot)),
                 )
+        near_files: tuple[frozenset[str], ...] = ()
+        if demand.host_paths or demand.volume_paths:
+            homes = tuple(map_pinned_paths(state, task).items())
+            if homes:
+                demand = replace(demand, path_homes=homes)
+            else:
+                demand = replace(demand, unchecked_paths=list_unchecked_paths(state, task))
+                near_files = preferences.list_preferred_nodes(task)
         revision = task.revision if task.app in state.changing_apps else None
         writer = find_draining_node_to_resume_on(state, task)
         node_id = task.bound_to or writer or None
         # Prefer the node that an adopted project ran on, because it has the project's images and host paths.
         adoption = find_adoption_in_progress(state, spec.namespace)
         preferred = reached_at[task.app].get(task.slot) if adoption is None else adoption.node_id
-        wish = PendingTask(task.id, task.app, demand, revision, node_id, resumes=bool(writer), preferred_node=preferred)
+        wish = PendingTask(
+            task.id,
+            task.app,
+            demand,
+            revision,
+            node_id,
+            resumes=bool(writer),
+            preferred_node=preferred,
+            near_files=near_files,
+        )
         pending.append((task, wish))
     return pending
 

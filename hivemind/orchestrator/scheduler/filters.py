@@ -11,11 +11,13 @@ from typing import Protocol
 from consensus.model.affinity import AffinityTerm, make_affinity_labels
 from consensus.model.devices import DeviceRequest, choose_devices, describe_device_needs
 from consensus.model.host_access import TRUST_LABEL, accepts_namespace_users
+from consensus.model.mounts import normalize_path
 from consensus.model.node import TENANT_LABEL, ConditionKind, HostPort, NodeStatus, format_node_ids
 from consensus.model.process_engine_support import PROCESS
 from consensus.model.sizes_and_durations import format_size
 from consensus.model.workload import Toleration, has_untolerated_taint
 from consensus.queries.network.isolation_needs import UNGUARDED_LABEL, allows_unisolated_workloads
+from consensus.queries.volumes.host_path_homes import suggest_path_move
 from hivemind.orchestrator.scheduler.capacity import CandidateNode, to_millicores
 from hivemind.orchestrator.scheduler.task_requirements import (
     NetworkRestriction,
@@ -327,6 +329,38 @@ class HasHostPaths:
         return f"{count} without {' or '.join(sorted(self._paths | self._of_volumes))}"
 
 
+class IsHomeOfHostPaths:
+    """Rejects nodes other than the recorded home of the task's host paths. `homes` lists (path, node id)."""
+
+    def __init__(self, homes: Sequence[tuple[str, str]]) -> None:
+        self._homes = homes
+
+    def accepts_node(self, candidate: CandidateNode) -> bool:
+        return all(candidate.node.id == node_id for _, node_id in self._homes)
+
+    def describe_rejection(self, count: int) -> str:
+        places = " and ".join(f"{path} on {node_id}" for path, node_id in self._homes[:5])
+        paths = [path for path, _ in self._homes]
+        return f"{count} without the files of host path {places} (to move, {suggest_path_move(*paths)})"
+
+
+class HasFilesInHostPaths:
+    """Rejects nodes that have no files in `paths`, or have not checked, while another node may yet report files."""
+
+    def __init__(self, paths: frozenset[str]) -> None:
+        self._paths = paths
+
+    def accepts_node(self, candidate: CandidateNode) -> bool:
+        node = candidate.node
+        return all(
+            node.has_host_path(path, unless_known=False) and node.find_path_kind(normalize_path(path)) != "empty"
+            for path in self._paths
+        )
+
+    def describe_rejection(self, count: int) -> str:
+        return f"{count} without files in {' or '.join(sorted(self._paths))}, which not all nodes have checked yet"
+
+
 class RejectAllForVolumeNameConflict:
     """Rejects all nodes because the replica's volume name is taken by a volume not created for its app."""
 
@@ -372,7 +406,8 @@ def make_static_filters(demand: TaskRequirements, terms: Sequence[AffinityTerm] 
 
     `terms` is the parsed node affinity, or the error message if it cannot be parsed.
     """
-    filters: list[Filter] = [IsReady(), NotDraining(), NotInMaintenance()]
+    filters: list[Filter] = [IsHomeOfHostPaths(demand.path_homes)] if demand.path_homes else []
+    filters += [IsReady(), NotDraining(), NotInMaintenance()]
     filters += [HasNoBlockingCondition(kind) for kind in ConditionKind if kind.blocks_container_starts]
     filters.append(HasNoUntoleratedTaint(demand.tolerations))
     if demand.tenant is not None:
@@ -385,6 +420,8 @@ def make_static_filters(demand: TaskRequirements, terms: Sequence[AffinityTerm] 
         filters.append(FitsResourceLimits(demand.cpu_limit, demand.memory_limit_bytes))
     if demand.host_paths or demand.volume_paths:
         filters.append(HasHostPaths(demand.host_paths, demand.volume_paths))
+    if demand.unchecked_paths:
+        filters.append(HasFilesInHostPaths(demand.unchecked_paths))
     if demand.foreign_volume:
         filters.append(RejectAllForVolumeNameConflict(demand.foreign_volume))
     if demand.pool is not None:

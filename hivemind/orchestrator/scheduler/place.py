@@ -2,7 +2,8 @@
 
 Among the nodes that pass all filters, the node with the fewest replicas of the app wins. Ties are broken by the best
 score, then the fewest tasks, then the lowest id. Nodes with a PreferNoSchedule taint are used only if no other node
-fits. A task's `preferred_node` overrides this ranking if that node passes the filters.
+fits. A task's `preferred_node` overrides this ranking if that node passes the filters, and so do the
+nodes that have the files of its host paths (`near_files`).
 """
 
 from __future__ import annotations
@@ -246,6 +247,8 @@ class _PlacementBatch:
         preferred = self._candidates.get(task.preferred_node or "")
         if preferred is not None and all(rule.accepts_node(preferred) for rule in self._list_task_filters(task, group)):
             return preferred
+        if task.near_files and (candidate := self._find_best_node_near_files(task, group, spread)) is not None:
+            return candidate
         if not task.demand.volumes:
             return self._find_best_node(task, group, spread)
         pinned = self._find_volume_nodes(task.demand.volumes)
@@ -263,6 +266,21 @@ class _PlacementBatch:
             if pinned
             else self._find_best_node(task, group, spread)
         )
+
+    def _find_best_node_near_files(
+        self, task: PendingTask, group: _SameRequirementsGroup, spread: dict[str, int]
+    ) -> CandidateNode | None:
+        """Narrow the nodes that fit by each preference that leaves any, and return the best. None if none narrows."""
+        filters = self._list_task_filters(task, group)
+        fitting = chosen = frozenset(
+            node_id for node_id, each in self._candidates.items() if all(rule.accepts_node(each) for rule in filters)
+        )
+        companions = self._find_volume_nodes(
+            chain.from_iterable(map(self._get_co_mounted_volumes, task.demand.volumes))
+        )
+        for nodes in (*task.near_files, *(companions[name] for name in sorted(companions))):
+            chosen = (chosen & nodes) or chosen
+        return None if chosen == fitting else self._find_best_node_with_data(task, {"": chosen}, group, spread)
 
     def _get_co_mounted_volumes(self, volume: str) -> frozenset[str]:
         return self._companions.get(volume, frozenset())

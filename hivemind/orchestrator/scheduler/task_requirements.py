@@ -103,6 +103,8 @@ class TaskRequirements(Struct, frozen=True):
             if unknown.
         host_ports: those of the task's published ports that a program outside Hivemind occupies on some node.
         host_paths: the host paths that the task mounts; `volume_paths`: the host paths of its volumes.
+        path_homes: the (host path, node) of each path whose recorded home pins the task.
+        unchecked_paths: the host paths without a home that some node, which may have their files, has yet to check.
         foreign_volume: an existing volume that has the name of the replica's own volume, but was not created for the
             app.
         bound_ports: the ports that the task itself binds on its node.
@@ -133,6 +135,8 @@ class TaskRequirements(Struct, frozen=True):
     foreign_volume: str = ""
     host_paths: frozenset[str] = frozenset()
     volume_paths: frozenset[str] = frozenset()
+    path_homes: tuple[tuple[str, str], ...] = ()
+    unchecked_paths: frozenset[str] = frozenset()
     bound_ports: frozenset[HostPort] = frozenset()
     process_lacks: tuple[str, ...] = ()
     tenant: str | None = None
@@ -147,9 +151,10 @@ class TaskRequirements(Struct, frozen=True):
 
         Nodes only check the paths of apps that already exist.
         """
-        if not self.host_paths:
+        if not (self.host_paths or self.unchecked_paths):
             return self
-        return replace(self, host_paths=frozenset(), volume_paths=self.host_paths | self.volume_paths)
+        none = frozenset[str]()
+        return replace(self, host_paths=none, unchecked_paths=none, volume_paths=self.host_paths | self.volume_paths)
 
     @classmethod
     def from_spec(

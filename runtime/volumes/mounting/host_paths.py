@@ -15,7 +15,9 @@ from functools import partial
 import trio
 
 from consensus.commands import ReportPaths
-from consensus.log.feature_levels import COMMANDS_SINCE
+from consensus.log.feature_levels import COMMANDS_SINCE, HOST_PATH_HOMES
+from consensus.model.host_path_home import PathKind, can_have_home
+from consensus.model.mounts import normalize_path
 from consensus.model.node import MAX_HOST_PATHS, Node
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -25,6 +27,7 @@ from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
 from runtime.node.node_record_reporter import NodeRecordReporter
 from runtime.peers.rpc import Service
+from runtime.volumes.mounting.path_kinds import map_path_kinds
 
 POLL_INTERVAL_S = 2.0
 FIND_PATHS = Service("node.find_paths", list[str], list[str])
@@ -44,21 +47,30 @@ class HostPathMonitor:
         self._engine = engine
         self._sees_files: bool | None = None if local else False
         self.found: Mapping[str, bool] = {}
+        self.kinds: Mapping[str, PathKind] = {}
 
     async def changed(self) -> None:
-        """Wait until the set of mounted paths changes, or until a path appears or disappears."""
-        before = self.found
+        """Wait until the set of mounted paths changes, or until a path appears, disappears or changes its kind."""
+        before = self.found, self.kinds
         while True:
             sources, began_at_s = _list_mounted_host_paths(self._fsm.state), trio.current_time()
             paths = sorted(set().union(*sources))[:MAX_HOST_PATHS]
-            self.found = await self._check_paths_exist(paths) if paths else {}
-            if self.found != before:
+            found = await self._check_paths_exist(paths) if paths else {}
+            self.found, self.kinds = found, await self._classify([path for path in found if found[path]])
+            if (self.found, self.kinds) != before:
                 return
             # Throttle, so that checks use at most a tenth of the time while thousands of apps with host paths are
             # deployed.
             await trio.sleep(min(1.0, 9 * (trio.current_time() - began_at_s)))
             with trio.move_on_after(POLL_INTERVAL_S if self.found else math.inf):
                 await self._fsm.watch.wait_until(partial(self._have_mounted_paths_changed, sources))
+
+    async def _classify(self, paths: list[str]) -> Mapping[str, PathKind]:
+        """Return the kind of each existing path that can have a home, once the cluster records kinds."""
+        paths = list(filter(can_have_home, map(normalize_path, paths)))
+        if not (paths and self._sees_files) or self._fsm.state.feature_level < HOST_PATH_HOMES:
+            return {}
+        return await trio.to_thread.run_sync(map_path_kinds, paths)
 
     def _have_mounted_paths_changed(self, sources: tuple[Collection[str], ...]) -> bool:
         return any(map(operator.is_not, _list_mounted_host_paths(self._fsm.state), sources))
@@ -110,8 +122,10 @@ def make_host_path_reporter(
     """Create the reporter that sends changes in `paths` to the cluster."""
 
     def due(node: Node) -> ReportPaths | None:
-        if node.host_paths == paths.found or fsm.state.feature_level < COMMANDS_SINCE[ReportPaths]:
+        if (node.host_paths, node.path_kinds) == (paths.found, paths.kinds) or fsm.state.feature_level < COMMANDS_SINCE[
+            ReportPaths
+        ]:
             return None
-        return ReportPaths(node_id, boot_id=boot_id, found=dict(paths.found))
+        return ReportPaths(node_id, boot_id=boot_id, found=dict(paths.found), kinds=dict(paths.kinds))
 
     return NodeRecordReporter(node_id, boot_id, fsm, proposer, due=due, changed=paths.changed)

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from api.views.replication_progress import make_replication_progress
 from consensus import commands as c
+from consensus.log.feature_levels import HOST_PATH_HOMES
 from consensus.model.app_spec import Port
 from consensus.model.deployment import Change, DeploymentStatus
 from consensus.model.mounts import BindMount, VolumeMount
@@ -233,7 +234,9 @@ def provoke(move, status, **settings):
     cause, policy, fields = MOVES[move]
     cluster = Cluster(**settings)
     for node_id in cluster.state.nodes:
-        cluster.accepted(c.ReportPaths(node_id, f"{node_id}-1", {"/srv/db": True}))
+        # A network file system, so that the replica can move at all.
+        kinds = {"/srv/db": "homeless"} if cluster.state.feature_level >= HOST_PATH_HOMES else {}
+        cluster.accepted(c.ReportPaths(node_id, f"{node_id}-1", {"/srv/db": True}, kinds))
     cluster.create("data", **policy)
     cluster.accepted(c.DeployApp(spec("db", **fields)))
     cluster.settle()

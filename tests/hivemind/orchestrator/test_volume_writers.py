@@ -34,7 +34,7 @@ NFS = {"type": "nfs", "server": "nas", "path": "/data"}
 def deployed(replicas: int = 1, *, volume: dict[str, Any] | None = None, **more: Any) -> Feed:
     """App `pg` that writes to volume `data`, on three nodes."""
     feed = Feed()
-    feed.add_nodes(3)
+    feed.accepted(*(c.ReportPaths(node, f"{node}-1", {"/srv": True}) for node in feed.add_nodes(3)))
     if volume is not None:
         feed.accepted(c.CreateVolume(Volume(name="data", created_at_s=1.0, **volume)))
     mount = VolumeMount("data", "/data", shared=more.pop("shared", None))

@@ -70,6 +70,7 @@ EMPTIED = {
     "task_volumes",
     "volume_adoptions",
     "data_transfers",
+    "host_path_homes",
     "kept_copies",
     "discarded_copies",
     "volume_groups",

@@ -66,6 +66,9 @@ def test_volumes_of_type_hostpath_are_found_alike(feed: Feed) -> None:
     look(feed, "n1", exists=False)
     feed.accepted(c.DeployApp(spec("web", 1, volumes=[VolumeMount("srv", "/srv")])))
     plan(feed)
+    assert places(feed) == [None], "a node that lacks the path must not become its home"
+    look(feed, "n2", exists=True)
+    plan(feed)
     assert places(feed) == ["n2"]
 
 

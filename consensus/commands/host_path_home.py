@@ -1,0 +1,12 @@
+"""Raft commands for the homes of host paths (`consensus.model.host_path_home`)."""
+
+from __future__ import annotations
+
+from consensus.commands.base import Command
+
+
+class AllowHostPathFailover(Command, frozen=True):
+    """Let unplaced replicas start without the files of their host paths, which are on the lost node `node_id`."""
+
+    node_id: str
+    task_ids: list[str]
