@@ -68,6 +68,8 @@ log = structlog.get_logger()
 _REMOVAL_TIMEOUT_S = 10.0
 _BUSY_TIMEOUT_S = 30.0
 """How long a move, whose apps are already stopped, waits for a restore or a sync to finish."""
+_RELEASE_TIMEOUT_S = 10.0
+"""How long a restore waits for a move, a backup or a download to release the volume."""
 _POLL_S = 0.1
 _MAX_QUEUED_CHUNKS = 4
 _CHUNK_BYTES = 64 << 10
@@ -606,9 +608,12 @@ class VolumeData:
         finally:
             self._cleaner.in_use -= Counter([name])
 
+    def _is_locked(self, name: str) -> bool:
+        return bool(self._cleaner.in_use[name]) or self._provider.uses.is_replacing(name)
+
     @contextmanager
     def _write_lock(self, name: str) -> Iterator[None]:
-        if self._cleaner.in_use[name] or self._provider.uses.is_replacing(name):
+        if self._is_locked(name):
             raise VolumeBusy(f"volume {name!r} is being copied, restored or backed up")
         with self._read_lock(name):
             self._changing.add(name)
@@ -620,6 +625,10 @@ class VolumeData:
     @asynccontextmanager
     async def _lock_for_replacement(self, name: str, *sources: str) -> AsyncIterator[None]:
         uses = self._provider.uses
+        # The cluster, or a client, can see the end of an operation before this node has released the volume.
+        with trio.move_on_after(_RELEASE_TIMEOUT_S):
+            while self._is_locked(name) and name not in self._changing:  # noqa: ASYNC110 (rare, and short)
+                await trio.sleep(_POLL_S)
         with ExitStack() as stack:
             stack.enter_context(self._write_lock(name))
             for source in sources:

@@ -303,7 +303,27 @@ async def test_the_remains_of_a_killed_daemon_are_removed(nodes: tuple[Node, Nod
     assert not left.exists()
 
 
-async def test_operations_on_a_volume_exclude_each_other(nodes: tuple[Node, Node]) -> None:
+@pytest.mark.parametrize("holder", ["block_new_writers", "lock_unused_volume", "open_for_reading", "open_for_editing"])
+async def test_a_restore_waits_for_an_operation_that_is_about_to_end(nodes: tuple[Node, Node], holder: str) -> None:
+    """A stop lets a move into the pool finish, and the cluster admits the restore before the move has let go."""
+    one, two = nodes
+    held = await filled(one)
+    archive, results = await backed_up(two.gateway, "n1"), list[ArrivedData]()
+
+    async def restore() -> None:
+        results.append(await one.data.restore("v", pieces_of(archive)))
+
+    async with trio.open_nursery() as nursery, getattr(one.data, holder)("v"):
+        nursery.start_soon(restore)
+        await trio.testing.wait_all_tasks_blocked()
+        assert not one.data._changing
+    assert [arrived_file(one, each) for each in results] == [held]
+
+
+async def test_operations_on_a_volume_exclude_each_other(
+    nodes: tuple[Node, Node], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(data_module, "_RELEASE_TIMEOUT_S", 0.2)
     one, two = nodes
     await filled(one)
     async with one.gateway.backup("n1", "v", "zstd"):
