@@ -327,7 +327,7 @@ class Dispatcher(Struct, frozen=True):
         """Return the headers of every reply: the leader, this node's log index, and the remaining rate limit."""
         deps = self.services.deps
         cluster = deps.cluster
-        common = {"X-Hivemind-Leader": cluster.leader_id or "", INDEX: str(deps.replica.index)}
+        common = {"X-Hivemind-Leader": cluster.leader_id or "", INDEX: str(deps.replica.api_index)}
         if self.services.catch_up.is_stale:
             common["X-Hivemind-Stale"] = "true"
         contact_s = cluster.last_leader_contact_s

@@ -236,7 +236,7 @@ class RequestSocketSession:
             "id": request_id,
             "status": reply.status,
             "tag": reply.headers.get("ETag"),
-            "index": int(reply.headers.get(INDEX, self._services.deps.replica.index)),
+            "index": int(reply.headers.get(INDEX, self._services.deps.replica.api_index)),
         }
         if not reply.body:
             body = b"null"

@@ -27,7 +27,7 @@ class LongPoll:
     """The long-poll state of one request. Raises InvalidRequest if `wait` or `timeout` is invalid.
 
     Attributes:
-        index: the log index from before the response was built. The response may lack the effects of later entries.
+        index: the `api_index` from before the response was built. The response may lack the effects of later entries.
     """
 
     def __init__(self, query: Query, fsm: StateMachine, closing: ShutdownSignal, cluster: ClusterView) -> None:
@@ -35,7 +35,7 @@ class LongPoll:
         self._fsm = fsm
         self._closing = closing
         self._cluster = cluster
-        self.index = fsm.index
+        self.index = fsm.api_index
         self._deadline_s = trio.current_time() + _parse_timeout_s(query)
 
     @property
@@ -47,7 +47,7 @@ class LongPoll:
         """Wait until this node has applied an entry after the requested index, or the timeout expires."""
         if self._after is not None:
             await self._wait_past_log_index(self._after)
-        self.index = self._fsm.index
+        self.index = self._fsm.api_index
 
     async def wait_for_change(self) -> bool:
         """Wait for another log entry, and return whether the response may have changed.
@@ -58,21 +58,21 @@ class LongPoll:
             return False
         with self._closing.wait_scope(SETTLE_S):
             await trio.sleep_forever()
-        self.index = self._fsm.index
+        self.index = self._fsm.api_index
         return True
 
     async def _wait_past_log_index(self, index: int) -> bool:
         while True:
             left_s, check_s = self._deadline_s - trio.current_time(), compute_leader_check_delay_s(self._cluster)
             with self._closing.wait_scope(min(left_s, check_s)):
-                await self._fsm.watch.wait_past_index(index)
+                await self._fsm.watch.wait_until(lambda: self._fsm.api_index > index)
             if (
-                self._fsm.index > index
+                self._fsm.api_index > index
                 or self._closing.closed
                 or left_s <= check_s
                 or is_cut_off_from_leader(self._cluster)
             ):
-                return self._fsm.index > index and not self._closing.closed
+                return self._fsm.api_index > index and not self._closing.closed
 
 
 def _parse_timeout_s(query: Query) -> float:

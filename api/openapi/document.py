@@ -51,7 +51,10 @@ _ERRORS = {
     504: "The outcome was not known in time; the change may still happen.",
 }
 _RESPONSE_HEADERS = {
-    "X-Hivemind-Index": {"description": "the last log index that the node has applied", "schema": {"type": "integer"}},
+    "X-Hivemind-Index": {
+        "description": "increases with each applied log entry",
+        "schema": {"type": "integer"},
+    },
     "X-Hivemind-Leader": {"description": "the leader's id; empty if there is none", "schema": {"type": "string"}},
     "X-Hivemind-Stale": {
         "description": "true if this node has no leader or cannot catch up with it; otherwise absent",

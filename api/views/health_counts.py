@@ -10,7 +10,7 @@ from api.views.container import is_state_unknown
 from consensus.apply.node import get_health_status_text
 from consensus.authorization.namespace_scope import NamespaceScope
 from consensus.model.app import App
-from consensus.model.node import Node
+from consensus.model.node import Node, NodeStatus
 from consensus.model.service import Service
 from consensus.model.task import Health, Task, TaskState
 from consensus.queries.nodes.drain import omit_waiting_successors
@@ -21,7 +21,7 @@ Count = Literal["containers", "healthy", "unhealthy", "unchecked", "services", "
 """The name of a counter.
 
 The `answered` counter counts healthy services, which have a working replica or need no replicas. The `silent` counter
-counts services that have only failing replicas.
+counts services that have only failing or lost replicas.
 """
 
 
@@ -155,11 +155,18 @@ def _compute_task_contribution(state: State, task: Task | None) -> _CounterContr
     if task.is_finished_job_attempt:
         return _CounterContribution(namespace, (), task.app, failing=is_failing)
     if is_failing or is_state_unknown(state, task):
-        return _CounterContribution(namespace, ("containers", "unhealthy"), task.app, failing=is_failing)
+        failing = is_failing or _is_lost(state, task)
+        return _CounterContribution(namespace, ("containers", "unhealthy"), task.app, failing=failing)
     if not task.serving:
         return _CounterContribution(namespace, ("containers",), task.app)
     counts: tuple[Count, ...] = ("containers", "unchecked") if task.health is Health.NONE else ("containers", "healthy")
     return _CounterContribution(namespace, counts, task.app, working=True)
+
+
+def _is_lost(state: State, task: Task) -> bool:
+    """Return whether the task's state is unknown, other than during an announced restart of its node's daemon."""
+    node = state.nodes.get(task.node_id or "")
+    return node is not None and node.status is not NodeStatus.RESTARTING and is_state_unknown(state, task)
 
 
 def _is_unhealthy(task: Task) -> bool:

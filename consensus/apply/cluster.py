@@ -15,7 +15,8 @@ from consensus.commands import (
     StartEpoch,
     StepCaRotation,
 )
-from consensus.model.cluster import Cluster
+from consensus.log.feature_levels import RECORDED_RECOVERIES
+from consensus.model.cluster import EPOCH_INDEXES, Cluster
 from consensus.model.secret import DataKey
 from consensus.outcomes import AnyOutcome, Done, conflict
 from consensus.queries.security import encrypted_values
@@ -105,6 +106,10 @@ def step_ca_rotation(draft: Draft, command: StepCaRotation) -> AnyOutcome:
 def start_epoch(draft: Draft, command: StartEpoch) -> AnyOutcome:
     if (cluster := draft.state.cluster) is None:
         return conflict("the cluster is not founded yet")
+    if cluster.feature_level >= RECORDED_RECOVERIES:
+        boots = {name: node.boot_id for name, node in sorted(draft.state.nodes.items())}
+        offset = cluster.index_offset + EPOCH_INDEXES
+        cluster = msgspec.structs.replace(cluster, index_offset=offset, boots_before_recovery=boots)
     draft.put_cluster(msgspec.structs.replace(cluster, epoch=command.epoch))
     return Done()
 

@@ -296,6 +296,8 @@ SOURCE_HOMES = 9
 """From this level on, a volume records the mounted sources whose data it holds."""
 HOST_PATH_HOMES = 9
 """From this level on, a written host path has a recorded home, to which its users are pinned."""
+RECORDED_RECOVERIES = 9
+"""From this level on, a forced recovery records the nodes that have yet to rejoin, and advances the API's index."""
 REDIRECT_ADVICE = 9
 """From this level on, the alert about an unserved redirect advises a command without a port."""
 UDP_ALERTS = 8
@@ -852,6 +854,8 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     **{(kind, "rendering"): STORED_SOURCES for kind in (ReplacedObjects, StackContents)},
     (StackContents, "pauses"): PAUSES,
     (StackContents, "git"): SAVED_GIT_SOURCES,
+    (Cluster, "index_offset"): RECORDED_RECOVERIES,
+    (Cluster, "boots_before_recovery"): RECORDED_RECOVERIES,
     (StackDeploy, "previous_settings"): STORED_SOURCES,
     (StackDeploy, "replaces"): STORED_SOURCES,
     (DataMount, "skipped"): STACK_STATES,

@@ -54,6 +54,10 @@ class CaRotation(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.step % 3 == 2
 
 
+EPOCH_INDEXES = 10**9
+"""How far each new epoch advances `Cluster.index_offset`: more than the log entries that can have been lost."""
+
+
 class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The identity and secrets of the cluster. Times are Unix time.
 
@@ -71,6 +75,9 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
             that way (consensus/queries/network/isolation_needs.py). Maps each name to its creation time.
         rehearsal: whether the cluster was restored only as a test. The original still runs, so this one must not change
             anything outside itself.
+        index_offset: added to the log index in API responses, which would otherwise decrease when a recovery or a
+            restore discards log entries.
+        boots_before_recovery: each node's `boot_id` at the last forced recovery.
     """
 
     id: str
@@ -90,6 +97,8 @@ class Cluster(Struct, frozen=True, kw_only=True, omit_defaults=True):
     unguarded: dict[str, float] = field(default_factory=dict)
     ca_rotation: CaRotation | None = None
     rehearsal: bool = False
+    index_offset: int = 0
+    boots_before_recovery: dict[str, str] = field(default_factory=dict)
 
     @property
     def ca_step(self) -> int:

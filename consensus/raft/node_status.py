@@ -134,6 +134,13 @@ class RaftNodeStatus:
         found, self._core.reversions = self._core.reversions, {}
         return found
 
+    def pop_diverged_followers(self) -> dict[str, int]:
+        """Return and clear the followers with committed entries that this leader lacks, each with the first index."""
+        if self._core is None:
+            return {}
+        found, self._core.objections = self._core.objections, {}
+        return found
+
     def caught_up(self, node_id: str) -> bool:
         """Return whether `node_id` is responsive and has nearly all committed entries. False on a non-leader."""
         core = self._core

@@ -26,7 +26,7 @@ from consensus.apply.request_checks import update_derived_rows
 from consensus.commands import RemoveNode
 from consensus.log.entry import CommandId
 from consensus.model.anonymous_volume import VolumeAdoption
-from consensus.model.cluster import Cluster
+from consensus.model.cluster import EPOCH_INDEXES, Cluster
 from consensus.model.data_transfer import DataTransfer
 from consensus.model.domain_health import DomainHealth
 from consensus.model.join_token import JoinToken
@@ -40,7 +40,7 @@ from consensus.replica.snapshot import KEYED_TABLES, StateSnapshot
 NEW_CLUSTER_FIELDS = (
     *("id", "epoch", "created_at_s", "feature_level", "ca_certificate_pem", "ca_key_sealed", "ca_rotation"),
     *("token_key_sealed", "previous_token_key_sealed", "previous_token_key_until_s", "token_key_since_s"),
-    *("join_secret_hash", "join_secret_sealed", "rehearsal"),
+    *("join_secret_hash", "join_secret_sealed", "rehearsal", "boots_before_recovery"),
 )
 """The fields of the `Cluster` row that come from the new cluster. The rest are settings from the backup."""
 
@@ -82,7 +82,8 @@ def convert_backup_snapshot(
         nodes.remove(draft, RemoveNode(node_id, force=True))
     for node_id in sorted(draft.state.removed_nodes):
         draft.delete(RemovedNode, node_id)
-    draft.put_cluster(replace(before, **{name: getattr(cluster, name) for name in NEW_CLUSTER_FIELDS}))
+    renewed = {name: getattr(cluster, name) for name in NEW_CLUSTER_FIELDS}
+    draft.put_cluster(replace(before, index_offset=before.index_offset + EPOCH_INDEXES, **renewed))
     for token_id in image.state.join_tokens:
         draft.delete(JoinToken, token_id)
     for certificate in image.state.certificates.values():

@@ -105,6 +105,11 @@ class StateMachine:
         """The reason why this node can apply no further entries, or None."""
         return None if self.failed_entry is None else str(self.failed_entry)
 
+    @property
+    def api_index(self) -> int:
+        """The index that API clients see. Unlike `index`, it does not decrease in a forced recovery or a restore."""
+        return self.index + (0 if self.state.cluster is None else self.state.cluster.index_offset)
+
     def skip_failed_entry(self) -> None:
         """Skip the failed entry and resume applying.
 

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from api.resources import ordered_keys
 from api.resources.ordered_keys import OrderedKeys
 from api.views.container import is_state_unknown
-from api.views.health_counts import HealthCounts, _is_unhealthy
+from api.views.health_counts import HealthCounts, _is_lost, _is_unhealthy
 from api.views.volume import map_tasks_by_volume
 from consensus import commands as c
 from consensus.apply.node import get_health_status_text
@@ -55,9 +55,10 @@ def count_all(state, reach):
     for service in (service for service in state.services.values() if reach.holds(service.namespace)):
         apps = {app.name: app for app in state.apps.values() if service.name in app.service_names}
         expected = {name for name, app in apps.items() if app.spec.replicas}
+        is_lost = any(task.app in apps and _is_lost(state, task) for task in wanted)
         is_answered = not expected or any(task.app in expected for task in working)
         is_failing = any(task.app in apps and task.wanted and _is_unhealthy(task) for task in tasks)
-        counts.update(services=1, answered=is_answered, silent=is_failing and not is_answered)
+        counts.update(services=1, answered=is_answered, silent=(is_failing or is_lost) and not is_answered)
     return sum(get_health_status_text(node) == "healthy" for node in state.nodes.values()), counts
 
 

@@ -41,6 +41,10 @@ class Replication(SyncObjBase):
         """The nodes whose log has lost entries, as after a disk restore, each with the evidence. Cleared once
         reported.
         """
+        self.objections: dict[str, int] = {}
+        """The followers that have committed entries which this leader lacks, each with the first such index. Cleared
+        once reported.
+        """
         super().__init__(**parts)
 
     def replicate(self) -> None:
@@ -139,10 +143,7 @@ class Replication(SyncObjBase):
         """
         last, had = message.get("last_log_index"), self._acknowledged.get(node.id, 0)
         if message.get("objects"):
-            self.reversions[self.node_id] = (
-                f"node {node.id} has changes from entry {message['next_node_idx']} on that the leader lacks. Its"
-                " daemon stops, and keeps them: `hivemind help recovery` says how to continue"
-            )
+            self.objections[node.id] = message["next_node_idx"]
         elif isinstance(last, int) and last < had and message["exchange"] > progress.matched_after:
             del self._acknowledged[node.id]
             # An empty log means that the node was deliberately reset and rejoined.

@@ -24,6 +24,7 @@ from consensus.queries.network.domain_health import (
     list_persistent_problems,
 )
 from consensus.queries.nodes.drain import omit_waiting_successors
+from consensus.queries.nodes.forced_recovery import has_not_rejoined_since_recovery
 from consensus.queries.volumes.copy_records import is_member, is_node_lost_or_removed, list_full_volumes
 from consensus.queries.volumes.volume_groups import list_orphaned_lag_alerts
 from consensus.store import secondary_indexes
@@ -130,8 +131,11 @@ def _list_node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], O
     """
     for node in state.nodes.values():
         if node.status is NodeStatus.LOST:
+            advice = "check the machine and its network"
+            if has_not_rejoined_since_recovery(state, node.id):
+                advice = "rejoin it as `hivemind help recovery` describes"
             message = (
-                f"node {node.id} is lost: {node.status_message}; check the machine and its network, or only if it is"
+                f"node {node.id} is lost: {node.status_message}; {advice}, or only if it is"
                 f" permanently gone, remove it with `hivemind node rm {node.id} --force`"
             )
             yield (AlertKind.NODE_LOST, node.id), ObservedProblem(Severity.CRITICAL, f"node/{node.id}", message)

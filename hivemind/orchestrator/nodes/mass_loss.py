@@ -7,12 +7,13 @@ nodes lack the capacity for all of them.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.node import Node, NodeStatus
 from consensus.queries.alert_reconciliation import raise_alert
+from consensus.queries.nodes.forced_recovery import has_not_rejoined_since_recovery
 from consensus.queries.volumes.volume_groups import find_mass_node_loss_alert
 from consensus.store.state import State
 from hivemind.orchestrator.config import OrchestratorConfig
@@ -52,10 +53,7 @@ def plan_mass_loss_alert(
                 AlertKind.MASS_NODE_LOSS,
                 severity=Severity.CRITICAL,
                 resource="cluster",
-                message=(
-                    f"{down} of {base} nodes were lost at once; their containers are not rescheduled until a majority"
-                    " is stable. Check the network between the nodes"
-                ),
+                message=_describe_loss(state, sorted(node.id for node in (*lost, *silent)), base),
                 wall_s=wall_s,
             )
         ]
@@ -66,6 +64,19 @@ def plan_mass_loss_alert(
     if settled and 2 * ready > len(lost) + len(staying):
         return [ResolveAlert(alert.id)]
     return []
+
+
+def _describe_loss(state: State, down: Sequence[str], base: int) -> str:
+    if all(has_not_rejoined_since_recovery(state, name) for name in down):
+        return (
+            f"{len(down)} of {base} nodes have not rejoined since `admin recover`; their containers are"
+            " not rescheduled until a majority is stable. Rejoin them, or only if they are permanently gone, remove"
+            f" them with `hivemind node rm {' '.join(down)} --force`"
+        )
+    return (
+        f"{len(down)} of {base} nodes were lost at once; their containers are not rescheduled until a majority is"
+        " stable. Check the network between the nodes"
+    )
 
 
 def _time_in_status_s(node: Node, wall_s: float) -> float:

@@ -49,7 +49,7 @@ def test_an_interrupted_restore_is_repeated(tmp_path: Path, monkeypatch: pytest.
         restore(backup, data_dir, node_id="n1")
 
 
-OF_THE_BACKUP = {"network", "earlier_ids", "unguarded"}
+OF_THE_BACKUP = {"network", "earlier_ids", "unguarded", "index_offset"}
 """The fields of the cluster's row that a restore carries over."""
 KEPT = {
     *("apps", "services", "volumes", "users", "api_keys", "revoked_tokens", "roles", "groups", "audit"),
@@ -103,6 +103,7 @@ def test_each_field_of_the_cluster_is_kept_or_renewed(tmp_path: Path) -> None:
     before, after = stored.read_backup(stored.NEWEST).state.cluster, restore_stored(tmp_path)[1].cluster
     assert before is not None
     assert after is not None
+    assert after.index_offset > before.index_offset
     assert (after.network, after.earlier_ids) == (before.network, (before.id,))
     assert (after.network.encryption, after.network.service_range) == ("wireguard", "10.98.0.0/16")
     assert after.network.ranges == ("10.99.0.0/16", "10.97.0.0/16")

@@ -59,7 +59,7 @@ export const REMEDIES = {
   "udp-blocked": ["Allow UDP on the peer port between all nodes, in both directions.", "nodes"],
   "disk-slow": ["Reduce the load on the node's disk, check it for errors and throttling, or use faster storage.", "nodes"],
   "reboot-failed": ["Check the node, and activate it if it is still drained. hivemind node reboot --cancel resolves the alert.", "nodes"],
-  "mass-node-loss": ["The network between the nodes is the likely cause. Nothing is moved until a majority is back.", ""],
+  "mass-node-loss": ["Nothing is moved until a majority is back. Unless the cluster was just recovered, check the network between the nodes.", ""],
   "engine-unavailable": ["Start the container engine on the node: systemctl start docker.", "nodes"],
   "disk-full": ["Free space on the node: hivemind image prune removes images that nothing uses.", "nodes"],
   "part-failed": ["Correct or delete the object that the alert names. The node's log has the traceback for a bug report.", ""],
