@@ -12,13 +12,14 @@ from api.views.reconnect_step import make_reconnect_step
 from api.views.stack_drift import StackUnapplied
 from api.views.stack_failure_cause import compute_site_status, find_current_failure
 from api.views.stack_summary import SummaryInputs, find_entry_in_progress, format_name_list
+from consensus.encoding.timestamp import format_utc
 from consensus.model.added_database import find_added_database_volume
 from consensus.model.app import App
 from consensus.model.namespace import strip_namespace
-from consensus.model.restore import Restore
+from consensus.model.restore import Restore, RestoreSource
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import Unapplied
-from consensus.queries.backups.restores import explain_stop_by_restore
+from consensus.queries.backups.restores import explain_stop_by_restore, find_newest_restore
 from consensus.queries.network.unserved_domains import list_domain_commands
 from consensus.queries.root_causes import find_root_cause
 from consensus.queries.stacks.git_stacks import find_disconnected_source
@@ -44,6 +45,8 @@ def choose_stack_steps(
         text = "Ask an administrator to resume the suspended tenant."
         return [NextStep(action="view_alerts", text=text, person="investigate")]
     if explain_stop_by_restore(state, name):
+        if (stopped := find_newest_restore(state, name)) is not None and stopped.fallback is not None:
+            return [_restore_fallback(stopped.fallback)]
         return [_restore_again(name, "The stack stays stopped, because its data is incomplete")]
     repairs = list(_list_repairs(state, stack, shows_logs=shows_logs, shows_variables=shows_variables))
     # Each repair ends with a deploy, which also brings everything else that is missing.
@@ -226,6 +229,16 @@ def _list_setting_repairs(state: State, stack: str, setting: StackUnapplied) -> 
             command=removal_command,
             is_alternative=True,
         )
+
+
+def _restore_fallback(source: RestoreSource) -> NextStep:
+    remedy = "Salvage what is left of it" if source.salvages else "Restore the newest intact one"
+    return NextStep(
+        action="restore",
+        text=f"The stack's recovery point is damaged. {remedy}.",
+        command=source.make_restore_command(),
+        loses=f"all writes since {format_utc(source.at_s)}" + ", and the damaged files" * source.salvages,
+    )
 
 
 def _restore_again(stack: str, fact: str, point: str = "") -> NextStep:

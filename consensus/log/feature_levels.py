@@ -854,6 +854,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     **{(kind, "rendering"): STORED_SOURCES for kind in (ReplacedObjects, StackContents)},
     (StackContents, "pauses"): PAUSES,
     (StackContents, "git"): SAVED_GIT_SOURCES,
+    (Restore, "fallback"): RECORDED_RECOVERIES,
     (Cluster, "index_offset"): RECORDED_RECOVERIES,
     (Cluster, "boots_before_recovery"): RECORDED_RECOVERIES,
     (StackDeploy, "previous_settings"): STORED_SOURCES,

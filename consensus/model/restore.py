@@ -63,6 +63,10 @@ class RestoreSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
     undoes: int = 0
     salvages: bool = False
 
+    def make_restore_command(self) -> tuple[str, ...]:
+        """Return the CLI arguments that restore this recovery point."""
+        return ("backup", "restore", self.stack, "--point", self.point, *("--salvage",) * self.salvages)
+
 
 class VolumeRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The progress of restoring one volume. `name` is the volume's name without its namespace.
@@ -148,6 +152,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         is_automatic: whether this is the automatic undo of a restore whose dump failed to load.
         has_stopped: whether the restore has stopped the stack; set from feature level 7 on.
         is_swapping: true only while the swap's log entry is being applied.
+        fallback: if a cluster restore has skipped the stack's damaged recovery point, the one to restore instead.
         opens_early: whether the domains serve traffic again before the restore has ended.
         obstacle: why the restored services would be unable to start. The stack keeps serving while this is set.
         step_at_s: when the current stage, or the wait for `obstacle` to clear, began.
@@ -190,6 +195,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     completed: tuple[str, ...] = ()
     paths: tuple[PathRestore, ...] = ()
     has_only_paths: bool = False
+    fallback: RestoreSource | None = None
 
     @property
     def is_fetched(self) -> bool:

@@ -12,6 +12,7 @@ Disaster recovery of a whole cluster from a backup repository:
 portable_settings.py         the daemon settings that are saved with the state
 project_snapshot.py          stores a recovery point's compose project, so that restic alone can restore it
 state_backups.py             uploads states and images; user_changes.py: detects the changes that need an upload
+damaged_stacks.py            finds the point to restore instead of a damaged one
 cluster_restore_plan.py      chooses the state and the recovery points; initial_state.py: turns them into stack restores
 repository_pruning.py        prunes a repository from outside its cluster
 unused_node.py               replaces the empty cluster of a fresh installation

@@ -30,6 +30,7 @@ from consensus.queries.volumes.copy_records import find_live_copy
 from consensus.replica.snapshot import StateSnapshot
 from consensus.store.state import State
 from consensus.store.tables import list_keys
+from hivemind.recovery.damaged_stacks import DamagedStack, inspect_damaged_stack
 from runtime.backups.clusters import saved_states
 from runtime.backups.clusters.incarnations import (
     choose_cluster,
@@ -69,6 +70,7 @@ class ClusterRestorePlan(Struct, frozen=True, kw_only=True):
     Attributes:
         saved_at_s: the Unix time at which the state was saved.
         blobs: the digests of the image blobs in the repository.
+        damaged: the stacks that are skipped.
     """
 
     saved: SavedState
@@ -77,6 +79,7 @@ class ClusterRestorePlan(Struct, frozen=True, kw_only=True):
     stacks: list[StackRestorePlan]
     blobs: frozenset[str]
     warnings: list[str]
+    damaged: list[DamagedStack] = []
 
 
 async def plan_cluster_restore(
@@ -114,7 +117,7 @@ async def plan_cluster_restore(
     saved_at_s, saved, image = await _read_newest_state(repository, *history[0], warnings)
     state, blobs, stacks = image.state, frozenset(await ImageBlobReader(repository).list_digests()), []
 
-    wanted = set(map(normalize_path, host_paths))
+    wanted, damaged = set(map(normalize_path, host_paths)), list[DamagedStack]()
 
     def is_later(made: RecoveryPoint) -> bool:
         own = history[0][0]
@@ -147,7 +150,8 @@ async def plan_cluster_restore(
             wanted.difference_update(each.host_path for each in paths)
             warnings += (f"stack {name}: {each}" for each in describe_missing_contents(chosen, images))
         except (RepositoryDamaged, msgspec.MsgspecError) as error:
-            warnings.append(f"stack {name} is not restored: {error}. `hivemind backup ls {name}` lists other points")
+            damaged.append(await inspect_damaged_stack(repository, name, str(error), points))
+            warnings.append(damaged[-1].describe())
     if until_s != math.inf:
         warnings += _warn_of_later_commits(state)
     if wanted:
@@ -156,7 +160,7 @@ async def plan_cluster_restore(
             f"--host-path: expected a host path of the selected recovery points ({known}), got {min(wanted)!r}"
         )
     return ClusterRestorePlan(
-        saved=saved, image=image, saved_at_s=saved_at_s, stacks=stacks, blobs=blobs, warnings=warnings
+        saved=saved, image=image, saved_at_s=saved_at_s, stacks=stacks, blobs=blobs, warnings=warnings, damaged=damaged
     )
 
 

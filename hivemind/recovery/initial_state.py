@@ -78,8 +78,17 @@ def prepare_initial_state(
         )
         if isinstance(outcome := stack_restore.begin(draft, BeginRestore(row)), Refusal):
             raise ValueError(f"stack {point.name} cannot be restored: {outcome.message}")
-    for name in sorted(set(list_stacks_covered_by_policy(draft.state)) - {stack.point.name for stack in plan.stacks}):
+    restorable = {each.name: each for each in plan.damaged if each.fallback and _needs_backup(draft.state, each.name)}
+    for damaged in restorable.values():
+        _record_failed_restore(draft, damaged.name, damaged.problem, (), damaged.fallback)
+    handled = {*restorable, *(stack.point.name for stack in plan.stacks)}
+    for name in sorted(set(list_stacks_covered_by_policy(draft.state)) - handled):
         _block_apps_with_anonymous_volumes(draft, name)
+
+
+def _needs_backup(state: State, stack: str) -> bool:
+    """Return whether a stack cannot run from the saved state alone: it has volumes, or is newer than that state."""
+    return bool(list(list_volumes_to_back_up(state, stack))) or not list(list_workloads(state, stack))
 
 
 def _block_apps_with_anonymous_volumes(draft: Draft, stack: str) -> None:
@@ -89,16 +98,23 @@ def _block_apps_with_anonymous_volumes(draft: Draft, stack: str) -> None:
     """
     state = draft.state
     lost = (each.name for each in list_volumes_to_back_up(state, stack))
-    if not (held := state.find(secondary_indexes.APP_VOLUMES_BY_VOLUME, *lost)):
-        return
+    if held := state.find(secondary_indexes.APP_VOLUMES_BY_VOLUME, *lost):
+        spared = tuple(strip_namespace(each.name) for each in list_workloads(state, stack) if each.name not in held)
+        _record_failed_restore(draft, stack, "there is no complete and readable recovery point", spared)
+
+
+def _record_failed_restore(
+    draft: Draft, stack: str, message: str, spared: tuple[str, ...], fallback: RestoreSource | None = None
+) -> None:
     row = Restore(
         stack=stack,
         number=1,
         kind="cluster",
         status=RestoreStatus.FAILED,
-        message="there is no complete and readable recovery point",
+        message=message,
         lacks_data=True,
-        spared=tuple(strip_namespace(each.name) for each in list_workloads(state, stack) if each.name not in held),
+        spared=spared,
+        fallback=fallback,
         source=RestoreSource(stack=stack),
         created_at_s=draft.time_s,
         finished_at_s=draft.time_s,

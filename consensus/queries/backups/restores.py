@@ -57,6 +57,12 @@ def explain_stop_by_restore(state: State, stack: str) -> str:
         return ""
     if not row.status.is_final:
         return f"stack {stack!r} is being restored: wait for that, or cancel it with `hivemind backup undo {stack}`"
+    if row.fallback is not None:
+        return (
+            f"stack {stack!r} stays stopped, because its newest recovery point is damaged: run"
+            f" `hivemind {' '.join(row.fallback.make_restore_command())}`, or give up the restore with"
+            f" `hivemind backup undo {stack}`"
+        )
     return (
         f"stack {stack!r} stays stopped, because its data is incomplete: run `hivemind backup restore {stack}`, or"
         f" give up the restore with `hivemind backup undo {stack}`"

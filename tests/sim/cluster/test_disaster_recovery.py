@@ -301,10 +301,41 @@ def test_a_damaged_object_stops_only_what_needs_it(site):
     of_blog = [each for each in repository.rglob("*") if "blog" in str(each.relative_to(repository)) and each.is_file()]
     for file in (max(repository.glob("**/state/2*")), *of_blog):
         file.write_bytes(file.read_bytes()[:-1])
+    began_s = time.monotonic()
     output = site.restore(status=1)
+    assert time.monotonic() - began_s < 20, "wait-restored has waited for its timeout"
     assert "was skipped" in output
     assert "stack blog is not restored" in output
     assert site.starts == [("shop 1", ["first", "second"])]
+
+
+@pytest.mark.parametrize(
+    ("lost", "flags", "files"),
+    [
+        ("points/shop.{point}", [], ["first"]),
+        pytest.param("**/*{point}*.contents", [], ["first"], marks=pytest.mark.soak),
+        ("**/*.contents", ["--salvage"], ["first", "second"]),
+    ],
+    ids=["manifest", "contents", "all contents"],
+)
+def test_the_advice_for_a_skipped_stack_restores_it(site, lost, flags, files):
+    site.write("second")
+    (point,) = re.findall(r"[0-9]{8}T[0-9]{6}Z-\w+", site.run("backup", "run"))
+    site.lose()
+    for file in (damaged := list(site.folder.glob(f"repository/*/*/{lost.format(point=point)}"))):
+        file.write_bytes(file.read_bytes()[:-1])
+    assert damaged
+    began_s = time.monotonic()
+    output = " ".join(site.restore(status=1).split())
+    assert time.monotonic() - began_s < 20, "wait-restored has waited for its timeout"
+    (step,) = json.loads(site.run("stack", "info", "shop", "-o", "json"))["next_steps"]
+    assert step["command"][5:] == flags
+    assert set(re.findall("`hivemind (backup restore[^`]*)`", output.partition("is not restored")[2])) == {
+        " ".join(step["command"])
+    }
+    site.run(*step["command"], "--yes")
+    assert site.starts == [("shop 1", files)]
+    site.run("admin", "wait-restored", "--data-dir", str(site.node.data_dir))
 
 
 def test_a_copy_that_lacks_any_folder_of_the_newest_cluster_fails_verification(site):
