@@ -62,10 +62,15 @@ def select_suspended_jobs(state: State, stack: str, names: Collection[str]) -> f
 
 def describe_pauses(plan: DeployPlan, noun: str = "deploy") -> Iterator[str]:
     """Yield a warning that names the stopped services that a plan starts, and one for each that it leaves paused."""
-    if resumed := sorted({each.name for each in plan.changes if _resumes_service(plan, each)}):
+    if resumed := list_resumed_services(plan):
         yield f"this {noun} resumes {', '.join(resumed)}, which {'was' if len(resumed) == 1 else 'were'} stopped"
     for name in sorted(plan.wanted.paused.intersection(plan.wanted.specs)):
         yield f"{name} stays paused; {format_resume_command(plan.state, plan.stack, name)} resumes it"
+
+
+def list_resumed_services(plan: DeployPlan) -> list[str]:
+    """Return the stopped services that a plan starts."""
+    return sorted({each.name for each in plan.changes if _resumes_service(plan, each)})
 
 
 def _resumes_service(plan: DeployPlan, change: PlannedChange) -> bool:

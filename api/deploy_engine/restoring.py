@@ -16,24 +16,25 @@ from api.deploy_engine.changes import (
     to_request_spec,
 )
 from api.deploy_engine.desired_state import ComposeContent, DesiredObjects
-from api.deploy_engine.pauses import describe_pauses, select_pauses_for_rollback
+from api.deploy_engine.pauses import describe_pauses, list_resumed_services, select_pauses_for_rollback
 from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.stages import DeployPlan
 from consensus.apply.manual_changes import list_changed_fields
 from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.apply.stack_change_blockers import find_target_spec
-from consensus.apply.stack_objects import list_stack_members
+from consensus.apply.stack_objects import list_stack_members, map_stopped_replica_counts
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
-from consensus.model.stack_rendering import Unapplied
+from consensus.model.stack_rendering import Rendering, Unapplied
 from consensus.model.stack_state import CurrentDeploy
 from consensus.queries.apps import secret_and_config_usage
 from consensus.queries.apps.dependencies import is_app_stopped, was_one_shot
 from consensus.queries.stacks.migrated_data import has_version_succeeded
+from consensus.queries.stacks.pauses import is_service_stopped
 from consensus.queries.stacks.stack_deploys import find_row_by_name, is_migration, list_deploys
 from consensus.queries.stacks.stack_rendering import find_rendering
 from consensus.queries.stacks.stack_state import (
@@ -142,10 +143,39 @@ def plan_rollback(
     apps = {name: spec and convert_pinned_versions_for_request(state, spec) for name, spec in apps.items()}
     objects = replace(replaced, apps=apps, jobs=jobs)
     paused = select_pauses_for_rollback(state, stack, is_requested=is_requested, scaled=unsized)
-    plan = plan_object_restore(
-        state, stack, objects, pins=True, paused=paused, unsized=unsized, completed=completed, secrets=secrets
-    )
+    options = {"pins": True, "paused": paused, "unsized": unsized, "completed": completed, "secrets": secrets}
+    plan = plan_object_restore(state, stack, objects, **options)
+    if is_requested and list_resumed_services(plan):
+        plan = plan_object_restore(state, stack, _add_stopped_services(state, stack, objects, paused), **options)
     return plan, [*warnings, *describe_pauses(plan, "rollback"), *plan.warnings]
+
+
+def _add_stopped_services(
+    state: State, stack: str, target: ReplacedObjects, paused: Collection[str]
+) -> ReplacedObjects:
+    """Return a rollback's target in which all services run that `stack stop` has stopped.
+
+    The services that the rollback starts may need them, such as an added database.
+    """
+    apps, jobs = dict(target.apps), dict(target.jobs)
+    # A worker or cron job that is newer than the target comes from its present, stopped spec.
+    rendered = target.rendering or Rendering()
+    for name, replicas in map_stopped_replica_counts(state, stack).items():
+        app = find_row_by_name(state, "apps", stack, name)
+        if app is None or name in paused or was_one_shot(state, app) or is_migration(state, app):
+            continue
+        if name not in apps:
+            apps[name] = replace(to_request_spec(state, app.spec), replicas=replicas)
+        elif (spec := apps[name]) is not None and not spec.replicas and name in rendered.apps:
+            apps[name] = replace(spec, replicas=replicas if rendered.apps[name].replicas else 0)
+    for job in list_stack_members(state, "jobs", stack):
+        if not is_service_stopped(state, job) or (name := strip_namespace(job.name)) in paused:
+            continue
+        if name not in jobs:
+            jobs[name] = to_request_spec(state, job.unpaused_spec)
+        elif (earlier := jobs[name]) is not None and name in rendered.jobs:
+            jobs[name] = replace(earlier, suspended=rendered.jobs[name].suspended)
+    return replace(target, apps=apps, jobs=jobs)
 
 
 def _mark_kept_spec_as_pending_undo(state: State, stack: str, target: ReplacedObjects, name: str) -> ReplacedObjects:

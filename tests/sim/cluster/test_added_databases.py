@@ -290,3 +290,20 @@ def test_the_status_after_adding_a_database_to_a_failed_first_push(shop, git, ha
         site.follow(message)
     site.check("running", sync="in sync")
     site.admin("stack", "rm", site.name)
+
+
+@pytest.mark.parametrize("flags", [(), ("--to", 1)], ids=["previous", "to"])
+def test_a_rollback_of_a_stopped_stack_starts_everything_but_its_pauses(shop, flags):
+    shop.deploy(1)
+    shop.database("add", "mariadb", "--service", "web")
+    for name, *options in (("worker",), ("idle",), ("cron", "--schedule", "0 0 1 1 *")):
+        shop.run("set", name, "--extends", "web", *options, "-n", shop.name)
+    shop.deploy(2)
+    shop.run("app", "stop", "idle", "-n", shop.name)
+    shop.run("stack", "stop", shop.name)
+    shop.run("stack", "rollback", shop.name, *flags)
+    stack = shop.request("GET", f"/stacks/{shop.name}")
+    assert {each["name"] for each in stack["services"] if each["running_replicas"]} == {"mariadb", "web", "worker"}
+    assert [each["suspended"] for each in stack["jobs"]] == [False]
+    assert (stack["paused"], stack["manual_changes"], stack["next_steps"]) == (["idle"], [], [])
+    assert shop.read("VERSION") == ["1"]
