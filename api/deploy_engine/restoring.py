@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from functools import partial
 from typing import Any, TypeVar
 
 from msgspec.structs import replace
@@ -143,10 +144,19 @@ def plan_rollback(
     apps = {name: spec and convert_pinned_versions_for_request(state, spec) for name, spec in apps.items()}
     objects = replace(replaced, apps=apps, jobs=jobs)
     paused = select_pauses_for_rollback(state, stack, is_requested=is_requested, scaled=unsized)
-    options = {"pins": True, "paused": paused, "unsized": unsized, "completed": completed, "secrets": secrets}
-    plan = plan_object_restore(state, stack, objects, **options)
+    make_plan = partial(
+        plan_object_restore,
+        state,
+        stack,
+        pins=True,
+        paused=paused,
+        unsized=unsized,
+        completed=completed,
+        secrets=secrets,
+    )
+    plan = make_plan(objects)
     if is_requested and list_resumed_services(plan):
-        plan = plan_object_restore(state, stack, _add_stopped_services(state, stack, objects, paused), **options)
+        plan = make_plan(_add_stopped_services(state, stack, objects, paused))
     return plan, [*warnings, *describe_pauses(plan, "rollback"), *plan.warnings]
 
 

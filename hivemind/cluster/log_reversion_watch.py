@@ -26,7 +26,7 @@ async def report_raft_log_reversions(raft: RaftNode, fsm: StateMachine, proposer
         for follower, index in raft.pop_diverged_followers().items():
             if has_not_rejoined_since_recovery(fsm.state, follower):
                 # The recovery has discarded these entries on purpose, so they say nothing about this node's disk.
-                log.warning("node_predates_recovery", node=follower, index=index)
+                log.info("node_predates_recovery", node=follower, index=index)
             else:
                 reversions[raft.node_id] = (
                     f"node {follower} has changes from entry {index} on that the leader lacks. Its daemon stops, and"

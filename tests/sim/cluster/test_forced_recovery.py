@@ -75,4 +75,5 @@ def test_an_old_node_that_starts_is_no_evidence_of_a_reverted_disk(cluster):
     assert old.wait(120) != 0
     assert "hivemind admin backup --from" in old.log_tail(5)
     time.sleep(10)
+    assert "node_predates_recovery" in cluster.node(1).log_tail(200)
     assert [name for name in read_alerts(cluster, 1) if name.startswith("disk-reverted")] == []
