@@ -22,6 +22,18 @@ def find_installation_folder() -> Path | None:
     return prefix if prefix.parent == FOLDER else None
 
 
+def identify_installed_files() -> tuple[int, int] | None:
+    """Return a value that changes when another version is installed in place of this one, or None if none is."""
+    home = find_installation_folder()
+    # The install script switches a link. Package managers replace every file.
+    path = _SOURCES / "hivemind/__init__.py" if home is None else FOLDER / "current" / "pyvenv.cfg"
+    try:
+        status = path.stat()
+    except OSError:
+        return None
+    return status.st_ino, status.st_mtime_ns
+
+
 def detect_install_method() -> Method:
     prefix = Path(sys.prefix)
     if find_installation_folder() is not None:

@@ -9,7 +9,8 @@ seed_cluster_check.py    checks on later starts that the configured join address
 cloned_machine_check.py  keeps a daemon out of the cluster if another machine is running with its identity
 post_join.py             the setup that remains once Raft is running; stored on disk to survive a crash
 node_announcer.py        announces the daemon's starts and restarts
-shutdown_handover.py     hands volumes over to their mirrors before the machine shuts down
+writer_handover.py       moves a node's replicated volumes to their mirrors before a stop or an upgrade
+shutdown_handover.py     decides which volumes a stopping daemon hands over
 leaving.py               drains and removes this node at the user's request
 removal_watch.py         detects that other nodes have removed this node
 errors.py                the error that terminates a daemon; bind_errors.py: raises it for ports that cannot be bound

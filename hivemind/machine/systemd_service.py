@@ -70,19 +70,34 @@ def install(config: Path) -> DaemonConfig:
     (UNITS / NAME).write_text(render_unit(config, _find_container_engine_unit(settings)))
     _systemctl("daemon-reload")
     _systemctl("enable", NAME)
+    restart()
+    return settings
+
+
+def is_running() -> bool:
+    """Return whether systemd runs the daemon. Raises ServiceError."""
+    return _SYSTEMD_RUNTIME_DIR.is_dir() and _read_service_property("ActiveState") == "active"
+
+
+def restart() -> None:
+    """Start the service, after stopping it if it runs. Raises ServiceError."""
     try:
         _systemctl("restart", NAME)
     except ServiceError as error:
         reason = _read_last_journal_line()
         raise ServiceError(f"the daemon does not start: {reason}" if reason else str(error)) from error
-    return settings
+
+
+def stop() -> None:
+    """Stop the service. Its daemon first hands over its replicated volumes. Raises ServiceError."""
+    _systemctl("stop", NAME)
 
 
 def stop_daemon(pid: int) -> None:
     """Stop the service, whose daemon must be the process `pid`. Raises ServiceError."""
     if not _SYSTEMD_RUNTIME_DIR.is_dir() or _read_service_property("MainPID") != str(pid):
         raise ServiceError(f"a daemon uses the data directory (pid {pid}): stop it first")
-    _systemctl("stop", NAME)
+    stop()
 
 
 def uninstall() -> None:
@@ -100,9 +115,14 @@ def uninstall() -> None:
         time.sleep(_POLL_INTERVAL_S)
     _systemctl("disable", "--now", NAME)
     run_interruptible(terminate_standby, get_standby_socket_path())
-    stop_keepalived(_find_data_dir((UNITS / NAME).read_text()))
+    stop_keepalived(read_data_dir())
     (UNITS / NAME).unlink()
     _systemctl("daemon-reload")
+
+
+def read_data_dir() -> Path:
+    """Return the data directory of the installed service. Raises OSError."""
+    return _find_data_dir((UNITS / NAME).read_text())
 
 
 def _find_data_dir(unit_text: str) -> Path:

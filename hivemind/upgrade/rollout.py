@@ -1,4 +1,7 @@
-"""Run a rolling cluster upgrade, switching one node at a time to the new version (a "swap")."""
+"""Run a rolling cluster upgrade, switching one node at a time to the new version (a "swap").
+
+A swap may keep a daemon down for minutes, so a node starts its swap only once it writes no volume that can fail over.
+"""
 
 from __future__ import annotations
 
@@ -14,9 +17,18 @@ from consensus import clock
 from consensus.encoding.timestamp import format_utc
 from consensus.model.node import format_node_ids
 from consensus.model.operation import OperationStep
+from consensus.model.volume_group import VolumeGroup
 from consensus.queries.stacks.operation_conflicts import list_node_conflicts
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
 from hivemind.installation.services import BEGIN_SWAP, INSTALLATION, MAX_SWAP_DURATION_S, Swap, SwapRequest, SwapState
-from hivemind.upgrade import plan
+from hivemind.lifecycle.writer_handover import (
+    WriterHandover,
+    describe_refused_upgrade,
+    describe_volume,
+    list_groups_that_fail_over,
+)
+from hivemind.upgrade import plan, volume_reports
 from hivemind.upgrade.plan import ClusterInventory
 from runtime.container_access import GatewayError, NodeUnreachable
 from runtime.peers.rpc import NodeRpc
@@ -25,6 +37,8 @@ log = structlog.get_logger()
 
 SETTLE_S = 120.0
 """How long the cluster may take to become healthy again before the next node is upgraded."""
+MAX_HANDOVER_S = 900.0
+"""How long a node's volumes may take to move, as for a reboot. A move waits for the jobs that use its volumes."""
 _SWAP_START_TIMEOUT_S = 60.0
 """How long to wait for a node to report a new swap, after a request whose response was lost."""
 _POLL_INTERVAL_S = 1.0
@@ -67,31 +81,41 @@ class RollingUpgrade:
     Args:
         survey: queries all nodes for their installed versions.
         store: persists the upgrade across daemon restarts.
+        make_handover: returns the object that moves a node's volumes.
     """
 
     def __init__(
         self,
         upgrade: Upgrade,
         nodes: NodeRpc,
+        fsm: StateMachine,
         *,
         survey: Callable[[], Awaitable[ClusterInventory]],
         store: Callable[[Upgrade], Awaitable[None]],
+        make_handover: Callable[[str], WriterHandover],
     ) -> None:
         self.upgrade = upgrade
         self._nodes = nodes
         self._survey = survey
         self._store = store
+        self._fsm = fsm
+        self._make_handover = make_handover
         self._is_cancelled = False
+        self._handover_limit = trio.CancelScope()
+        self._last_handover: tuple[State, list[VolumeGroup]] | None = None
+        """The state before the last handover, and the groups that it moved, until their apps are ready again."""
         self._troubles_before: dict[str, set[str]] = {}
         """For each node whose swap has started, the problems that it had before."""
 
     def cancel(self) -> None:
         """Cancel the upgrade: no further node starts its swap."""
         self._is_cancelled = True
+        self._handover_limit.cancel()
         self.upgrade = replace(self.upgrade, message="cancelled: no further node is upgraded")
 
     async def run(self) -> None:
         """Run the upgrade until it ends for any reason. An unexpected error marks it as failed and is re-raised."""
+        before = self._fsm.state
         try:
             await self._upgrade_nodes()
             self.upgrade = mark_completed_or_incomplete(self.upgrade)
@@ -105,6 +129,8 @@ class RollingUpgrade:
             self.upgrade = mark_upgrade_ended(self.upgrade, UpgradeStatus.FAILED, message)
             await self._store(self.upgrade)
             raise
+        failovers = volume_reports.list_failovers(before, self._fsm.state)
+        self.upgrade = replace(self.upgrade, message="; ".join([self.upgrade.message, *failovers]))
         report = log.warning if self.upgrade.status is UpgradeStatus.FAILED else log.info
         report("upgrade_ended", status=self.upgrade.status.value, reason=self.upgrade.message)
         await self._store(self.upgrade)
@@ -113,12 +139,16 @@ class RollingUpgrade:
         while True:
             survey = await self._wait_until_healthy()
             self._drop_former_members(survey)
-            waiting = [each.node_id for each in self.upgrade.nodes if each.status is NodeUpgradeStatus.WAITING]
-            if not waiting:
+            if (node_id := self._find_next_node(survey)) is None:
                 break
             if self._is_cancelled:
                 raise _Cancelled
-            await self._upgrade_node(plan.order_nodes_for_upgrade(waiting, survey)[0], survey)
+            if self._is_current(node_id, survey):
+                await self._set_node_status(node_id, NodeUpgradeStatus.CURRENT)
+            elif groups := list_groups_that_fail_over(survey.state, node_id):
+                await self._hand_over(node_id, groups, survey.state)
+            else:
+                await self._upgrade_node(node_id, survey)
         # Since the plan was made, a node may have joined with the old version, or rolled back to it.
         manual = {each.node_id for each in self.upgrade.nodes if each.status is NodeUpgradeStatus.MANUAL}
         current = {node_id for node_id, each in survey.list_known_installations() if each.digest == self.upgrade.digest}
@@ -132,8 +162,10 @@ class RollingUpgrade:
             survey = await self._survey()
             swaps = list(plan.list_unconfirmed_upgrades(survey))
             reasons = [*plan.list_restart_blockers(survey), *self._list_errors_new_since_upgrade(survey), *swaps]
+            reasons = reasons or self._list_volume_blockers(survey)
             claims = [] if reasons else self._list_conflicting_operations(survey)
             if not reasons and not claims:
+                self._last_handover = None
                 self._set_message("")
                 return survey
             if self._is_cancelled:
@@ -146,14 +178,31 @@ class RollingUpgrade:
             self._set_message(f"waiting: {'; '.join(reasons)}")
             await trio.sleep(_POLL_INTERVAL_S)
 
+    def _find_next_node(self, survey: ClusterInventory) -> str | None:
+        members = {node.id for node in survey.list_members()}
+        waiting = {each.node_id for each in self.upgrade.nodes if each.status is NodeUpgradeStatus.WAITING}
+        return next(iter(plan.order_nodes_for_upgrade(waiting & members, survey)), None)
+
+    def _is_current(self, node_id: str, survey: ClusterInventory) -> bool:
+        installed = survey.installations[node_id]
+        return installed is not None and installed.digest == self.upgrade.digest
+
+    def _list_volume_blockers(self, survey: ClusterInventory) -> list[str]:
+        """Describe the apps that the last handover left unready, or else the next node's volumes that cannot move."""
+        if self._last_handover is not None:
+            before, groups = self._last_handover
+            if unready := list(volume_reports.list_apps_not_back(before, survey.state, groups)):
+                return unready
+        if (node_id := self._find_next_node(survey)) is None or self._is_current(node_id, survey):
+            return []
+        return list(volume_reports.list_handover_blockers(survey.state, node_id))
+
     def _list_conflicting_operations(self, survey: ClusterInventory) -> list[str]:
         """Describe the operations that restarting the next node's daemon would interrupt."""
-        members = {node.id for node in survey.list_members()}
-        waiting = [each.node_id for each in self.upgrade.nodes if each.status is NodeUpgradeStatus.WAITING]
-        turns = [each for each in waiting if each in members]
+        if (node_id := self._find_next_node(survey)) is None:
+            return []
         return [
             f"node {node_id} is needed for {claim.describe()}"
-            for node_id in (plan.order_nodes_for_upgrade(turns, survey)[:1] if turns else ())
             for claim in list_node_conflicts(survey.state, OperationStep.DAEMON_RESTART, node_id)
         ]
 
@@ -168,12 +217,22 @@ class RollingUpgrade:
         members = {node.id for node in survey.list_members()}
         self.upgrade = replace(self.upgrade, nodes=[each for each in self.upgrade.nodes if each.node_id in members])
 
+    async def _hand_over(self, node_id: str, groups: list[VolumeGroup], before: State) -> None:
+        """Move at least one of the groups off the node. Raises _Stopped or _Cancelled."""
+        self._set_message(f"moving {', '.join(map(describe_volume, groups))} off node {node_id}")
+        self._handover_limit = trio.move_on_after(MAX_HANDOVER_S)
+        problems = await self._make_handover(node_id).hand_over(groups, self._handover_limit)
+        if self._is_cancelled:
+            raise _Cancelled
+        if not (moved := [group for group in groups if group.volumes[0] not in problems]):
+            raise _Stopped(
+                "; ".join(describe_refused_upgrade(before, group, problems[group.volumes[0]]) for group in groups)
+            )
+        self._last_handover = before, moved
+
     async def _upgrade_node(self, node_id: str, survey: ClusterInventory) -> None:
         """Upgrade one node, and wait until its new version is confirmed. Raises _Stopped."""
         before = survey.installations[node_id]
-        if before is not None and before.digest == self.upgrade.digest:
-            await self._set_node_status(node_id, NodeUpgradeStatus.CURRENT)
-            return
         self._troubles_before[node_id] = plan.list_node_errors(survey.state, node_id)
         await self._set_node_status(node_id, NodeUpgradeStatus.UPGRADING, "downloading the new version")
         try:

@@ -32,11 +32,12 @@ from consensus.raft import RaftNode
 from consensus.replica.operation_lock import TurnRefused, hold_operation_lock, make_operation_row
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from hivemind.upgrade import plan
+from hivemind.lifecycle.writer_handover import WriterHandover
+from hivemind.upgrade import plan, volume_reports
 from hivemind.upgrade.inventory import fetch_cluster_inventory
 from hivemind.upgrade.manual_upgrade_commands import make_install_command
 from hivemind.upgrade.plan import ClusterInventory
-from hivemind.upgrade.rollout import RollingUpgrade, mark_completed_or_incomplete, mark_upgrade_ended
+from hivemind.upgrade.rollout import SETTLE_S, RollingUpgrade, mark_completed_or_incomplete, mark_upgrade_ended
 from hivemind.upgrade.upgrade_store import UpgradeStore
 from runtime.peers.rpc import NodeRpc
 from runtime.supervision.error_boundary import catch_and_report
@@ -158,7 +159,10 @@ class Upgrader:
             version=program.version,
             digest=program.digest,
             started_at=format_utc(clock.now_s()),
-            warnings=list(plan.list_leader_outage_warnings(survey, nodes)),
+            warnings=[
+                *plan.list_leader_outage_warnings(survey, nodes),
+                *volume_reports.list_handover_warnings(survey.state, nodes),
+            ],
             nodes=nodes,
         )
 
@@ -167,7 +171,14 @@ class Upgrader:
         if (running := self._get_running_rollout()) is not None:
             raise _make_concurrent_upgrade_error(running.upgrade)
         previous = self._rollout
-        rollout = self._rollout = RollingUpgrade(upgrade, self._nodes, survey=self._survey, store=self._record.write)
+        rollout = self._rollout = RollingUpgrade(
+            upgrade,
+            self._nodes,
+            self._fsm,
+            survey=self._survey,
+            store=self._record.write,
+            make_handover=self._make_handover,
+        )
         try:
             # Check again now that this upgrade is visible to others, so that if two start at once, at least one sees
             # the other.
@@ -181,6 +192,16 @@ class Upgrader:
         log.info("upgrade_started", digest=upgrade.digest, backup=str(backup))
         self._begin.send_nowait(rollout)
         return rollout.upgrade
+
+    def _make_handover(self, node_id: str) -> WriterHandover:
+        return WriterHandover(
+            node_id,
+            self._fsm,
+            self._proposer,
+            reason="move",
+            has_leader=lambda: self._raft.leader_id is not None,
+            leaderless_s=SETTLE_S,
+        )
 
     async def _refuse_concurrent_upgrade(self, *, besides: str | None = None) -> None:
         """Catch up with the leader, and raise UpgradeRefused if another upgrade is running."""

@@ -28,6 +28,7 @@ from hivemind.cluster.state_check import StateDivergenceChecker
 from hivemind.cluster.udp_watch import alert_while_udp_blocked
 from hivemind.cluster.view import ClusterView
 from hivemind.credentials import password_reset
+from hivemind.installation import method
 from hivemind.lifecycle import leaving
 from hivemind.lifecycle.join_handler import JoinHandler
 from hivemind.lifecycle.leaving import LeaveHandler
@@ -124,12 +125,14 @@ class ClusterComponents:
             rng=core.rng,
             list_not_serving=lambda: _list_tasks_not_serving(fsm.state, unreported()),
         )
+        installed = method.identify_installed_files()
         self.shutdown = ShutdownHandover(
             node_id,
             fsm,
             core.proposer,
             has_leader=lambda: core.raft.leader_id is not None,
             is_final=systemd_notify.is_stopping_without_restart,
+            is_replaced=lambda: not core.restart.requested.is_set() and method.identify_installed_files() != installed,
         )
         self.ping = PeerPinger(channel)
         self.upkeep = ClusterMaintenance(core.raft, channel, folder=config.data_dir)

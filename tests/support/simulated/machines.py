@@ -24,12 +24,14 @@ TRIAL_S = 4.0
 class Machine:
     """Attributes:
     outcome: of its swaps: "confirmed", "rolled back", "refused", "ignored" or "gone".
+    down_s: how long a swap keeps its daemon down.
     is_released: whether its next daemon has a version without the services.
     """
 
     def __init__(self, swaps: list[tuple[str, str]]) -> None:
         self.installed = Installation(method=Method.SCRIPT, version="0.1.0", digest=OLD, feature_level=LEVEL)
         self.outcome = "confirmed"
+        self.down_s = 2.0
         self.is_released = False
         self._swaps = swaps
 
@@ -59,7 +61,7 @@ class Machine:
         await node.stop_in_loop()
         if self.outcome == "gone":
             return
-        await trio.sleep(2)
+        await trio.sleep(self.down_s)
         if self.outcome == "confirmed":
             self.change(digest=swap.digest)
             node.start_in_loop()

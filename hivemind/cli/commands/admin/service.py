@@ -37,6 +37,10 @@ def install_service(config: Path, only_print: bool) -> None:
         return
     try:
         was_member = os.access(config, os.R_OK) and has_identity(load({}, {}, config).data_dir)
+        if was_member:
+            from hivemind.machine.upgrade_restart import stop_writer_for_upgrade
+
+            stop_writer_for_upgrade(load({}, {}, config).data_dir)
         settings = systemd_service.install(config.absolute())
     except ConfigError as error:
         click.echo(f"hivemind: {error}", err=True)

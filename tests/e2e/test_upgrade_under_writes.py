@@ -1,0 +1,143 @@
+"""Upgrades from the last release under systemd, while an app acknowledges writes to a replicated volume."""
+
+from __future__ import annotations
+
+import itertools
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import httpx
+import pytest
+
+from consensus.log.feature_levels import LEVEL
+from tests.e2e.installed import break_on, install, open_cluster, pack_checkout, pack_release, vary
+from tests.e2e.test_cluster_upgrade import read
+from tests.lab.debian import DebianLab, Machine
+from tests.support.images import write_busybox_archive
+from tests.support.released import LAST_RELEASE
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.lab, pytest.mark.btrfs, pytest.mark.soak, pytest.mark.timeout(2400)]
+FAULT = 'assert not os.path.exists("/root/broken") or __import__("time").sleep(75), "this version is broken"'
+"""The daemon hangs for longer than a lease and the restart grace, and then exits."""
+_SERVER = """\
+mkdir -p /tmp/cgi-bin
+cat > /tmp/cgi-bin/put <<'END'
+#!/bin/sh
+echo stored > "/data/$QUERY_STRING" && printf 'Content-Type: text/plain\\r\\n\\r\\nstored'
+END
+chmod +x /tmp/cgi-bin/put
+exec httpd -f -p 80 -h /tmp
+"""
+_numbers = itertools.count()
+
+
+def deploy_uploads(lab: DebianLab, folder: Path, writer: Machine) -> None:
+    archive, first = write_busybox_archive(folder), lab.machine(1)
+    for machine in lab.machines:
+        machine.copy(archive, "/root")
+        machine.shell(f"docker load -i {archive.name}")
+    (first.root / "root/server").write_text(_SERVER)
+    create = f"hivemind volume create data --copies 3 --node {writer.name}"
+    wait_until(lambda: "data" in first.shell(create, check=False), 60, "the storage pools")
+    flags = "--name uploads -p 8080:80 -v data:/data --stop-grace-period 1s"
+    first.shell(f'hivemind run {flags} busybox:local sh -c "$(cat server)"')
+    wait_until_protected(first)
+
+
+def read_replication(machine: Machine):
+    return read(machine, "volume info data")["replication"]
+
+
+def wait_until_protected(machine: Machine) -> None:
+    def is_protected() -> bool:
+        replication = read_replication(machine)
+        return replication["auto_failover"] and replication["ready"] == replication["wanted"]
+
+    machine.shell("hivemind wait --nodes 3 --timeout 180")
+    wait_until(is_protected, 180, "the replicas", poll_s=2)
+
+
+@contextmanager
+def expect_no_lost_write(lab: DebianLab, what: str) -> Iterator[None]:
+    """Store files through each machine in turn, and then require all that were acknowledged."""
+    acknowledged: dict[str, float] = {}
+    ended = threading.Event()
+
+    def write() -> None:
+        for machine in itertools.cycle(lab.machines):
+            name = str(next(_numbers))
+            with suppress(httpx.TransportError):
+                url = f"http://{machine.address}:8080/cgi-bin/put?{name}"
+                if httpx.get(url, timeout=2, trust_env=False, verify=False).text == "stored":
+                    acknowledged[name] = time.monotonic()
+            if ended.wait(0.2):
+                return
+
+    def wait_for_write() -> None:
+        count = len(acknowledged)
+        wait_until(lambda: len(acknowledged) > count, 120, "an acknowledged write")
+
+    thread = threading.Thread(target=write)
+    thread.start()
+    try:
+        wait_for_write()
+        yield
+        wait_until_protected(lab.machine(1))
+        wait_for_write()
+    finally:
+        ended.set()
+        thread.join()
+    lost = acknowledged.keys() - set(lab.machine(1).shell("hivemind exec uploads -- ls /data").split())
+    gap_s = max(later - earlier for earlier, later in itertools.pairwise(acknowledged.values()))
+    print(f"{what}: {len(lost)} of {len(acknowledged)} acknowledged writes lost, longest gap {gap_s:.1f} s")
+    assert not lost
+    assert read_replication(lab.machine(1))["last_failover"] is None
+
+
+def test_a_version_that_cannot_start_on_the_writer_loses_no_write(tmp_path: Path) -> None:
+    checkout = pack_checkout(tmp_path)
+    with open_cluster(3, pack_release(tmp_path, LAST_RELEASE), docker=True) as lab:
+        first, source, third = lab.machines
+        broken = {name: text + break_on(third, FAULT)[name] for name, text in break_on(source, FAULT).items()}
+        new = vary(checkout, tmp_path / "new.tar", broken)
+        deploy_uploads(lab, tmp_path, source)
+
+        # No node has the new version yet, so only its installer can prepare the node.
+        source.shell("touch /root/broken")
+        with expect_no_lost_write(lab, "an installation that fails"):
+            assert "this version is broken" in install(source, new, check=False)
+        source.shell("rm /root/broken")
+        install(source, new)
+        wait_until_protected(first)
+
+        if read_replication(first)["writer"] != third.name:
+            first.shell(f"hivemind volume move data {third.name}")
+            wait_until_protected(first)
+        third.shell("touch /root/broken")
+        with expect_no_lost_write(lab, "a cluster upgrade that fails"):
+            printed = source.shell("hivemind cluster upgrade 2>&1; echo exit $?")
+            print(printed)
+            assert f"node {third.name} was rolled back" in printed
+            assert printed.endswith("exit 1")
+
+        third.shell("rm /root/broken")
+        with expect_no_lost_write(lab, "a cluster upgrade that succeeds"):
+            print(source.shell("hivemind cluster upgrade 2>&1"))
+            wait_until(lambda: read(first, "cluster status")["feature_level"] == LEVEL, 60, "the new level")
+
+        writer = next(each for each in lab.machines if each.name == read_replication(first)["writer"])
+        containers = writer.shell("docker ps -q --filter name=uploads")
+        with expect_no_lost_write(lab, "a plain restart"):
+            writer.shell("systemctl restart hivemind")
+        assert writer.shell("docker ps -q --filter name=uploads") == containers
+
+        # The daemon itself notices that another version follows, as after `uv tool install` or in a rollback.
+        with expect_no_lost_write(lab, "a restart into another version"):
+            folder = "/usr/local/lib/hivemind"
+            writer.shell(f"cp -a {folder}/current/ {folder}/other && ln -sfn other {folder}/current")
+            writer.shell("systemctl restart hivemind")
+        assert read_replication(first)["writer"] != writer.name
