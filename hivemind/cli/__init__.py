@@ -10,6 +10,7 @@ templates/             commands and flags that many resource types share
 waits/                 waits for drains, reboots and upgrades
 command_table.py       the registry of all commands and their modules
 compose_name_hints.py  hints for users who type docker compose's prefixed resource names
+older_node_hints.py    explains that a node is too old for an option or command
 error_handling.py      prints request errors, and maps them to exit codes
 generated_nouns.py     the resource types whose commands are generated from the API
 help.py                ``hivemind help``: command help and manual pages

@@ -18,6 +18,8 @@ from hivemind.terminal.notes_and_exit_codes import ExitCode, suppress_repeated_w
 
 LIST_NAMESPACES = "hivemind.list_namespaces"
 """The key in click's `meta` of a function that lists the cluster's namespaces, for hints in error messages."""
+READ_NODE_VERSION = "hivemind.read_node_version"
+"""The key in click's `meta` of a function that returns the name and version of the node that serves the requests."""
 _EXIT_BY_STATUS = {
     400: ExitCode.USAGE,
     422: ExitCode.USAGE,
@@ -105,6 +107,11 @@ def _print_error(error: ClientError) -> None:
         from hivemind.cli.compose_name_hints import suggest_unprefixed_name
 
         if (hint := suggest_unprefixed_name(error, context.meta[LIST_NAMESPACES])) is not None:
+            click.echo(f"hivemind: {hint}", err=True)
+    if isinstance(error, ApiError) and context is not None and READ_NODE_VERSION in context.meta:
+        from hivemind.cli.older_node_hints import explain_older_node
+
+        if (hint := explain_older_node(error, context.meta[READ_NODE_VERSION])) is not None:
             click.echo(f"hivemind: {hint}", err=True)
 
 

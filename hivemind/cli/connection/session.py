@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from hivemind.cli.connection.connection_target import ConnectionTarget, choose_target, list_saved_node_urls
 from hivemind.cli.connection.saved_contexts import get_context, load_contexts, read_saved_token
-from hivemind.cli.error_handling import LIST_NAMESPACES, translate_deploy_errors
+from hivemind.cli.error_handling import LIST_NAMESPACES, READ_NODE_VERSION, translate_deploy_errors
 from hivemind.client import Basic, Token
 from hivemind.client.continuity import Continuity
 from hivemind.terminal.notes_and_exit_codes import print_note, warn
@@ -197,6 +197,11 @@ class Session(Struct, frozen=True):
         """Return the names of the namespaces that the user may see. Raises ClientError."""
         return [row["name"] for row in self.ask(lambda client: client.get("/namespaces"))["namespaces"]]
 
+    def read_node_version(self) -> tuple[str, str]:
+        """Return the name and the version of the node that serves the requests. Raises ClientError."""
+        status = self.ask(lambda client: client.get("/cluster"))
+        return status["node_id"], status["version"]
+
     def run(self, work: Callable[[Client], Awaitable[T]], *, anonymous: bool = False) -> T:
         """Run `work` under trio with a full API client, and return its result."""
         from hivemind.interruptible import run_interruptible
@@ -357,6 +362,7 @@ def pass_session(
         session = Session(**chosen, namespace_by_flag="namespace" in by_flag, server_is_given=given)  # type: ignore[arg-type]
         session = replace(session, fails_over=not given)
         context.meta[LIST_NAMESPACES] = session.list_namespaces
+        context.meta[READ_NODE_VERSION] = session.read_node_version
         return command(session, **rest)
 
     return _context_option(with_session) if with_context else with_session

@@ -1,0 +1,33 @@
+"""Explains the errors of a node that is older than this CLI, and so does not know part of a request."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+from hivemind.cli.installed_version import read_installed_version
+from hivemind.client import ApiError, ClientError
+
+_UNKNOWN = re.compile(r"unknown field|unknown parameter|nothing at this path")
+
+
+def explain_older_node(error: ApiError, read_node_version: Callable[[], tuple[str, str]]) -> str | None:
+    """Return a hint if an older node has rejected a field, parameter or path that it does not know, or else None."""
+    if error.status not in (400, 404, 422) or not _UNKNOWN.search(error.message):
+        return None
+    try:
+        node_id, version = read_node_version()
+    except ClientError:
+        # The original error matters more. A tenant's user, for example, may not read the cluster's status.
+        return None
+    own = read_installed_version()
+    if _parse_release(version) >= _parse_release(own):
+        return None
+    return (
+        f"node {node_id} runs version {version}, which may lack an option or command of this CLI ({own}). Select an"
+        " upgraded node with --server, or upgrade the nodes: see `hivemind help upgrading`"
+    )
+
+
+def _parse_release(version: str) -> list[int]:
+    return [int(number) for number in re.findall("[0-9]+", version)[:3]]
