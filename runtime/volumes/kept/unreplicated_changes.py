@@ -1,7 +1,7 @@
 """Finds unreplicated changes by comparing a former writer's retained copy with the promoted snapshot.
 
-Timestamps are ignored, because after a power failure btrfs may replay a file's data without its times. No container may
-write to either tree. The functions block, and raise OSError.
+That comparison ignores timestamps, because after a power failure btrfs may replay a file's data without its times. No
+container may write to either tree. The functions block, and raise OSError.
 """
 
 from __future__ import annotations
@@ -51,7 +51,25 @@ def list_changes(
 
     `skipped` lists relative directories to ignore; "" means the root.
     """
-    waiting = [("", True, True, False)]
+    return _compare_trees(kept, base, skipped, checkpoint, has_base=True)
+
+
+def list_files_changed_since(
+    kept: Path, since_s: float, skipped: Collection[str] = (), checkpoint: Callable[[], None] = lambda: None
+) -> Iterator[UnreplicatedChange]:
+    """Yield the files of `kept` that changed after the Unix time `since_s`, all as missing.
+
+    This replaces `list_changes` if the promoted snapshot is gone. It finds no deletions and no renamed directories.
+    """
+    files = _compare_trees(kept, kept, skipped, checkpoint, has_base=False)
+    # Programs can set a file's modification time, but not its change time.
+    return (each for each in files if (kept / os.fsdecode(each.path)).lstat().st_ctime >= since_s)
+
+
+def _compare_trees(
+    kept: Path, base: Path, skipped: Collection[str], checkpoint: Callable[[], None], *, has_base: bool
+) -> Iterator[UnreplicatedChange]:
+    waiting = [("", True, has_base, False)]
     while waiting:
         folder, in_kept, in_base, in_database = waiting.pop()
         if folder in skipped:

@@ -27,6 +27,7 @@ from consensus.commands import ReportComparisons
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume_copies import Comparison, FailoverBaseline, KeptCopy
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
+from consensus.queries.volumes.volume_groups import find_volume_group
 from consensus.replica.background_proposals import retry_until_committed, try_propose
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -49,7 +50,7 @@ from runtime.volumes.gateway import (
     UnreplicatedFileSelection,
 )
 from runtime.volumes.kept.missing_file_merge import add_missing, fingerprint_paths
-from runtime.volumes.kept.unreplicated_changes import UnreplicatedChange, list_changes
+from runtime.volumes.kept.unreplicated_changes import UnreplicatedChange, list_changes, list_files_changed_since
 from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.mounting.usage_tracker import ALIVE
 from runtime.volumes.pool.pool import PoolUnavailable, remove_tree
@@ -62,6 +63,8 @@ MAX_CHANGES = 100_000
 """Limits the memory that a list of changes uses. Beyond this, only the whole copy can be downloaded."""
 STOP_TIMEOUT_S = 600.0
 _POLL_S = 1.0
+_CLOCK_SLACK_S = 1.0
+_NO_BASE = "its node no longer has the snapshot that was promoted"
 _PATHS_PER_CALL = 200
 _DIGESTS = Service("volume.digests", tuple[str, list[bytes]], list[str], 300.0, VOLUME_ERRORS)
 _ADD_MISSING = declare_upload("volume.add_missing", str, type(None), VOLUME_ERRORS, ArchiveRefused)
@@ -92,6 +95,7 @@ class UnreplicatedFiles:
         self._data = data
         self._caught_up = caught_up
         self._comparing = trio.Semaphore(2)
+        self._compared: set[str] = set()
         self._recovering = trio.Lock()
         nodes.serve(LIST_KEPT, self._handle_list_changes)
         nodes.serve(RECOVER_KEPT, self._recover_missing_files)
@@ -102,14 +106,15 @@ class UnreplicatedFiles:
     async def run(self) -> None:
         """Compare new kept copies until cancelled.
 
-        A stack's copies are reported together, so that its alert is complete when it is sent.
+        A stack's copies are reported together, so that its alert is complete when it is sent. A comparison that failed
+        before this daemon started, perhaps in an older version, is repeated once.
         """
         async with trio.open_nursery() as nursery:
             workers = KeyedTaskSet(nursery)
             while True:
                 copies, by_stack = self._fsm.state.kept_copies, defaultdict[str, list[KeptCopy]](list)
                 for copy in copies.values():
-                    if copy.node_id == self._nodes.node_id and copy.base is not None and copy.comparison is None:
+                    if copy.node_id == self._nodes.node_id and copy.base is not None and self._needs_comparison(copy):
                         by_stack[copy.namespace].append(copy)
                 workers.update(
                     {
@@ -129,6 +134,9 @@ class UnreplicatedFiles:
                 with self._store.pin(bases):
                     await self._fsm.wait_for_change(kept_copies=copies)
 
+    def _needs_comparison(self, copy: KeptCopy) -> bool:
+        return copy.comparison is None or (bool(copy.comparison.problem) and copy.id not in self._compared)
+
     async def _compare_and_report(self, copies: Sequence[KeptCopy]) -> None:
         await self._caught_up()
         results = {}
@@ -138,16 +146,21 @@ class UnreplicatedFiles:
             except (OSError, PoolUnavailable, VolumeError) as error:
                 log.warning("kept_copy_not_compared", copy=copy.id, reason=str(error))
                 results[copy.id] = Comparison(problem=getattr(error, "strerror", None) or str(error))
-        await retry_until_committed(self._proposer, ReportComparisons(self._nodes.node_id, results))
+        if any(copy.comparison != results[copy.id] for copy in copies):
+            await retry_until_committed(self._proposer, ReportComparisons(self._nodes.node_id, results))
+        self._compared.update(results)
 
     async def _compare_with_base_snapshot(self, copy: KeptCopy) -> Comparison:
         assert copy.base is not None
         await self._wait_until_unused(copy)
         await self._store.pool.open()
         base, skipped = self._get_base_snapshot_path(copy.base), copy.base.databases
-        if "" not in skipped and not base.exists():
-            raise VolumeNotHere("its node no longer has the snapshot that was promoted")
-        found = list_changes(self._get_subvolume_path(copy), base, skipped, trio.from_thread.check_cancelled)
+        kept, has_base = self._get_subvolume_path(copy), "" in skipped or base.exists()
+        if has_base:
+            found = list_changes(kept, base, skipped, trio.from_thread.check_cancelled)
+        else:
+            since_s = self._find_promoted_data_time_s(copy) - _CLOCK_SLACK_S
+            found = list_files_changed_since(kept, since_s, skipped, trio.from_thread.check_cancelled)
         async with self._comparing:
             changes = await trio.to_thread.run_sync(
                 lambda: sorted(islice(found, MAX_CHANGES + 1), key=_change_sort_key)
@@ -160,7 +173,18 @@ class UnreplicatedFiles:
         except VolumeError as error:
             # The list is still accurate for the moment of the failover, and a recovery checks again.
             log.info("kept_files_not_checked", copy=copy.id, reason=str(error))
+        if not (has_base or changes):
+            # Timestamps cannot prove that nothing was lost, so the alert must stay.
+            raise VolumeNotHere(_NO_BASE)
         return replace(await self._save(copy, changes), is_identical=is_identical)
+
+    def _find_promoted_data_time_s(self, copy: KeptCopy) -> float:
+        """Return the Unix time up to which the copy's data was replicated. Raises VolumeNotHere."""
+        group = find_volume_group(self._fsm.state, copy.volume)
+        promotion = None if group is None else group.promotion
+        if promotion is None or (promotion.former, promotion.at_s) != (copy.node_id, copy.kept_at_s):
+            raise VolumeNotHere(_NO_BASE)
+        return promotion.data_at_s
 
     async def _wait_until_unused(self, copy: KeptCopy) -> None:
         """Wait until no container writes to the copy. A partitioned node's containers still run when it rejoins."""

@@ -189,12 +189,13 @@ class Site:
         await old.stop()
         self.world.lose(old.node_id)
         self.world.feed.accepted(c.PromoteCopy(self.volumes[0]))
+        data_at_s = min(status.data_at_s for status in (await new.report()).values())
         snapshots = {volume: status.snapshot for volume, status in (await new.report()).items()}
         group, rounds = self.group, {volume: status.round for volume, status in (await new.report()).items()}
         names = await new.nodes.call(
             new.node_id, PREPARE, PrepareRequest(group=group.id, epoch=group.epoch, rounds=rounds)
         )
-        promotion = Promotion(former=old.node_id, node_id=new.node_id, data_at_s=1.0, lag_s=0.0, most_lost_s=0.0)
+        promotion = Promotion(former=old.node_id, node_id=new.node_id, data_at_s=data_at_s, lag_s=0.0, most_lost_s=0.0)
         self.world.feed.accepted(c.FinishFailover(group.id, group.failover.id, True, names, promotion, (), snapshots))
 
     def end_tasks(self):

@@ -3,12 +3,15 @@
 import io
 import os
 import tarfile
+import time
 
 import pytest
 import trio
 
+from consensus.commands import ReportComparisons
 from consensus.model.volume_copies import Comparison
 from runtime.volumes.gateway import LIST_KEPT, PACK_KEPT, RECOVER_KEPT, UnreplicatedFileSelection
+from runtime.volumes.kept import unreplicated_files
 from runtime.volumes.kept.shared_extents import share_all_blocks
 from runtime.volumes.kept.unreplicated_files import UnreplicatedFiles
 from runtime.volumes.pool import btrfs
@@ -86,6 +89,38 @@ async def test_a_copy_without_its_snapshot_is_announced_and_never_expires(tmp_pa
         assert not (await bring_back(site, a, b))["data"].expires
         (alert,) = site.world.state.alerts.values()
         assert "could not be compared" in alert.message
+
+
+@pytest.mark.parametrize("was_refused", [False, True], ids=["at once", "after an older version gave up"])
+async def test_late_files_are_recovered_without_the_snapshot(tmp_path, btrfs_pool, monkeypatch, was_refused):
+    monkeypatch.setattr(unreplicated_files, "_CLOCK_SLACK_S", 0.0)
+    async with open_site(tmp_path, btrfs_pool) as site:
+        a, b = await site.add("ab")
+        (old,) = await site.create(a)
+        for name in ("removed-later", "rewritten"):
+            (old / name).write_text("replicated")
+        site.arrange(a, b)
+        await a.deliver(b)
+        delivered_s = time.time()
+        # The kernel's clock for files advances in steps.
+        await until(lambda: (old / "late").write_text("late") and (old / "late").stat().st_ctime > delivered_s)
+        os.utime(old / "late", (0, 0))
+        (old / "rewritten").write_text("late")
+        await site.fail_over(a, b)
+        live = await b.host.mount("data")
+        (live / "removed-later").unlink()
+        for snapshot in a.list_snapshots():
+            btrfs.delete_subvolume(snapshot)
+        (key,) = site.world.state.kept_copies
+        if was_refused:
+            site.world.feed.accepted(ReportComparisons("a", {key: Comparison(problem="no snapshot")}))
+
+        await bring_back(site, a, b)
+        await until(lambda: not site.world.state.kept_copies[key].comparison.problem)
+        assert site.world.state.kept_copies[key].comparison == Comparison(missing=1, modified=1)
+        assert await b.nodes.call("a", RECOVER_KEPT, UnreplicatedFileSelection(key)) == 1
+        assert {each.name: each.read_text() for each in live.iterdir()} == {"late": "late", "rewritten": "replicated"}
+        assert not site.world.state.kept_copies[key].expires
 
 
 async def test_shared_blocks_prove_equality_until_one_byte_changes(tmp_path, btrfs_pool):
