@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import secrets
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from functools import cached_property, partial
 from pathlib import Path
 
@@ -18,6 +19,7 @@ from api.interfaces.upgrade import (
     READ_UPGRADE,
     START_UPGRADE,
     LastUpgrade,
+    NodeUpgrade,
     NodeUpgradeStatus,
     Upgrade,
     UpgradeRefused,
@@ -28,10 +30,12 @@ from consensus import clock
 from consensus.encoding.timestamp import format_utc
 from consensus.log.errors import ConsensusError, Unavailable
 from consensus.model.operation import OperationStage, OperationStep
+from consensus.queries.volumes.copy_records import is_member
 from consensus.raft import RaftNode
 from consensus.replica.operation_lock import TurnRefused, hold_operation_lock, make_operation_row
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
+from hivemind.installation.services import INSTALLATION
 from hivemind.lifecycle.writer_handover import WriterHandover
 from hivemind.upgrade import plan, volume_reports
 from hivemind.upgrade.inventory import fetch_cluster_inventory
@@ -39,6 +43,7 @@ from hivemind.upgrade.manual_upgrade_commands import make_install_command
 from hivemind.upgrade.plan import ClusterInventory
 from hivemind.upgrade.rollout import SETTLE_S, RollingUpgrade, mark_completed_or_incomplete, mark_upgrade_ended
 from hivemind.upgrade.upgrade_store import UpgradeStore
+from runtime.container_access import GatewayError
 from runtime.peers.rpc import NodeRpc
 from runtime.supervision.error_boundary import catch_and_report
 
@@ -111,8 +116,38 @@ class Upgrader:
         )
         return replace(ended, finished_at=None)
 
+    def _get_last_upgrade(self) -> Upgrade | None:
+        return self._last_recorded_upgrade if self._rollout is None else self._rollout.upgrade
+
     async def _handle_read_upgrade(self, request: None) -> LastUpgrade:
-        return LastUpgrade(self._last_recorded_upgrade if self._rollout is None else self._rollout.upgrade)
+        upgrade = self._get_last_upgrade()
+        if upgrade is None or upgrade.status is not UpgradeStatus.INCOMPLETE:
+            return LastUpgrade(upgrade)
+        updated = await self._update_manual_nodes(upgrade)
+        # Store the result, so that it outlasts later outages of those nodes, unless another upgrade has started since.
+        if updated != upgrade and self._get_last_upgrade() is upgrade:
+            self._rollout, self._last_recorded_upgrade = None, updated
+            await self._record.write(updated)
+        return LastUpgrade(updated)
+
+    async def _update_manual_nodes(self, upgrade: Upgrade) -> Upgrade:
+        """Return an incomplete upgrade updated with the nodes that were since upgraded manually, or removed."""
+        nodes = {each.node_id: each for each in upgrade.nodes if is_member(self._fsm.state, each.node_id)}
+
+        async def update(node: NodeUpgrade) -> None:
+            # A node that does not respond is not known to be upgraded.
+            with suppress(GatewayError):
+                installed = await self._nodes.call(node.node_id, INSTALLATION, None)
+                if installed.digest == upgrade.digest and (installed.swap is None or installed.swap.state.is_final):
+                    nodes[node.node_id] = replace(node, status=NodeUpgradeStatus.UPGRADED, message="", command="")
+
+        with trio.move_on_after(READ_UPGRADE.timeout_s / 2):
+            async with trio.open_nursery() as nursery:
+                for node in nodes.values():
+                    if node.status is NodeUpgradeStatus.MANUAL:
+                        nursery.start_soon(update, node)
+        updated = replace(upgrade, nodes=list(nodes.values()))
+        return upgrade if updated == upgrade else mark_completed_or_incomplete(updated)
 
     def _get_running_rollout(self) -> RollingUpgrade | None:
         rollout = self._rollout

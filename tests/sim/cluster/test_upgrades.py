@@ -252,6 +252,23 @@ def test_packages_are_named_and_releases_are_upgraded_by_ssh(machines: Machines,
     assert (statuses(report)[old.name], statuses(report)[packaged.name]) == ("current", "manual")
 
 
+def test_an_incomplete_upgrade_is_completed_by_upgrading_the_remaining_nodes_manually(cluster, machines) -> None:
+    for number in (2, 3):
+        machines[number].change(method=Method.DEB, obstacle="it was not installed by the install script")
+    machines[1].install(NEW)
+    started = upgrade(cluster, 1, code=1)
+
+    machines[2].change(digest=NEW)
+    report = upgrade(cluster, 2, "--status")
+    assert (report["status"], report["message"].count(cluster.node(2).name)) == ("incomplete", 0)
+    machines[3].change(digest=NEW)
+    report = upgrade(cluster, 2, "--status")
+    assert (report["status"], report["backup"]) == ("completed", started["backup"])
+    assert sorted(statuses(report).values()) == ["current", "upgraded", "upgraded"]
+    cluster.node(3).kill9()
+    assert upgrade(cluster, 1, "--status") == report
+
+
 def test_a_node_waits_for_the_restore_that_it_runs_and_the_upgrade_is_visible(cluster, machines: Machines) -> None:
     chief, (second, source) = leader(cluster), followers(cluster)
     machines[source.number].install(NEW)
