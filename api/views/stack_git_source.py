@@ -12,6 +12,7 @@ from api.views.build_settings_update import BuildChange
 from api.views.pipeline_run import explain_pipeline_run_status
 from consensus.apply.pipeline_run import runs_of
 from consensus.encoding.timestamp import format_utc
+from consensus.log.feature_levels import STORED_SOURCES
 from consensus.model.namespace import Name
 from consensus.model.pipeline import FIRST_POLL_INTERVAL, PipelineBuild, PipelineSpec
 from consensus.model.pipeline_run import PipelineRun, PipelineRunStatus
@@ -19,6 +20,8 @@ from consensus.model.pipeline_stack import IgnoredFile, PipelineStack, StackForm
 from consensus.model.sizes_and_durations import Duration
 from consensus.queries.stacks.git_stacks import find_stack_pipeline
 from consensus.queries.stacks.stack_drift import Drift, list_drift
+from consensus.queries.stacks.stack_rendering import find_rendering
+from consensus.queries.stacks.stack_state import find_current_deploy
 from consensus.store.state import State
 
 
@@ -101,8 +104,8 @@ class StackSource(Struct, frozen=True, kw_only=True):
             come from git.
         rolled_back: whether a rollback or restore returned the stack to that commit. It then stays there until the next
             push.
-        drifted: whether the stack differs from the result of that deploy. Null before the first deploy, and during a
-            run.
+        drifted: whether the stack differs from the result of that deploy. Null before the first deploy, during a
+            run, and if a settings change by version 0.7.0 may hide a difference.
         drift: the objects that differ.
         last_run: the newest run. Null before the first run.
         seen_at: when a poll or a deploy last read the repository, accurate to a few minutes. Null if none has.
@@ -142,6 +145,13 @@ def _describe_pipeline_run(state: State, run: PipelineRun) -> StackRun:
     )
 
 
+def _may_hide_drift(state: State, stack: str) -> bool:
+    """Return whether the current deploy is a settings change by version 0.7.0, which recorded drift as deployed."""
+    current = find_current_deploy(state, stack)
+    is_imported = state.feature_level >= STORED_SOURCES and find_rendering(state, stack) is None
+    return is_imported and current is not None and bool(current.source.settings)
+
+
 def describe_git_source(state: State, stack: str) -> StackSource | None:
     """Return the view of the stack's git source, or None if the stack is not deployed from git."""
     pipeline = find_stack_pipeline(state, stack)
@@ -151,6 +161,8 @@ def describe_git_source(state: State, stack: str) -> StackSource | None:
     drift = None
     if deployed is not None and not any(run.status is PipelineRunStatus.RUNNING for run in runs):
         drift = list_drift(state, stack, deployed.objects)
+        if not drift and _may_hide_drift(state, stack):
+            drift = None
     # A rollback reads a specific commit, so it does not count as checking the branch.
     by_run = pipeline.deployed
     seen_at_s = max(pipeline.seen_at_s, 0.0 if by_run is None or by_run.is_rollback else by_run.at_s)

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 
 from tests.stored.docker_site import POSTGRES_MAJOR, SECRETS, describe_project, describe_settings
+from tests.support.cluster import PROGRAM
 from tests.support.engine_api import EngineApi
 from tests.support.git_server import GitServer
 from tests.support.postgres_images import make_archive, name_image, why_missing
 from tests.support.program_images import REDIS_IMAGE, redis_archive
 from tests.support.released import RELEASES, released_program
+from tests.support.stack_site import write_files
 from tests.support.upgraded_site import IDLE, open_released_site
 
 soak = pytest.mark.soak
@@ -133,6 +136,46 @@ def test_every_kind_of_stack_keeps_its_containers(docker_host, tmp_path, monkeyp
             site.run(f"stack rollback forum --to {old['forum']} --exact")
             check_values(None)
             assert site.list_restarted(before) == {"manual/web", "unfinished/web", "kiosk/web", "forum/web"}
+
+
+@soak
+@pytest.mark.docker
+def test_a_git_stack_shows_only_what_is_known_before_its_first_push(docker_host, tmp_path, monkeypatch):
+    with GitServer(tmp_path) as git:
+        monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
+        with open_released_site(tmp_path, nodes=1, docker_host=docker_host) as site:
+            git.push("First", {"compose.yaml": json.dumps(describe_shop())})
+            site.create_secret("shop", "token", "first-token")
+            site.run(f"stack deploy shop --repository {git.url} --variable TITLE=a --secret-variable TOKEN=token")
+            site.run("app update shop/web --env BY_HAND=1")
+            site.run("env set MODE=saved --service web -n shop")
+            site.upgrade(1)
+
+            def list_sources():
+                rows = json.loads(site.run("env ls -n shop -o json"))
+                return {row["name"]: row["source"] for row in rows if row["service"] is None}
+
+            def read_sync():
+                return re.search("unknown|drifted|in sync", site.run("stack ls"))[0]
+
+            assert (read_sync(), list_sources()) == ("unknown", {"TITLE": "setting", "TOKEN": "secret"})
+            for name, left in (("TITLE", {"TOKEN": "secret"}), ("TOKEN", {})):
+                site.run(f"env unset {name} -n shop")
+                assert (read_sync(), list_sources()) == ("drifted", left)
+            site.run("pipeline trigger shop --follow")
+            assert (read_sync(), list_sources()) == ("in sync", {})
+
+
+@soak
+def test_the_new_cli_explains_what_an_older_node_rejects(tmp_path):
+    # Without its own metadata, the released program would report the version of this checkout.
+    write_files(tmp_path, {"released/hivemind-0.7.0.dist-info/METADATA": "Name: hivemind\nVersion: 0.7.0\n"})
+    with open_released_site(tmp_path, nodes=1) as site:
+        site.deploy("shop", describe_shop())
+        site.client = PROGRAM
+        printed = site.run("set web -n shop --stop-grace-period 3s", fails=True)
+        assert "unknown field" in printed
+        assert "runs version 0.7.0, which may lack an option" in printed
 
 
 @soak

@@ -17,7 +17,7 @@ from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import GENERATED_MARKER, has_build_settings
 from api.formats.compose.stored.rendered_specs import collect_deployed_objects, load_settings_and_rendering
 from api.formats.compose.stored.secret_variables import parse_stored_dot_env
-from api.formats.compose.stored.stored_files import load_files
+from api.formats.compose.stored.stored_files import load_files, omit_stack_variables
 from api.formats.compose.stored.stored_variables import list_secret_variables
 from consensus.model.app_spec import AppSpec
 from consensus.model.catalog_source import TEMPLATE_SECRET
@@ -139,6 +139,7 @@ class StackSettingsAnswer(Struct, frozen=True, kw_only=True):
 async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
     """Return the API view of a stack's settings. Raises ApiError."""
     (settings, rendering), files = await load_settings_and_rendering(call, stack), await load_files(call, stack)
+    files = files and omit_stack_variables(files, rendering.source)
     state, deployed = call.state, rendering.apps
     hidden = {value for _, value in list_secret_variables(call, stack) if len(value) >= MIN_SECRET_LENGTH}
     origin: Source = "files" if find_row_by_name(state, "secrets", stack, TEMPLATE_SECRET) is None else "template"

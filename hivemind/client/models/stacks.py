@@ -140,8 +140,8 @@ class StackSource(Struct, frozen=True, kw_only=True):
         deployed_at: describe the running version. Null if that version is not known to come from git.
         rolled_back: whether a rollback or restore returned the stack to that commit. It then stays there until the next
             push.
-        drifted: whether the stack differs from the result of that deploy. Null before the first deploy, and during a
-            run.
+        drifted: whether the stack differs from the result of that deploy. Null before the first deploy, during a run,
+            and if a settings change by version 0.7.0 may hide a difference.
         drift: the objects that differ.
         last_run: the newest run. Null before the first run.
         seen_at: when a poll or a deploy last read the repository, accurate to a few minutes. Null if none has.

@@ -31,6 +31,7 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.ownership import AuthorRights
 from consensus.model.secret import SecretUnavailable
 from consensus.model.secret_and_config_versions import MAX_BYTES
+from consensus.model.stack_rendering import StoredSource
 from consensus.queries.security.version_authors import find_author_permission_level
 from consensus.queries.stacks.owned_objects import EXTERNAL_LABEL, format_external_label_entry, list_deploy_created_keys
 
@@ -63,6 +64,14 @@ async def load_files(call: Call, stack: str, version: int = 0) -> ComposeFiles |
         name: _replace_secret_with_reference(call, stack, name, text) for name, text in files.environment.items()
     }
     return replace(_omit_decrypted_values(files), environment=environment)
+
+
+def omit_stack_variables(files: ComposeFiles, source: StoredSource) -> ComposeFiles:
+    """Return the files of `source` without the stack variables, which git deploys by version 0.7.0 stored with them."""
+    if not source.commit:
+        return files
+    own = {name: text for name, text in files.environment.items() if name not in source.variables}
+    return replace(files, environment=own)
 
 
 def _replace_secret_with_reference(call: Call, stack: str, name: str, text: str) -> str:

@@ -24,7 +24,7 @@ from api.formats.compose.files import ComposeFiles
 from api.formats.compose.stored.decrypted_values import extract_decrypted_values
 from api.formats.compose.stored.reinterpolation import InterpolatedProject, compare_interpolations, read_files
 from api.formats.compose.stored.secret_variables import select_used_database_variables
-from api.formats.compose.stored.stored_files import load_files
+from api.formats.compose.stored.stored_files import load_files, omit_stack_variables
 from api.formats.compose.stored.stored_variables import list_stored_and_past_secrets
 from api.http.errors import InvalidRequest
 from api.specs.stored_input_guard import limit_to_author_permissions
@@ -146,10 +146,7 @@ class StoredStackRenderer:
         row = find_stack_files_secret(call.state, stack)
         if self._files is None and self.source.has_files and row is not None and version in (0, *row.versions):
             self._files = await load_files(call, stack, version)
-            if self._files is not None and self.source.commit:
-                # Git deploys by version 0.7.0 stored the stack variables with the files.
-                own = {key: text for key, text in self._files.environment.items() if key not in self.source.variables}
-                self._files = replace(self._files, environment=own)
+            self._files = self._files and omit_stack_variables(self._files, self.source)
             decrypted, _ = await extract_decrypted_values(call, stack, {}, self._files, [])
             self._others = [*decrypted.items(), *list_stored_and_past_secrets(call, stack)]
         return self._files is not None

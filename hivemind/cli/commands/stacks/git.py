@@ -286,7 +286,7 @@ def _describe_sync_status(source: Mapping[str, Any]) -> str:
     has_failed = status == "failed" and not source["last_run"].get("deployed_by")
     states = {"failed": has_failed, "drifted": source["drifted"], "rolled back": source["rolled_back"]}
     states["unreadable"] = source.get("poll_error")
-    usual = "not deployed" if source["commit_hash"] is None else "in sync"
+    usual = "not deployed" if source["commit_hash"] is None else "unknown" if source["drifted"] is None else "in sync"
     return ", ".join(name for name, holds in states.items() if holds) or usual
 
 

@@ -109,8 +109,8 @@ type StackSource struct {
 	// RolledBack: whether a rollback or restore returned the stack to that commit. It then stays there until the next
 	// push.
 	RolledBack *bool `json:"rolled_back,omitempty"`
-	// Drifted: whether the stack differs from the result of that deploy. Null before the first deploy, and during a
-	// run.
+	// Drifted: whether the stack differs from the result of that deploy. Null before the first deploy, during a run,
+	// and if a settings change by version 0.7.0 may hide a difference.
 	Drifted *bool `json:"drifted,omitempty"`
 	// Drift: the objects that differ.
 	Drift []Drift `json:"drift,omitempty"`
