@@ -82,10 +82,10 @@ def install(machine: Machine, archive: Path, options: str = "", *, check: bool =
 
 
 @contextmanager
-def open_cluster(size: int, archive: Path, *, docker: bool = False) -> Iterator[DebianLab]:
+def open_cluster(size: int, archive: Path, *, docker: bool = False, pools: bool = False) -> Iterator[DebianLab]:
     """Open a cluster whose nodes are named as its machines, and log in on each. Skips the test where it cannot run.
 
-    Without `docker`, the nodes have the process engine.
+    Without `docker`, the nodes have the process engine. With `pools`, they can create storage pools.
     """
     if (reason := why_no_debian()) is not None:
         pytest.skip(reason)
@@ -98,6 +98,8 @@ def open_cluster(size: int, archive: Path, *, docker: bool = False) -> Iterator[
             else:
                 entry = f"join: {first.address}\ntoken: {_read_token(first)}\n"
                 _copy_program(first, machine)
+            if pools:
+                machine.shell("mknod /dev/loop-control c 10 237")
             (machine.root / "root/config.yaml").write_text(f"name: {machine.name}\n{engine}{entry}")
             install(machine, archive, "--config config.yaml")
             if machine is first:

@@ -55,10 +55,12 @@ def read_replication(machine: Machine):
 def wait_until_protected(machine: Machine) -> None:
     def is_protected() -> bool:
         replication = read_replication(machine)
-        return replication["auto_failover"] and replication["ready"] == replication["wanted"]
+        assert replication["auto_failover"], replication
+        assert replication["ready"] == replication["wanted"], replication
+        return True
 
     machine.shell("hivemind wait --nodes 3 --timeout 180")
-    wait_until(is_protected, 180, "the replicas", poll_s=2)
+    wait_until(is_protected, 90, "the replicas", poll_s=2, errors=(AssertionError,))
 
 
 @contextmanager
@@ -100,7 +102,7 @@ def expect_no_lost_write(lab: DebianLab, what: str) -> Iterator[None]:
 
 def test_a_version_that_cannot_start_on_the_writer_loses_no_write(tmp_path: Path) -> None:
     checkout = pack_checkout(tmp_path)
-    with open_cluster(3, pack_release(tmp_path, LAST_RELEASE), docker=True) as lab:
+    with open_cluster(3, pack_release(tmp_path, LAST_RELEASE), docker=True, pools=True) as lab:
         first, source, third = lab.machines
         broken = {name: text + break_on(third, FAULT)[name] for name, text in break_on(source, FAULT).items()}
         new = vary(checkout, tmp_path / "new.tar", broken)

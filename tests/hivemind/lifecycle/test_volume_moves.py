@@ -13,6 +13,7 @@ from consensus.replica.proposer import CommittedCommand
 from hivemind.lifecycle import shutdown_handover
 from hivemind.lifecycle.leaving import DRAIN_TIMEOUT_S, LeaveHandler
 from hivemind.lifecycle.shutdown_handover import ShutdownHandover
+from hivemind.lifecycle.writer_handover import WriterHandover
 from runtime.peers.errors import PeerRefusal
 from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
 
@@ -110,12 +111,13 @@ async def test_a_node_with_a_volume_that_has_no_copy_yet_refuses_to_leave(autoju
 # -- shutdown
 
 
-def make_shutdown(cluster, *, is_stopping=True, has_leader=True):
+def make_shutdown(cluster, *, is_stopping=True, has_leader=True, is_replaced=False):
     async def ask():
         assert is_stopping is not None, "systemd is asked without need"
         return is_stopping
 
-    return ShutdownHandover("n1", cluster.fsm, make_proposer(cluster), has_leader=lambda: has_leader, is_final=ask)
+    queries = {"has_leader": lambda: has_leader, "is_final": ask, "is_replaced": lambda: is_replaced}
+    return ShutdownHandover("n1", cluster.fsm, make_proposer(cluster), **queries)
 
 
 async def test_a_shutdown_waits_for_the_handover_and_tries_the_next_copy(autojump_clock):
@@ -139,6 +141,38 @@ async def test_a_restart_of_the_daemon_moves_nothing(autojump_clock):
     await make_shutdown(cluster, is_stopping=False).hand_over()
     await make_shutdown(Cluster(), is_stopping=None).hand_over()
     assert cluster.fsm.index == before
+
+
+@pytest.mark.parametrize(("failover", "moves"), [("auto", True), ("manual", False)])
+async def test_a_restart_into_another_version_moves_what_could_fail_over(autojump_clock, failover, moves):
+    cluster = make_copied(failover=failover)
+    async with running(make_shutdown(cluster, is_stopping=False, is_replaced=True).hand_over) as done:
+        assert (cluster.group.handover is not None, done.is_set()) == (moves, not moves)
+
+
+def make_upgrade_handover(cluster):
+    options = {"reason": "move", "has_leader": lambda: True, "leaderless_s": 10.0}
+    return WriterHandover("n1", cluster.fsm, make_proposer(cluster), **options)
+
+
+@pytest.mark.parametrize("is_users", [False, True])
+async def test_a_cancelled_upgrade_cancels_only_its_own_move(autojump_clock, is_users):
+    cluster, limit = make_copied(), trio.move_on_after(900)
+    if is_users:
+        cluster.accepted(c.BeginHandover("data", "n2"))
+    async with running(lambda: make_upgrade_handover(cluster).hand_over([cluster.group], limit)) as done:
+        assert cluster.group.handover is not None
+        limit.cancel()
+        assert await is_over(done)
+    assert (cluster.group.handover is not None) == is_users
+
+
+async def test_only_a_shutdown_overrides_min_available(autojump_clock):
+    cluster = make_copied(app={"min_available": 1})
+    problems = await make_upgrade_handover(cluster).hand_over([cluster.group], trio.move_on_after(900))
+    assert ("min_available" in problems["data"], cluster.group.handover) == (True, None)
+    async with running(make_shutdown(cluster).hand_over):
+        assert cluster.group.handover is not None
 
 
 async def test_a_shutdown_does_not_wait_for_a_whole_copy(autojump_clock):

@@ -45,8 +45,9 @@ def upgrade(
     """Rolling upgrade: bring all nodes to the newest node's version.
 
     Install the new version on one machine first. This command backs up the cluster's state, then upgrades one node at a
-    time, the leader last. Containers keep running. If a node does not come back, it is rolled back and the upgrade
-    stops. For nodes installed from a package or in a container, it prints the command to run.
+    time, the leader last. Containers keep running, except that replicated volumes first move to another node with their
+    apps. If a node does not come back, it is rolled back and the upgrade stops. For nodes installed from a package or
+    in a container, it prints the command to run.
 
     The upgrade continues after Ctrl-C. Run the command again to follow it, or to resume after a failure. Exits 1 unless
     all nodes end up upgraded.
