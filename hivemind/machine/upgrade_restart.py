@@ -38,21 +38,24 @@ def stop_writer_for_upgrade(data_dir: Path) -> None:
     if not systemd_service.is_running():
         return
     is_on_trial = trial.is_on_trial(method.find_installation_folder())
+    if _needs_handover(data_dir, is_on_trial=is_on_trial):
+        systemd_service.stop()
+        if is_on_trial:
+            _require_handed_over(data_dir)
+
+
+def _needs_handover(data_dir: Path, *, is_on_trial: bool) -> bool:
+    """Return whether the running daemon must hand volumes over. Raises ServiceError in a trial if it cannot."""
     try:
         node_id, state = Identity.load(data_dir).node_id, _read_running_state(data_dir)
-    except _READ_ERRORS as error:
-        # A stop is safe in any case, and afterwards no daemon changes the files.
-        print(f"The state cannot be read ({error}), so any replicated volumes are handed over.", file=sys.stderr)
-    else:
-        groups = writer_handover.list_groups_that_fail_over(state, node_id)
-        if not groups or not (is_on_trial or state.nodes[node_id].facts.version != VERSION):
-            return
-        for group in groups:
-            if is_on_trial and (problem := writer_handover.explain_handover_blocker(state, group)):
-                raise ServiceError(writer_handover.describe_refused_upgrade(state, group, problem))
-    systemd_service.stop()
-    if is_on_trial:
-        _require_handed_over(data_dir)
+    except _READ_ERRORS:
+        # The daemon may have compacted its log during the copy. A stop is safe in any case.
+        return True
+    groups = writer_handover.list_groups_that_fail_over(state, node_id)
+    for group in groups if is_on_trial else ():
+        if problem := writer_handover.explain_handover_blocker(state, group):
+            raise ServiceError(writer_handover.describe_refused_upgrade(state, group, problem))
+    return bool(groups) and (is_on_trial or state.nodes[node_id].facts.version != VERSION)
 
 
 def _read_running_state(data_dir: Path) -> State:

@@ -44,7 +44,7 @@ MECHANISMS = {
             "hivemind/credentials/password_reset.py": "a user waits for the answer",
             "hivemind/lifecycle/join_handler.py": "a newcomer waits for the answer",
             "hivemind/lifecycle/node_announcer.py": "a daemon that stops has little time",
-            "hivemind/lifecycle/shutdown_handover.py": "a daemon that stops has little time",
+            "hivemind/lifecycle/writer_handover.py": "a daemon that stops has little time",
             "hivemind/orchestrator/leader_term_loop.py": (
                 "a round ends at the first missing answer, with a timeout of its own"
             ),
