@@ -12,6 +12,7 @@ from __future__ import annotations
 import shutil
 import sys
 import tempfile
+from importlib.metadata import version
 from pathlib import Path
 
 from consensus.store.state import State
@@ -19,7 +20,6 @@ from hivemind.installation import method, trial
 from hivemind.lifecycle import writer_handover
 from hivemind.machine import systemd_service
 from hivemind.machine.systemd_service import ServiceError
-from hivemind.node.process import VERSION
 from hivemind.peer.identity import Identity
 from hivemind.recovery import offline
 from hivemind.recovery.backup_file import BACKUP_ERRORS
@@ -55,7 +55,7 @@ def _needs_handover(data_dir: Path, *, is_on_trial: bool) -> bool:
     for group in groups if is_on_trial else ():
         if problem := writer_handover.explain_handover_blocker(state, group):
             raise ServiceError(writer_handover.describe_refused_upgrade(state, group, problem))
-    return bool(groups) and (is_on_trial or state.nodes[node_id].facts.version != VERSION)
+    return bool(groups) and (is_on_trial or state.nodes[node_id].facts.version != version("hivemind"))
 
 
 def _read_running_state(data_dir: Path) -> State:

@@ -109,9 +109,17 @@ def test_a_version_that_cannot_start_on_the_writer_loses_no_write(tmp_path: Path
         deploy_uploads(lab, tmp_path, source)
 
         # No node has the new version yet, so only its installer can prepare the node.
+        containers = source.shell("docker ps -q --filter name=uploads")
+        first.shell(f"hivemind node drain {first.name} && hivemind node drain {third.name}")
+        assert f"cannot move off node {source.name}" in install(source, new, check=False)
+        assert source.shell("docker ps -q --filter name=uploads") == containers
+        first.shell(f"hivemind node activate {first.name} && hivemind node activate {third.name}")
+        wait_until_protected(first)
+
         source.shell("touch /root/broken")
         with expect_no_lost_write(lab, "an installation that fails"):
-            assert "this version is broken" in install(source, new, check=False)
+            assert "Rolled back this machine" in install(source, new, check=False)
+        assert "this version is broken" in source.shell("journalctl -u hivemind")
         source.shell("rm /root/broken")
         install(source, new)
         wait_until_protected(first)
@@ -125,6 +133,7 @@ def test_a_version_that_cannot_start_on_the_writer_loses_no_write(tmp_path: Path
             print(printed)
             assert f"node {third.name} was rolled back" in printed
             assert printed.endswith("exit 1")
+        assert "this version is broken" in third.shell("journalctl -u hivemind")
 
         third.shell("rm /root/broken")
         with expect_no_lost_write(lab, "a cluster upgrade that succeeds"):
@@ -143,3 +152,9 @@ def test_a_version_that_cannot_start_on_the_writer_loses_no_write(tmp_path: Path
             writer.shell(f"cp -a {folder}/current/ {folder}/other && ln -sfn other {folder}/current")
             writer.shell("systemctl restart hivemind")
         assert read_replication(first)["writer"] != writer.name
+
+        # The writer stops last, without a quorum.
+        last = read_replication(first)["writer"]
+        for machine in sorted(lab.machines, key=lambda each: each.name == last):
+            machine.shell("timeout 30 systemctl stop hivemind")
+            assert machine.shell("systemctl show -p Result --value hivemind") == "success"

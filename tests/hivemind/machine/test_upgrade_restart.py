@@ -20,7 +20,8 @@ class Machine:
         patch.setattr(upgrade_restart.trial, "is_on_trial", lambda _: is_on_trial)
         patch.setattr(upgrade_restart.Identity, "load", lambda _: SimpleNamespace(node_id="n1"))
         patch.setattr(upgrade_restart.offline, "replay", self._replay)
-        patch.setattr(upgrade_restart, "VERSION", cluster.state.nodes["n1"].facts.version + ".1" * is_other_version)
+        version = cluster.state.nodes["n1"].facts.version + ".1" * is_other_version
+        patch.setattr(upgrade_restart, "version", lambda _: version)
 
     def _stop(self):
         self.is_stopped = True
