@@ -32,7 +32,7 @@ from api.views.volume import VolumeItem, make_volume_item, map_tasks_by_volume
 from consensus.authorization.access import Access
 from consensus.commands import BindVolume, CreateVolume, ResetVolume
 from consensus.encoding.timestamp import format_utc
-from consensus.log.feature_levels import HOST_PATH_MOVES, MIGRATION_RECORDS
+from consensus.log.feature_levels import HOST_PATH_MOVES, INITIAL_SYNCS, MIGRATION_RECORDS
 from consensus.model.backup import BackupSchedule
 from consensus.model.migration_record import MigrationRecords
 from consensus.model.namespace import Name, strip_namespace
@@ -270,8 +270,13 @@ async def sync(call: Call) -> Response:
     """Sync a local folder's edits to a volume, without overwriting files that containers have changed.
 
     The body is a compressed tar archive with ``index.json``, which describes the folder, and the contents of the
-    edited files, named by their SHA-256. `hivemind stack deploy` sends it.
+    edited files, named by their SHA-256. `hivemind stack deploy` sends it. With ``initial``, the index is followed by
+    the folder's whole tree, as in a backup, which fills a volume that has no data yet.
     """
+    if call.query.boolean("initial"):
+        return await _sync_initially(call)
+    if call.query.text("node") is not None:
+        raise InvalidRequest("parameter 'node': expected only together with 'initial'")
     if not (dry_run := call.query.boolean("dry_run")):
         await catch_up_before_volume_write(call, call.path["volume_name"])
     volume = call.require_row_named_in_path(call.state.volumes, "volume_name", "volume")
@@ -286,6 +291,23 @@ async def sync(call: Call) -> Response:
     if not (dry_run or report.conflicts):
         call.note(f"{len(report.copied)} files copied, {len(report.removed)} removed")
     return Response(report)
+
+
+async def _sync_initially(call: Call) -> Response:
+    if call.query.boolean("dry_run"):
+        raise InvalidRequest("parameter 'dry_run': expected false together with 'initial'")
+    if call.state.feature_level < INITIAL_SYNCS:
+        raise translate_refusal(refuse_feature_level(call.state.feature_level, INITIAL_SYNCS))
+    volume = require_local_volume(call)
+    if volume.node_id is not None:
+        raise Conflict(f"volume {volume.name!r} already has data on node {volume.node_id}: deploy again")
+    node_id = choose_restore_node(call, volume, call.query.text("node"))
+    _require_volume_unused(call, volume, node_id)
+    fill = partial(call.deps.volumes.sync_initially, node_id, volume.name, call.upload_chunks)
+    await _replace_volume_data(call, volume, node_id, fill, "Folder copied", "the copy of a folder")
+    return Response(
+        SyncReport(copied=[], removed=[], conflicts=[], left=[], complete=False, up_to_date=False, node_id=node_id)
+    )
 
 
 async def restore_stored(call: Call) -> Response:
@@ -637,7 +659,11 @@ ROUTES = (
         permission="volumes:update",
         handler=sync,
         owner=_VOLUME,
-        parameters=(Parameter("dry_run", Kind.BOOLEAN, "only list the edits; the archive needs only its index"),),
+        parameters=(
+            Parameter("dry_run", Kind.BOOLEAN, "only list the edits; the archive needs only its index"),
+            Parameter("initial", Kind.BOOLEAN, "fill a volume that has no data with the whole folder"),
+            _NODE,
+        ),
         upload=True,
         answer=SyncReport,
         batchable=False,

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import os
 import shlex
-import tempfile
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -18,14 +18,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.views.stack import FOLDER_LABEL, LABEL
-from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
 from hivemind.deploying.errors import DeployError, InvalidInput
 from hivemind.deploying.events import DeployWarning, Notice, Report
 from hivemind.deploying.folder_conflict_choices import FolderConflictChoices
-from hivemind.deploying.folder_upload import Write, index_folder, sync_files_to_volume, upload_packed_archive
+from hivemind.deploying.folder_upload import index_folder, sync_files_to_volume
 from runtime.portable_files import make_relative
-from runtime.volumes.archives import archive
+from runtime.volumes.archives.archive import ArchiveError
 from runtime.volumes.sync.folder_plan import ROOT, FolderIndex, SyncReport, is_within
 
 if TYPE_CHECKING:
@@ -232,7 +231,7 @@ async def copy_local_edits_to_volumes(client: Client, edits: Mapping[str, Folder
         paths = each.report.copied if each.report.complete else each.index.entries
         try:
             sync = await sync_files_to_volume(client, name, each.folder, each.index, paths)
-        except OSError as error:
+        except (OSError, ArchiveError) as error:
             raise DeployError(f"{each.folder.path}: {error}") from error
         if sync.conflicts:
             raise DeployError(next(_describe_skipped_edits(name, replace(each, report=sync))))
@@ -259,24 +258,24 @@ async def fill_empty_volumes(
             continue
         if name not in present and await _create_folder_volume(client, project, name, folder):
             homes[name] = ALL_NODES
-        report(Notice(_describe_folder_copy(project, name, on_all_nodes=homes.get(name) == ALL_NODES)))
+        is_initial = homes.get(name) != ALL_NODES
+        report(Notice(_describe_folder_copy(project, name, on_all_nodes=not is_initial)))
         try:
-            if homes.get(name) == ALL_NODES:
-                index = await trio.to_thread.run_sync(index_folder, folder)
-                await sync_files_to_volume(client, name, folder, index, index.entries)
-            else:
-                homes[name] = await _copy_folder_to_empty_volume(
-                    client, name, folder, report, node=_find_co_mounted_volume_node(project, name, homes)
-                )
+            index = await trio.to_thread.run_sync(partial(index_folder, folder, skips_invalid_names=is_initial))
+            node = _find_co_mounted_volume_node(project, name, homes) if is_initial else None
+            sync = await sync_files_to_volume(
+                client, name, folder, index, index.entries, is_initial=is_initial, node=node
+            )
         except BaseException as error:
             if name not in present:
                 # Ignore API errors: pipeline runs are not allowed to delete volumes, and the next deploy fills an empty
                 # volume anyway.
                 with trio.move_on_after(_CLEANUP_TIMEOUT_S, shield=True), suppress(ApiError):
                     await client.post("/volumes/delete", {"name": name, "force": True})
-            if isinstance(error, OSError):
+            if isinstance(error, OSError | ArchiveError):
                 raise DeployError(f"{folder.path}: {error}") from error
             raise
+        homes[name] = sync.node_id or homes.get(name)
         filled.add(name)
     return filled
 
@@ -356,29 +355,3 @@ def _find_co_mounted_volume_node(project: Project, name: str, homes: Mapping[str
                 if homes.get(other) not in (None, ALL_NODES):
                     return homes[other]
     return None
-
-
-async def _copy_folder_to_empty_volume(
-    client: Client, name: str, folder: FolderBackedVolume, report: Report, *, node: str | None
-) -> str:
-    """Copy a folder to an empty volume, and return the volume's node."""
-    is_whole = "" in folder.parts
-
-    def pack(write: Write) -> None:
-        with tempfile.TemporaryDirectory() as empty:
-            if archive.write_archive(folder.path.resolve() if is_whole else Path(empty), write, "zstd"):
-                raise archive.ArchiveError("a file changed while it was read")
-
-    params = {} if node is None else {"node": node}
-    answer = await upload_packed_archive(client, f"/volumes/{path_part(name)}/restore", pack, **params)
-    try:
-        # After a full copy, this sync only records the baseline against which later deploys detect edits.
-        index = await trio.to_thread.run_sync(index_folder, folder)
-        await sync_files_to_volume(client, name, folder, index, () if is_whole else index.entries)
-    except (OSError, ApiError) as error:
-        if not is_whole:
-            raise
-        report(
-            DeployWarning(f"later edits of {_format_local_path_for_display(folder.path)} may need --overwrite: {error}")
-        )
-    return str(answer["node_id"])

@@ -2,23 +2,32 @@
 
 from __future__ import annotations
 
-import gzip
-import io
 import os
 import posixpath
 import tarfile
 from collections.abc import Callable, Collection
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, cast
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 import trio
+from msgspec.structs import replace
 
 from hivemind.client.address import path_part
+from hivemind.client.errors import ApiError
+from hivemind.deploying.older_node_fallbacks import is_initial_sync_unsupported
 from hivemind.exception_groups import first_error
-from runtime.volumes.archives.archive import CHUNK_BYTES
+from runtime.volumes.archives.archive import (
+    CHUNK_BYTES,
+    ArchiveError,
+    fail_if_directory_replaced,
+    write_archive,
+    write_compressed,
+)
+from runtime.volumes.archives.tar_writer import SymlinkSafePaths, TarWriter
 from runtime.volumes.sync.folder_entries import describe_file
-from runtime.volumes.sync.folder_plan import INDEX, Entry, FolderIndex, SyncReport, is_within
+from runtime.volumes.sync.folder_plan import INDEX, Entry, FolderIndex, SyncReport, is_within, list_parent_paths
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import FolderBackedVolume
@@ -27,14 +36,22 @@ if TYPE_CHECKING:
 Write = Callable[[bytes], None]
 
 
-def index_folder(folder: FolderBackedVolume) -> FolderIndex:
+def _list_existing_parts(folder: FolderBackedVolume) -> list[str]:
+    return sorted(part for part in folder.parts if (folder.path / part).exists())
+
+
+def _list_outermost(parts: Collection[str]) -> list[str]:
+    return [part for part in parts if not is_within(part, set(parts) - {part})]
+
+
+def index_folder(folder: FolderBackedVolume, *, skips_invalid_names: bool = False) -> FolderIndex:
     """Index the existing files in the mounted parts of a folder, skipping sockets, pipes and devices.
 
-    Raises OSError.
+    Raises OSError, also for a name that is not UTF-8, unless `skips_invalid_names` is true.
     """
     entries: dict[str, Entry] = {}
-    parts = sorted(part for part in folder.parts if (folder.path / part).exists())
-    waiting = [part for part in parts if not is_within(part, set(parts) - {part})]
+    parts = _list_existing_parts(folder)
+    waiting = _list_outermost(parts)
     tops = set(waiting)
     for parent in {parent.as_posix() for part in tops for parent in Path(part).parents[:-1]}:
         entries[parent] = describe_file(str(folder.path / parent), (folder.path / parent).stat())
@@ -51,6 +68,8 @@ def index_folder(folder: FolderBackedVolume) -> FolderIndex:
                 raise
             continue
         if any("\ud800" <= letter <= "\udfff" for letter in name + entry.content):
+            if skips_invalid_names:
+                continue
             raise OSError(f"expected names in UTF-8, got {str(path)!r}")
         waiting += [posixpath.join(name, each) for each in inner]
         if name and entry.kind != "other":
@@ -59,49 +78,113 @@ def index_folder(folder: FolderBackedVolume) -> FolderIndex:
 
 
 async def sync_files_to_volume(
-    client: Client, name: str, folder: FolderBackedVolume, index: FolderIndex, paths: Collection[str] | None
+    client: Client,
+    name: str,
+    folder: FolderBackedVolume,
+    index: FolderIndex,
+    paths: Collection[str] | None,
+    *,
+    is_initial: bool = False,
+    node: str | None = None,
 ) -> SyncReport:
     """Sync the files `paths` to the volume `name`, or do a dry run if `paths` is None.
 
-    Raises ClientError or OSError.
+    With `is_initial`, the volume has no node yet, and gets the whole folder with all its metadata, or nothing. The
+    cluster chooses the volume's node, unless `node` is given.
+
+    Raises ClientError, ArchiveError or OSError.
     """
 
-    def pack(write: Write) -> None:
-        with (
-            io.BufferedWriter(_CallbackWriter(write), CHUNK_BYTES) as sink,
-            gzip.GzipFile(fileobj=cast(BinaryIO, sink), mode="wb", compresslevel=1) as packed,
-            tarfile.open(fileobj=packed, mode="w|") as tar,
-        ):
-            data = msgspec.json.encode(index)
-            tar.addfile(_make_tar_member(INDEX, len(data)), io.BytesIO(data))
-            files = {index.entries[path].content: path for path in paths or () if index.entries[path].kind == "file"}
-            for digest, path in files.items():
-                with (folder.path / path).open("rb") as file:
-                    tar.addfile(_make_tar_member(digest, os.fstat(file.fileno()).st_size), file)
+    def write_tar(write: Callable[[bytes], object]) -> None:
+        data = msgspec.json.encode(index)
+        write(_encode_header(INDEX, len(data)) + data + bytes(-len(data) % tarfile.BLOCKSIZE))
+        if is_initial:
+            _MountedTreeWriter(folder, str(folder.path.resolve()), write).write_all()
+            return
+        files = {index.entries[path].content: path for path in paths or () if index.entries[path].kind == "file"}
+        for digest, path in files.items():
+            _write_file(digest, folder.path / path, write)
+        write(bytes(2 * tarfile.BLOCKSIZE))
 
-    answer = await upload_packed_archive(client, f"/volumes/{path_part(name)}/sync", pack, dry_run=paths is None)
+    url, placement = f"/volumes/{path_part(name)}", {} if node is None else {"node": node}
+    params = {"initial": True, **placement} if is_initial else {"dry_run": paths is None}
+    try:
+        answer = await _upload_packed_archive(
+            client, f"{url}/sync", lambda write: write_compressed(write_tar, write, "zstd"), **params
+        )
+    except ApiError as error:
+        if not (is_initial and is_initial_sync_unsupported(error)):
+            raise
+        # Older nodes take the same files as a restore. The sync then only records the index.
+        pack = partial(
+            write_archive, folder.path.resolve(), compression="zstd", make_writer=partial(_MountedTreeWriter, folder)
+        )
+        restored = await _upload_packed_archive(client, f"{url}/restore", pack, **placement)
+        report = await sync_files_to_volume(client, name, folder, index, ())
+        return replace(report, node_id=restored["node_id"])
     return msgspec.convert(answer, SyncReport)
 
 
-def _make_tar_member(name: str, size: int) -> tarfile.TarInfo:
+def _encode_header(name: str, size: int) -> bytes:
     member = tarfile.TarInfo(name)
     member.size = size
-    return member
+    return member.tobuf(tarfile.GNU_FORMAT)
 
 
-class _CallbackWriter(io.RawIOBase):
-    def __init__(self, write: Write) -> None:
-        self._write = write
+def _write_file(name: str, path: Path, write: Callable[[bytes], object]) -> None:
+    with path.open("rb") as file:
+        left = size = os.fstat(file.fileno()).st_size
+        write(_encode_header(name, size))
+        while left:
+            if not (chunk := file.read(min(left, CHUNK_BYTES))):
+                raise ArchiveError(f"{path} changed while it was read")
+            write(chunk)
+            left -= len(chunk)
+        write(bytes(-size % tarfile.BLOCKSIZE))
 
-    def writable(self) -> bool:
-        return True
 
-    def write(self, data: Any) -> int:
-        self._write(bytes(data))
-        return len(data)
+class _MountedTreeWriter(TarWriter):
+    """Writes a tar of the mounted parts of a folder, whose real path is `root`."""
+
+    def __init__(self, folder: FolderBackedVolume, root: str, write: Callable[[bytes], object]) -> None:
+        super().__init__(root, write)
+        tops = _list_outermost(_list_existing_parts(folder))
+        parents = {parent for top in tops for parent in list_parent_paths(top)}
+        self._is_excluded = lambda path: path not in parents and not is_within(path, tops)
+        self._folder = _MountedPaths(root, tops)
+
+    def write_all(self) -> str:
+        """Write the tar. Raises OSError, or ArchiveError if a file shrinks or the folder is replaced meanwhile."""
+        with fail_if_directory_replaced(Path(self._root)):
+            if super().write_all():
+                raise ArchiveError("a file changed while it was read")
+        return ""
 
 
-async def upload_packed_archive(client: Client, path: str, pack: Callable[[Write], None], **params: Any) -> Any:
+class _MountedPaths(SymlinkSafePaths):
+    """Follows symbolic links down to each of the mounted paths `tops`, as Docker does, and none below them."""
+
+    def __init__(self, root: str, tops: Collection[str]) -> None:
+        super().__init__(root)
+        self._mounts = {f"./{top}".rstrip("/"): SymlinkSafePaths(os.path.join(root, top)) for top in tops}
+
+    def open_directory(self, name: str) -> str:
+        for top, paths in self._mounts.items():
+            if is_within(name, [top]):
+                return paths.open_directory(f".{name.removeprefix(top)}")
+        return self._root + name[1:]
+
+    def get_entry_path(self, name: str) -> str:
+        if is_within(posixpath.dirname(name), self._mounts):
+            return super().get_entry_path(name)
+        return os.path.realpath(self._root + name[1:])
+
+    def close(self) -> None:
+        for paths in self._mounts.values():
+            paths.close()
+
+
+async def _upload_packed_archive(client: Client, path: str, pack: Callable[[Write], object], **params: Any) -> Any:
     """Run `pack` in a worker thread, stream its output in a PUT request, and return the response data.
 
     Raises ClientError or OSError.

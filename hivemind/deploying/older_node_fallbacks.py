@@ -16,6 +16,7 @@ T = TypeVar("T")
 _WRITABLE_MOUNTS_UNSUPPORTED = re.compile(r"\.access: unknown field|unknown field\W+(access|x-writable)\b")
 _STAGES_UNSUPPORTED = re.compile(r"\bstage: unknown field|unknown field\W+stage\b")
 _DECRYPTED_UNSUPPORTED = re.compile(r"\bdecrypted: unknown field|unknown field\W+decrypted\b")
+_INITIAL_SYNC_UNSUPPORTED = re.compile(r"unknown parameter '(initial|node)'|needs feature level 9\b")
 _STACK_DEPLOYS_UNSUPPORTED = re.compile(
     r"\b(atomic|timeout|restart): unknown field|unknown field\W+(atomic|timeout|restart)\b|needs feature level 6\b"
 )
@@ -24,6 +25,11 @@ _STACK_DEPLOYS_UNSUPPORTED = re.compile(
 def is_stack_deploy_unsupported(error: ApiError) -> bool:
     """Return whether a request was rejected, without any effect, because the cluster is below feature level 6."""
     return error.status in (400, 409) and _STACK_DEPLOYS_UNSUPPORTED.search(str(error)) is not None
+
+
+def is_initial_sync_unsupported(error: ApiError) -> bool:
+    """Return whether the initial sync of a volume was rejected, without any effect, because a node is too old."""
+    return error.status in (400, 409) and _INITIAL_SYNC_UNSUPPORTED.search(str(error)) is not None
 
 
 def drop_decrypted_field_if_rejected(body: Mapping[str, Any], error: ApiError, report: Report) -> dict[str, Any] | None:

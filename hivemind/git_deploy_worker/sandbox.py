@@ -62,7 +62,8 @@ def restrict_by_hook(checkout: Path, program: list[Path], scratch: Path | None, 
         if scratch is not None and real.is_relative_to(scratch):
             return True
         # A symlink in the repository must stay inside it, and may not even point to Hivemind's own code.
-        places = [checkout] if Path(os.getcwd(), path).is_relative_to(checkout) else program
+        # The checkout's own files may be named in any way, such as through a descriptor in /proc.
+        places = [checkout] if Path(os.getcwd(), path).is_relative_to(checkout) else [checkout, *program]
         return not writes and any(map(real.is_relative_to, places))
 
     def check(event: str, arguments: tuple[Any, ...]) -> None:

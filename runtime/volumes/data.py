@@ -59,7 +59,7 @@ from runtime.volumes.results import (
 )
 from runtime.volumes.sync.folder_guard import VolumeSyncGuard
 from runtime.volumes.sync.folder_plan import SyncReport
-from runtime.volumes.sync.folder_sync import sync_folder
+from runtime.volumes.sync.folder_sync import sync_folder, unpack_initial_sync
 from runtime.volumes.sync.last_sync_record import read_sync_record, write_sync_record
 from runtime.volumes.thread_streams import BlockingChunkReader, iterate_in_thread
 
@@ -231,6 +231,15 @@ class VolumeData:
                 )
                 await trio.to_thread.run_sync(write_sync_record, directory, base)
         return ArrivedData(done.size_bytes, done.files, new, migrations)
+
+    async def sync_initially(self, name: str, pieces: AsyncIterator[bytes]) -> ArrivedData:
+        """Create a new copy of the volume from a client's whole folder. On failure, nothing changes."""
+        async with self._lock_for_replacement(name), self._open_target_directory(name, like=name) as (directory, new):
+            with translate_disk_errors(name):
+                fill = partial(unpack_initial_sync, read=cast(IO[bytes], BlockingChunkReader(pieces)))
+                done, record = await trio.to_thread.run_sync(replace_contents, directory, fill)
+                await trio.to_thread.run_sync(write_sync_record, directory, record)
+        return ArrivedData(done.size_bytes, done.files, new)
 
     @asynccontextmanager
     async def create_draft_copy(

@@ -174,6 +174,7 @@ READ_STORED = declare_download("volume.read_stored", ReadStoredBackupRequest, VO
 BACKUP = declare_download("volume.backup", BackupRequest, VOLUME_ERRORS)
 RESTORE = declare_upload("volume.restore", str, ArrivedData, VOLUME_ERRORS, ArchiveRefused)
 SYNC = declare_upload("volume.sync", SyncRequest, SyncReport, VOLUME_ERRORS, ArchiveRefused)
+INITIAL_SYNC = declare_upload("volume.initial_sync", str, ArrivedData, VOLUME_ERRORS, ArchiveRefused)
 
 
 class VolumeGateway:
@@ -200,6 +201,7 @@ class VolumeGateway:
         nodes.serve_streaming(BACKUP, self._serve_backup)
         nodes.serve_streaming(RESTORE, local.restore)
         nodes.serve_streaming(SYNC, lambda request, pieces: local.sync(request.name, pieces, dry_run=request.dry_run))
+        nodes.serve_streaming(INITIAL_SYNC, local.sync_initially)
         nodes.serve(UNDO_SYNC, self._undo_sync)
         nodes.serve(LIST_FILES, lambda request: local.list_files(request.name, request.path))
         nodes.serve_streaming(READ_FILE, lambda request: local.read_file(request.name, request.path))
@@ -267,6 +269,10 @@ class VolumeGateway:
     async def restore(self, node_id: str, name: str, pieces: AsyncIterator[bytes]) -> ArrivedData:
         """Replace the volume's contents with an archive, once all chunks from `pieces` have been read."""
         return await self._nodes.call_streaming(node_id, RESTORE, name, pieces)
+
+    async def sync_initially(self, node_id: str, name: str, pieces: AsyncIterator[bytes]) -> ArrivedData:
+        """Fill a volume that has no data with a client's whole folder, from the archive in `pieces`."""
+        return await self._nodes.call_streaming(node_id, INITIAL_SYNC, name, pieces)
 
     async def sync(self, node_id: str, name: str, pieces: AsyncIterator[bytes], *, dry_run: bool) -> SyncReport:
         """Sync a client's folder, described by the archive in `pieces`, to the volume."""

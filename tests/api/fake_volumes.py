@@ -85,6 +85,9 @@ class FakeVolumes:
         self.held[node_id, name] = data
         return ArrivedData(len(data), 1, self.engine_name)
 
+    async def sync_initially(self, node_id: str, name: str, pieces: AsyncIterator[bytes]) -> ArrivedData:
+        return await self.restore(node_id, name, pieces)
+
     async def sync(self, node_id: str, name: str, pieces: AsyncIterator[bytes], *, dry_run: bool) -> SyncReport:
         async for _ in pieces:
             await trio.lowlevel.checkpoint()

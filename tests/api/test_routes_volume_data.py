@@ -64,6 +64,20 @@ async def test_a_volume_without_data_is_restored_on_the_requested_or_the_local_n
     assert (await put(world, admin, "/volumes/w/restore?node=node-9", b"w"))[0] == 400
 
 
+async def test_an_initial_sync_fills_only_a_volume_without_data(admin: Any, world: Any) -> None:
+    await world.add_node("node-2")
+    await make(admin, world, "v", None)
+    for query in ("initial=true&dry_run=true", "node=node-2", "initial=true&node=node-9"):
+        assert (await put(world, admin, f"/volumes/v/sync?{query}", b"v"))[0] == 400
+    world.volumes.fault = ArchiveRefused("incomplete archive")
+    assert (await put(world, admin, "/volumes/v/sync?initial=true", b"v"))[0] == 400
+    assert (await admin.get("/volumes/v"))["node_id"] is None
+    world.volumes.fault = None
+    assert (await put(world, admin, "/volumes/v/sync?initial=true&node=node-2", b"v"))[1]["node_id"] == "node-2"
+    assert (await put(world, admin, "/volumes/v/sync?initial=true", b"again"))[0] == 409
+    assert world.volumes.held == {("node-2", "v"): b"v"}
+
+
 async def test_a_volume_of_a_lost_node_is_restored_on_another_node(admin: Any, world: Any) -> None:
     await world.add_node("node-2")
     await make(admin, world, node="node-2")

@@ -325,6 +325,7 @@ class SyncReport(Struct, frozen=True, kw_only=True):
         skipped_databases: the databases that are left unchanged. They do not count as conflicts. At most 100 are
             listed.
         replaced_databases: the databases that `overwrite` names. Their writers are stopped first.
+        node_id: after an initial sync, the node that got the files; otherwise "". The lists are then empty.
     """
 
     copied: list[str]
@@ -336,6 +337,7 @@ class SyncReport(Struct, frozen=True, kw_only=True):
     kept: str = ""
     skipped_databases: list[FolderDatabase] = field(default_factory=list)
     replaced_databases: list[FolderDatabase] = field(default_factory=list)
+    node_id: str = ""
 
 
 class NodeResources(Struct, frozen=True, kw_only=True):

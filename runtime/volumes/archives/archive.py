@@ -15,7 +15,7 @@ import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import IO, BinaryIO, cast
+from typing import IO, BinaryIO, TypeVar, cast
 
 import zstandard
 
@@ -37,6 +37,7 @@ DUMP_MARKS: Mapping[Compression, bytes] = {
 """The prefixes that mark stored database dumps: a skippable zstd frame, and an empty gzip member with a comment."""
 INDEX_MARK = b"hivemind-index-1\n"
 """The prefix of an incremental backup's index, after decompression."""
+T = TypeVar("T")
 MakeWriter = Callable[[str, Callable[[bytes], object]], TarWriter]
 _DECOMPRESS_STEP_BYTES = 1024
 """How many compressed zstd bytes are decompressed at a time. Kept small because 4 bytes can expand to 128 KiB of
@@ -94,15 +95,27 @@ def write_archive(
         OSError: the disk failed. The error names the file.
         Exception: any error of `write`.
     """
-    sink = cast(BinaryIO, _ChunkBuffer(write))
-    with fail_if_directory_replaced(root), open_compressor(sink, compression) as packed:
-        plain = _ChunkBuffer(packed.write)
-        writer = make_writer(str(root), plain.write)
+
+    def write_tar(write_plain: Callable[[bytes], object]) -> str:
+        writer = make_writer(str(root), write_plain)
         writer.comment = encode_records(migrations)
-        warning = writer.write_all()
+        with fail_if_directory_replaced(root):
+            return writer.write_all()
+
+    return write_compressed(write_tar, write, compression)
+
+
+def write_compressed(
+    produce: Callable[[Callable[[bytes], object]], T], write: Callable[[bytes], object], compression: Compression
+) -> T:
+    """Compress the bytes that `produce` passes to its argument, and pass them to `write` in chunks."""
+    sink = cast(BinaryIO, _ChunkBuffer(write))
+    with open_compressor(sink, compression) as packed:
+        plain = _ChunkBuffer(packed.write)
+        result = produce(plain.write)
         plain.flush()
     sink.flush()
-    return warning
+    return result
 
 
 @contextmanager

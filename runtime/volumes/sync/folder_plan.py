@@ -18,7 +18,10 @@ from consensus.model.mounts import Id
 from runtime.volumes.sync.database_detection import Store
 
 INDEX = "index.json"
-"""The member of a sync archive that holds the FolderIndex. All other members are file contents, named by digest."""
+"""The member of a sync archive that holds the FolderIndex. The other members are file contents, named by digest.
+
+In an initial sync, they are the folder's tree instead, as in a backup.
+"""
 ROOT = "."
 """Value in `FolderIndex.overwrite` meaning that the user named the folder itself, not a parent directory."""
 _MAX_LISTED_STORES = 100
@@ -91,6 +94,7 @@ class SyncReport(Struct, frozen=True, kw_only=True):
         skipped_databases: the databases that are left unchanged. They do not count as conflicts. At most 100 are
             listed.
         replaced_databases: the databases that `overwrite` names. Their writers are stopped first.
+        node_id: after an initial sync, the node that got the files; otherwise "". The lists are then empty.
     """
 
     copied: list[str]
@@ -102,6 +106,7 @@ class SyncReport(Struct, frozen=True, kw_only=True):
     kept: str = ""
     skipped_databases: list[FolderDatabase] = []
     replaced_databases: list[FolderDatabase] = []
+    node_id: str = ""
 
 
 class DatabaseSyncPlan(Struct, kw_only=True):

@@ -13,6 +13,7 @@ import os
 import secrets
 import shutil
 import stat
+import tarfile
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
@@ -22,10 +23,18 @@ from typing import IO, Protocol
 import msgspec
 from msgspec.structs import replace
 
-from runtime.volumes.archives.archive import ArchiveError, read_archive
+from runtime.volumes.archives.archive import (
+    CHUNK_BYTES,
+    ArchiveError,
+    PeekableReader,
+    open_decompressor,
+    read_archive,
+    translate_archive_errors,
+    unpack_tar,
+)
 from runtime.volumes.directory_replacement import open_sibling_staging_dir
 from runtime.volumes.file_access import open_regular_file
-from runtime.volumes.results import PathMissing, PathRefused, VolumeBusy
+from runtime.volumes.results import PathMissing, PathRefused, VolumeBusy, VolumeContents
 from runtime.volumes.sync.database_detection import HEAD_BYTES, Store
 from runtime.volumes.sync.database_sync_plan import list_database_paths, plan_database_sync
 from runtime.volumes.sync.folder_entries import describe_file
@@ -107,6 +116,41 @@ def sync_folder(
         return replace(plan.report(recorded), kept="; ".join(filter(None, remarks)))
 
 
+def unpack_initial_sync(directory: Path, read: IO[bytes]) -> tuple[VolumeContents, bytes | None]:
+    """Unpack the archive of an initial sync into the empty `directory`, and return its size and its sync record.
+
+    A folder whose index is above the size limit gets no record. Raises ArchiveError or OSError.
+    """
+    with translate_archive_errors():
+        plain = open_decompressor(PeekableReader(read))
+        member = tarfile.TarInfo.frombuf(_read_exactly(plain, tarfile.BLOCKSIZE), "utf-8", "surrogateescape")
+        if member.name != INDEX or member.size < 0:
+            raise ArchiveError(f"expected {INDEX} as the first member, got {member.name!r}")
+        record = None
+        if member.size <= _MAX_INDEX_BYTES:
+            record = msgspec.msgpack.encode(_decode_folder_index(_read_exactly(plain, member.size)).entries)
+        else:
+            for left in range(member.size, 0, -CHUNK_BYTES):
+                _read_exactly(plain, min(left, CHUNK_BYTES))
+        _read_exactly(plain, -member.size % tarfile.BLOCKSIZE)
+    return unpack_tar(directory, plain, _require_tree_member), record
+
+
+def _require_tree_member(member: tarfile.TarInfo) -> bool:
+    if member.name.partition("/")[0] != ".":
+        raise ArchiveError(f"expected the folder's files, with names that begin with './', got {member.name!r}")
+    return True
+
+
+def _read_exactly(stream: IO[bytes], size: int) -> bytes:
+    data = bytearray()
+    while len(data) < size:
+        if not (chunk := stream.read(min(size - len(data), CHUNK_BYTES))):
+            raise ArchiveError(f"the archive ends within {INDEX}")
+        data += chunk
+    return bytes(data)
+
+
 def _describe_skipped_databases(skipped: Sequence[FolderDatabase]) -> str:
     names = ", ".join(each.path or "in this folder" for each in skipped[:_MAX_NAMED_DATABASES])
     more = f" and {len(skipped) - _MAX_NAMED_DATABASES} more" if len(skipped) > _MAX_NAMED_DATABASES else ""
@@ -137,10 +181,14 @@ def save_last_sync_entries(directory: Path, base: Mapping[str, Entry]) -> None:
 
 def _read_folder_index(staging: Path) -> FolderIndex:
     path = _require_staged_file(staging, INDEX, INDEX)
+    if path.stat().st_size > _MAX_INDEX_BYTES:
+        raise ArchiveError(f"{INDEX}: expected {_MAX_INDEX_BYTES >> 20} MiB at most")
+    return _decode_folder_index(path.read_bytes())
+
+
+def _decode_folder_index(data: bytes) -> FolderIndex:
     try:
-        if path.stat().st_size > _MAX_INDEX_BYTES:
-            raise ValueError(f"expected {_MAX_INDEX_BYTES >> 20} MiB at most")
-        index = msgspec.json.decode(path.read_bytes(), type=FolderIndex)
+        index = msgspec.json.decode(data, type=FolderIndex)
         index.validate()
     except ValueError as error:
         raise ArchiveError(f"{INDEX}: {error}") from None

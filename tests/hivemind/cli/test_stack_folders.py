@@ -10,13 +10,20 @@ from typing import Any
 
 import pytest
 from msgspec import Struct
+from msgspec.structs import replace
 
 from api.formats.compose.loader.loading import FolderBackedVolume, Project
+from consensus.log.feature_levels import INITIAL_SYNCS
+from consensus.outcomes import refuse_feature_level
+from hivemind.client.errors import ApiError
 from hivemind.deploying.compose_files import find_default_compose_files
 from hivemind.deploying.errors import DeployError
 from hivemind.deploying.folder_sync import fill_empty_volumes
 from hivemind.progress.events import print_event
-from runtime.volumes.archives.archive import read_archive
+from runtime.volumes.archives.archive import ArchiveError, read_archive
+from runtime.volumes.archives.tar_writer import is_sparse
+from runtime.volumes.sync.folder_sync import load_last_sync_entries, sync_folder, unpack_initial_sync
+from runtime.volumes.sync.last_sync_record import write_sync_record
 
 
 class Stored(Struct):
@@ -26,7 +33,8 @@ class Stored(Struct):
 class FakeClient:
     """Has the requests, and the archives by path."""
 
-    def __init__(self, *, full: bool = False) -> None:
+    def __init__(self, *, full: bool = False, refusal: ApiError | None = None) -> None:
+        self.refusal = refusal
         self.full = full
         self.requests: list[tuple[str, str]] = []
         self.archives: dict[str, bytes] = {}
@@ -38,13 +46,14 @@ class FakeClient:
     async def upload(self, path: str, pieces: AsyncIterator[bytes], **params: Any) -> Stored:
         if self.full:
             raise ValueError("the disk is full")
+        if self.refusal is not None and params.get("initial"):
+            raise self.refusal
         self.archives[path] = b"".join([piece async for piece in pieces])
-        if path.endswith("/sync"):
-            return Stored(
-                {"copied": [], "removed": [], "conflicts": [], "left": [], "complete": True, "up_to_date": False}
-            )
+        report = {"copied": [], "removed": [], "conflicts": [], "left": [], "complete": True, "up_to_date": False}
+        if path.endswith("/sync") and not params.get("initial"):
+            return Stored(report)
         self.nodes.append(params.get("node"))
-        return Stored({"node_id": params.get("node", "n1")})
+        return Stored({**report, "node_id": params.get("node", f"n{len(self.nodes)}")})
 
 
 @pytest.fixture
@@ -69,8 +78,90 @@ async def test_only_missing_volumes_are_filled_beside_those_of_the_same_service(
     assert client.requests == [("/volumes/create", "b")]
     assert client.nodes == ["n2"]
     (tmp_path / "copy").mkdir()
-    read_archive(tmp_path / "copy", io.BytesIO(client.archives["/volumes/b/restore"]))
+    unpack_initial_sync(tmp_path / "copy", io.BytesIO(client.archives["/volumes/b/sync"]))
     assert (tmp_path / "copy/sub/file").read_text() == "b" * 3_000_000
+
+
+def describe_tree(root: Path) -> dict[str, Any]:
+    def describe(path: Path) -> Any:
+        status = path.lstat()
+        content = os.readlink(path) if path.is_symlink() else path.is_file() and path.read_bytes()
+        numbers = status.st_mode, status.st_uid, status.st_gid, status.st_mtime_ns, path.is_dir() or status.st_nlink
+        return content, numbers, is_sparse(status)
+
+    return {str(path.relative_to(root)): describe(path) for path in (root, *root.rglob("*"))}
+
+
+@pytest.mark.parametrize(
+    "refusal",
+    [
+        None,
+        ApiError(400, "invalid_request", "unknown parameter 'initial'"),
+        ApiError(409, "resource_conflict", refuse_feature_level(8, INITIAL_SYNCS).message),
+    ],
+)
+async def test_a_new_volume_is_an_exact_copy_also_on_older_nodes(
+    project: Project, tmp_path: Path, refusal: ApiError | None
+) -> None:
+    folder, copy = tmp_path / "a", tmp_path / "copy"
+    for name in ("index.json", "tool", "sparse", os.fsdecode(b"caf\xe9")):
+        (folder / name).write_text("same")
+    os.truncate(folder / "sparse", 5_000_000)
+    os.link(folder / "tool", folder / "sub/second")
+    os.mkfifo(folder / "pipe")
+    (folder / "link").symlink_to("/etc")
+    for path, mode in ((folder, 0o2770), (folder / "sub", 0o1777), (folder / "tool", 0o4750)):
+        os.chown(path, os.getuid() or 1000, -1)
+        path.chmod(mode)
+    client: Any = FakeClient(refusal=refusal)
+    assert await fill_empty_volumes(client, project, {"a": None}, print_event) == {"a", "b"}
+    assert client.nodes == [None, "n1"]
+    copy.mkdir()
+    if refusal is None:
+        _, record = unpack_initial_sync(copy, io.BytesIO(client.archives["/volumes/a/sync"]))
+        write_sync_record(copy, record)
+    else:
+        read_archive(copy, io.BytesIO(client.archives["/volumes/a/restore"]))
+        sync_folder(copy, io.BytesIO(client.archives["/volumes/a/sync"]), dry_run=False, created_at_s=0.0)
+    assert describe_tree(copy) == describe_tree(folder)
+    assert set(load_last_sync_entries(copy) or ()) == {
+        "index.json",
+        "tool",
+        "sparse",
+        "link",
+        "sub",
+        "sub/file",
+        "sub/second",
+    }
+
+
+async def test_a_new_volume_gets_only_the_mounted_parts_and_follows_mounted_links(
+    project: Project, tmp_path: Path
+) -> None:
+    (tmp_path / "a/sub/linked").symlink_to(tmp_path / "b/sub/file")
+    (tmp_path / "a/folder").symlink_to(tmp_path / "b")
+    (tmp_path / "b/inner").symlink_to("sub")
+    parts = frozenset({"sub/linked", "folder", "missing"})
+    project = replace(project, folders={"a": FolderBackedVolume(tmp_path / "a", parts)})
+    client: Any = FakeClient()
+    await fill_empty_volumes(client, project, {"b": "n1"}, print_event)
+    (copy := tmp_path / "copy").mkdir()
+    unpack_initial_sync(copy, io.BytesIO(client.archives["/volumes/a/sync"]))
+    assert {name: content for name, (content, *_) in describe_tree(copy).items() if content} == {
+        "sub/linked": b"b" * 3_000_000,
+        "folder/sub/file": b"b" * 3_000_000,
+        "folder/inner": "sub",
+    }
+
+
+async def test_a_truncated_initial_sync_is_rejected(project: Project, tmp_path: Path) -> None:
+    client: Any = FakeClient()
+    await fill_empty_volumes(client, project, {}, print_event)
+    archive = client.archives["/volumes/a/sync"]
+    for size in range(0, len(archive), 37):
+        (copy := tmp_path / f"copy{size}").mkdir()
+        with pytest.raises(ArchiveError):
+            unpack_initial_sync(copy, io.BytesIO(archive[:size]))
 
 
 @pytest.mark.parametrize(("user", "filled"), [("{}:5", {"a"}), ("1{}", set())])
@@ -95,12 +186,12 @@ async def test_a_volume_without_its_files_is_deleted(project: Project) -> None:
 
 
 async def test_a_folder_that_cannot_be_read_is_named(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(folder: Path, write: Any, compression: str) -> None:
-        raise PermissionError(13, "Permission denied", f"{folder}/sub")
+    def refuse(path: str) -> None:
+        raise PermissionError(13, "Permission denied", path)
 
-    monkeypatch.setattr("runtime.volumes.archives.archive.write_archive", refuse)
+    monkeypatch.setattr("runtime.volumes.archives.tar_writer._open_nofollow", refuse)
     client: Any = FakeClient()
-    with pytest.raises(DeployError, match=r"a: .*Permission denied: .*a/sub"):
+    with pytest.raises(DeployError, match=r"a: .*Permission denied: .*sub/file"):
         await fill_empty_volumes(client, project, {}, print_event)
     assert client.requests[-1] == ("/volumes/delete", "a")
 

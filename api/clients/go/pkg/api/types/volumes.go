@@ -271,6 +271,8 @@ type SyncReport struct {
 	SkippedDatabases []FolderDatabase `json:"skipped_databases"`
 	// ReplacedDatabases: the databases that overwrite names. Their writers are stopped first.
 	ReplacedDatabases []FolderDatabase `json:"replaced_databases"`
+	// NodeID: after an initial sync, the node that got the files; otherwise "". The lists are then empty.
+	NodeID string `json:"node_id"`
 }
 
 // FolderDatabase is a database in a volume that containers have written to, and whose files differ in the client's
