@@ -3,6 +3,8 @@
 objects.py               collects a namespace's objects; contents.py: adds its secrets
 saved_deploy_state.py    saves the stack's current deploy and the state of its migrations
 submission.py            reads a recovery point, runs admission for its restore, and records the restore
+selected_volumes.py      restores only some volumes of a recovery point
+recovery_sources.py      finds the replicas, kept copies and backups of lost data; recovery_plan.py: chooses the newest
 image_overrides.py       overrides the images that a recovery point saved
 host_paths.py            plans which host paths a restore replaces, and which files excluded from backups it keeps
 advance_warnings.py      warns if the restored stack would be unable to start

@@ -1,18 +1,24 @@
 """Warns in advance about problems with a stack restore.
 
-These are a restored stack that would be unable to start, and an unreachable node whose containers cannot be stopped.
+These are a restored stack that would be unable to start, an unreachable node whose containers cannot be stopped, and
+newer data that the restore discards.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterator
 
 import trio
 
 from api.dispatch.call import Call
+from consensus.encoding.timestamp import format_utc
+from consensus.log.feature_levels import PARTIAL_RESTORES
 from consensus.model.namespace import strip_namespace
 from consensus.model.node import NodeStatus
 from consensus.model.restore import Restore
+from consensus.queries.backups.lost_data import has_recorded_source, list_lost_data, warn_of_unused_sources
+from consensus.queries.backups.restores import find_volume, has_data
 from consensus.queries.stacks.operation_claims import make_restore_scope
 from consensus.store.state import State
 from runtime.container_access import GatewayError
@@ -61,3 +67,27 @@ def warn_about_lost_nodes(state: State, row: Restore) -> Iterator[str]:
                 f"node {node.id} is unreachable, so its containers may still write to the replaced data of volume"
                 f" {strip_namespace(key)}; power it off, or keep clients away from it"
             )
+
+
+def warn_about_newer_data(state: State, row: Restore) -> Iterator[str]:
+    """Yield warnings about the intact volumes, replicas and archives that are newer than the restored data."""
+    if row.kind not in ("restore", "rollback"):
+        return
+    intact = []
+    for each in row.volumes:
+        if (volume := find_volume(state, row.stack, each.name)) is None:
+            continue
+        if has_data(state, volume):
+            intact.append(each.name)
+        elif warning := warn_of_unused_sources(state, volume, math.inf if each.replays_wal else row.source.at_s):
+            yield warning
+    if intact:
+        is_needless = state.feature_level >= PARTIAL_RESTORES and any(
+            has_recorded_source(state, each) for each in list_lost_data(state, row.stack)
+        )
+        yield (
+            f"this replaces the intact, newer data of {', '.join(intact)}, and discards the writes since"
+            f" {format_utc(row.source.at_s)[:19]}Z"
+            + f"; `hivemind stack recover {row.stack}` replaces only what is lost"
+            * is_needless
+        )

@@ -19,7 +19,7 @@ from api.dispatch.batch import run_atomically
 from api.dispatch.call import Call
 from api.http.errors import Conflict, NotFound, PermissionDenied, translate_refusal
 from api.resources.name_resolution import get_read_permission
-from api.restores.advance_warnings import warn_about_lost_nodes, warn_if_stack_cannot_start
+from api.restores.advance_warnings import warn_about_lost_nodes, warn_about_newer_data, warn_if_stack_cannot_start
 from api.restores.contents import collect_namespace_contents
 from api.restores.default_point_checks import explain_unsafe_default_point, is_owned_by_same_tenant
 from api.restores.stack_replacement import SwapPlan, dry_run_swap
@@ -88,10 +88,11 @@ async def load_recovery_point(
     *,
     salvages: bool = False,
     host_paths: Collection[str] = (),
+    volumes: Collection[str] = (),
 ) -> LoadedRecoveryPoint:
     """Load the recovery point that `wanted` selects, from the backup policy's repository or that of `access`.
 
-    When selecting by time, points that contain all `host_paths` are preferred.
+    When selecting by time, points that contain all `host_paths` and `volumes` are preferred.
     """
     authorise_restore(call, stack)
     call.identity.authorise_in_namespace(_READ_BACKUPS, stack)
@@ -104,6 +105,8 @@ async def load_recovery_point(
             points = choice.filter_points(listing.points) if is_by_time else listing.points
             if host_paths and is_by_time:
                 points = [p for p in points if {v.host_path for v in p.volumes}.issuperset(host_paths)] or points
+            if volumes and is_by_time:
+                points = [p for p in points if {v.name for v in p.volumes}.issuperset(volumes)] or points
             point = replace(listing, points=points).select_undamaged_point(wanted)
             skipped = list[str]()
             if (limit_s := parse_selector_cutoff(wanted)) is not None:
@@ -127,8 +130,8 @@ async def load_recovery_point(
     if contents.tenant != call.state.tenant_by_namespace.get(stack, "") and not is_admin:
         raise PermissionDenied(f"namespace {stack!r} had another owner at that time, so only an admin can restore it")
     local = {name for name, volume in contents.volumes.items() if volume.type == "local"}
-    volumes = make_volume_restores_from_point(point)
-    if len(local.intersection(each.name for each in volumes)) < len(volumes):
+    restores = make_volume_restores_from_point(point)
+    if len(local.intersection(each.name for each in restores)) < len(restores):
         raise Conflict("the recovery point is invalid: its data does not match its volumes")
     source = RestoreSource(
         stack=stack, point=point.id, incarnation=point.incarnation, at_s=point.at_s, access=access, salvages=salvages
@@ -144,7 +147,7 @@ async def load_recovery_point(
         point,
         contents,
         source,
-        volumes,
+        restores,
         (*warnings, *skipped),
         explain_unsafe_default_point(point, contents, visible),
     )
@@ -241,7 +244,9 @@ async def admit_and_commit_restore(
     newest = find_newest_restore(call.state, row.stack)
     row = replace(row, number=1 if newest is None else newest.number + 1, created_at_s=call.now_s)
     plan = await dry_run_swap(call, row, [*records, BeginRestore(row)])
-    warnings = (*_warn_about_reverted_deploys(call.state, row), *warn_about_lost_nodes(call.state, row), *plan.warnings)
+    warnings = [*_warn_about_reverted_deploys(call.state, row), *plan.warnings]
+    if not row.is_recovery:
+        warnings += (*warn_about_lost_nodes(call.state, row), *warn_about_newer_data(call.state, row))
     row = replace(row, warnings=(*row.warnings, *warnings))
     # These blockers may be resolved before the restore ends, so they are not stored.
     obstacles = await warn_if_stack_cannot_start(call, row, asks_registries=dry_run, stored=stored)

@@ -18,6 +18,7 @@ stack_settings.py          the variables, domains and other settings that a stac
 clones.py                  rollbacks with data, clones of stacks, and restore tests
 long_operations.py         the long-running operations in progress, and what they are waiting for
 restores.py                restores of whole stacks, and their undo
+stack_recovery.py          recovers a stack's lost volumes and host paths
 stack_runs.py              one-off containers of a compose project's services
 catalog.py                 the catalog: sources, templates, and the stacks installed from them
 helm.py                    Helm releases; helm_charts.py: charts; helm_repositories.py: their repositories

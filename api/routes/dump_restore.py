@@ -9,7 +9,7 @@ from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
 from consensus.queries.backups.database_dumps import add_dump_loader, map_apps_mounting_volume
-from consensus.queries.backups.recovery_options import suggest_wal_archive
+from consensus.queries.backups.lost_data import warn_of_unused_sources
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
 from runtime.volumes.backups.naming_and_retention import (
     explain_ambiguous_restore,
@@ -75,7 +75,7 @@ def require_dump_loader_app(call: Call, spec: BackupSpec, volume: Volume, node_i
         )
     authorise_dump_commands(call.state, call.identity, volume.name, app)
     if node_id != volume.node_id:
-        archive = suggest_wal_archive(call.state, volume)
+        archive = warn_of_unused_sources(call.state, volume)
         raise Conflict(
             f"a dump is loaded by a running app: start {app!r} first. If the volume's data is lost, give it an empty"
             " one with"

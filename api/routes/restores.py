@@ -10,7 +10,7 @@ from msgspec.structs import asdict, replace
 
 from api.deploy_engine.execution import DeployedObject, describe_object_change
 from api.dispatch.call import Call, raise_for_problems
-from api.http.errors import Conflict, InvalidRequest, NotFound
+from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
 from api.http.responses import Response
 from api.resources.listing import ListEndpointSpec
 from api.resources.name_resolution import get_read_permission
@@ -18,18 +18,21 @@ from api.resources.route import Route
 from api.restores import host_paths, submission
 from api.restores.image_overrides import replace_images
 from api.restores.saved_deploy_state import skip_migrations
+from api.restores.selected_volumes import require_restorable_volumes, select_volumes
 from api.restores.stack_replacement import SwapPlan
 from api.routes.backup_policy import parse_backup_target
 from api.views.backup_schedule import S3Body
 from api.views.stack_restore import RestoreDetail, make_restore_detail
 from consensus.authorization.access import CHANGE_NODES, Access
 from consensus.commands import AdvanceRestore, ReleaseRestore
+from consensus.log.feature_levels import PARTIAL_RESTORES
 from consensus.model.backup import DirectoryTarget
 from consensus.model.backup_selection import HostPathChoices, list_host_path_problems, split_node_and_path
 from consensus.model.namespace import NAME_PATTERN
 from consensus.model.recovery_point import NoSuchPoint, RepositoryAccess, parse_selector_cutoff
 from consensus.model.restore import Restore, RestoreStatus, make_restore_id
-from consensus.queries.backups import restores
+from consensus.outcomes import refuse_feature_level
+from consensus.queries.backups import restore_undo, restores
 from consensus.queries.backups.stack_backups import NO_POLICY, is_covered_by_policy
 from consensus.store.state import State
 from runtime.backups.repository.errors import NoRepository, WrongPassphrase
@@ -40,6 +43,7 @@ from runtime.volumes.backups.store import StoreError
 
 PointChoice = Annotated[str, Meta(min_length=1, max_length=100)]
 ImageName = Annotated[str, Meta(min_length=1, max_length=512)]
+VolumeName = Annotated[str, Meta(min_length=1, max_length=255)]
 Action = Literal["restore", "cancel", "release"]
 
 
@@ -71,6 +75,7 @@ class StackRestoreBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         images: overrides for the images saved in the point, keyed by service, or by ``SERVICE/CONTAINER`` for a sidecar
             container.
         pull: whether to use the current image of a tag if neither the point nor the registry has the saved digest.
+        volumes: if set, only these volumes and `host_paths` are restored, and no specs or secrets.
     """
 
     point: PointChoice | None = None
@@ -82,6 +87,7 @@ class StackRestoreBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     only_host_paths: bool = False
     images: Annotated[dict[str, ImageName], Meta(max_length=1000)] = {}
     pull: bool = False
+    volumes: Annotated[tuple[VolumeName, ...], Meta(min_length=1, max_length=1000)] | None = None
 
 
 class StackUndoBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -115,12 +121,17 @@ async def restore_stack(call: Call) -> Response:
     The stack does not have to exist. If it does, it keeps serving while the data is fetched. It is then stopped,
     replaced atomically, and started.
     """
-    stack = _require_visible_stack_name(call)
+    stack = require_visible_stack_name(call)
     body = await call.decode_body(StackRestoreBody) if await call.has_body() else StackRestoreBody()
     validate_point_selector(body.point)
     raise_for_problems(("host_paths", text) for text in list_host_path_problems(body.host_paths))
     if body.only_host_paths and not body.host_paths:
         raise InvalidRequest("only_host_paths: expected `host_paths` too")
+    if body.volumes is not None:
+        if body.only_host_paths or body.images or body.pull or body.skip_migrations:
+            raise InvalidRequest("volumes: expected none of only_host_paths, images, pull and skip_migrations with it")
+        if call.state.feature_level < PARTIAL_RESTORES:
+            raise translate_refusal(refuse_feature_level(call.state.feature_level, PARTIAL_RESTORES))
     if body.repository is None and call.state.backup_policy is None:
         raise Conflict(f"{NO_POLICY}, or read another cluster's backups with --from (`repository` in the API)")
     submission.authorise_restore(call, stack)
@@ -129,7 +140,7 @@ async def restore_stack(call: Call) -> Response:
     access = None if body.repository is None else await _unlock_backup_repository(call, body.repository)
     needed = [split_node_and_path(each)[1] for each in body.host_paths if body.only_host_paths]
     found = await submission.load_recovery_point(
-        call, stack, body.point, access, salvages=body.salvage, host_paths=needed
+        call, stack, body.point, access, salvages=body.salvage, host_paths=needed, volumes=body.volumes or ()
     )
     paths = host_paths.plan_host_path_restores(call.state, found.point, found.contents, body.host_paths)
     warnings = tuple(host_paths.warn_about_host_paths(call.state, found.point, paths))
@@ -145,6 +156,20 @@ async def restore_stack(call: Call) -> Response:
         return make_restore_response(call, *await submission.admit_and_commit_restore(call, row, dry_run=body.dry_run))
     if body.point is None and found.doubt:
         raise Conflict(f"point: expected a recovery point, because {found.doubt}")
+    if body.volumes is not None:
+        require_restorable_volumes(call.state, found, body.volumes)
+        found = replace(found, volumes=tuple(select_volumes(found, body.volumes)))
+        volumes = submission.enable_wal_replay_for_lost_data(call.state, found) if body.point is None else found.volumes
+        row = Restore(
+            stack=stack,
+            author=submission.make_restore_author(call),
+            source=found.source,
+            volumes=host_paths.keep_excluded(call.state, found.point, volumes),
+            paths=paths,
+            has_only_data=True,
+            warnings=warnings if paths else (),
+        )
+        return make_restore_response(call, *await submission.admit_and_commit_restore(call, row, dry_run=body.dry_run))
     host_paths.reject_stranded_host_volumes(call.state, found.point, found.contents, paths)
     if body.images or body.pull:
         found = await replace_images(call, found, body.images, pull=body.pull)
@@ -167,14 +192,16 @@ async def undo_stack_restore(call: Call) -> Response:
 
     An undo is itself a restore, which the next undo reverses.
     """
-    stack = _require_visible_stack_name(call)
+    stack = require_visible_stack_name(call)
     body = await call.decode_body(StackUndoBody) if await call.has_body() else StackUndoBody()
     state = call.state
     if (newest := restores.find_newest_restore(state, stack)) is None:
         raise NotFound(f"stack {stack!r} has no restore to undo")
     submission.authorise_restore(call, stack)
-    is_open, row = not newest.status.is_final, restores.find_undoable_restore(state, stack)
-    obstacle = "its previous state is no longer kept" if row is None else restores.explain_why_not_undoable(state, row)
+    is_open, row = not newest.status.is_final, restore_undo.find_undoable_restore(state, stack)
+    obstacle = (
+        "its previous state is no longer kept" if row is None else restore_undo.explain_why_not_undoable(state, row)
+    )
     if body.number not in (None, (newest if is_open else row or newest).number):
         raise Conflict(f"number: restore {body.number} is not the last one that has changed stack {stack!r}")
     if row is not None and not obstacle and (row is newest or not is_open):
@@ -184,7 +211,7 @@ async def undo_stack_restore(call: Call) -> Response:
                 f" to the state before the earlier restore {row.number}, and lose the deploys and writes since, run"
                 f" `hivemind backup undo {stack} --number {row.number}`"
             )
-        undo = restores.make_undo_restore(state, row, submission.make_restore_author(call))
+        undo = restore_undo.make_undo_restore(state, row, submission.make_restore_author(call))
         return make_restore_response(call, *await submission.admit_and_commit_restore(call, undo, dry_run=body.dry_run))
     if not (is_open or newest.lacks_data):
         raise Conflict(f"the restore of stack {stack!r} cannot be undone: {obstacle}")
@@ -210,13 +237,13 @@ def _find_later_no_op_restore(state: State, row: Restore) -> Restore | None:
 async def list_stack_restores(call: Call) -> Response:
     """List the retained restores of a stack, newest first."""
     state = call.state
-    rows = restores.list_restores(state, _require_visible_stack_name(call))
+    rows = restores.list_restores(state, require_visible_stack_name(call))
     return await call.paginate(rows[::-1], lambda row: make_restore_detail(state, row))
 
 
 async def get_stack_restore(call: Call) -> Response:
     """Get a restore of a stack, with its progress or its result."""
-    stack, number = _require_visible_stack_name(call), call.path["number"]
+    stack, number = require_visible_stack_name(call), call.path["number"]
     if not re.fullmatch(r"[0-9]{1,18}", number):
         raise InvalidRequest(f"number: expected the number of a restore, got {number[:40]!r}")
     if (row := call.state.restores.get(make_restore_id(stack, int(number)))) is None:
@@ -237,7 +264,7 @@ def parse_stack_name_from_path(call: Call) -> str:
     return stack
 
 
-def _require_visible_stack_name(call: Call) -> str:
+def require_visible_stack_name(call: Call) -> str:
     if not call.identity.get_allowed_namespaces(get_read_permission("apps")).holds(
         stack := parse_stack_name_from_path(call)
     ):

@@ -40,7 +40,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.operation import OperationStage
 from consensus.model.volume import BEFORE_UPDATE, Volume
 from consensus.outcomes import refuse_feature_level
-from consensus.queries.backups.recovery_options import suggest_wal_archive
+from consensus.queries.backups.lost_data import warn_of_unused_sources
 from consensus.queries.backups.undo_copies import describe_retention, supports_undo
 from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.volumes.architecture_warnings import warn_of_cross_architecture_move
@@ -56,6 +56,7 @@ from consensus.queries.volumes.copy_records import (
 from consensus.queries.volumes.volume_groups import can_have_pool
 from consensus.store import secondary_indexes
 from consensus.store.name_resolution import find_or_make_row_key
+from runtime.volumes.backups.naming_and_retention import parse_backup_name
 from runtime.volumes.gateway import (
     ARRIVED,
     COPY,
@@ -336,7 +337,8 @@ async def restore_stored(call: Call) -> Response:
         call.deps.nodes.call, node_id, RESTORE_STORED, RestoreStoredBackupRequest(schedule.name, backup, volume.name)
     )
     message, cause = f"Volume restored from {backup}", f"the restore of {backup}"
-    return await _replace_volume_data(call, volume, node_id, fill, message, cause, remark=await describe_reach(backup))
+    reach, at_s = await describe_reach(backup), 0.0 if (parsed := parse_backup_name(backup)) is None else parsed.began_s
+    return await _replace_volume_data(call, volume, node_id, fill, message, cause, remark=reach, at_s=at_s)
 
 
 def _join_sentences(*sentences: str) -> str:
@@ -354,12 +356,13 @@ async def _replace_volume_data(
     cause: str,
     *,
     remark: str = "",
+    at_s: float = 0.0,
     migrations: MigrationRecords | None = None,
 ) -> Response:
     """Write new data with `fill`, switch the volume to it, and return the response.
 
     `cause` describes the operation, and is stored in the `Undo` record. `migrations` are the new data's records;
-    by default, those in its archive.
+    by default, those in its archive. `at_s` is the Unix time of that data, if it is known.
     """
     title = f"{cause} for volume {strip_namespace(volume.name)}"
     async with (
@@ -368,6 +371,7 @@ async def _replace_volume_data(
     ):
         _require_volume_unchanged(call, volume, node_id)
         note, before = describe_unreachable_data(call.state, volume), call.state.kept_copies
+        unused = warn_of_unused_sources(call.state, volume, at_s)
         try:
             done = await fill()
         except VolumeStorageFull as error:
@@ -384,14 +388,18 @@ async def _replace_volume_data(
             )
     if not note and any(copy.id not in before for copy in list_kept_copies(call.state, volume)):
         note = f"The previous data is kept {describe_retention(call.state, volume)}"
-    return _audit_and_make_data_response(call, volume.name, node_id, done, _join_sentences(message, note, remark))
+    return _audit_and_make_data_response(
+        call, volume.name, node_id, done, _join_sentences(message, note, remark, unused)
+    )
 
 
 async def reset_volume(call: Call) -> Response:
     """Reset a volume to empty, for when its data is missing or its node is offline. No data is deleted."""
     volume = require_local_volume(call)
     message = _join_sentences(
-        "Volume starts empty.", describe_unreachable_data(call.state, volume), suggest_wal_archive(call.state, volume)
+        "Volume starts empty.",
+        describe_unreachable_data(call.state, volume),
+        warn_of_unused_sources(call.state, volume),
     )
     await call.propose(ResetVolume(volume.name))
     return Response(Message(name=strip_namespace(volume.name), message=message))

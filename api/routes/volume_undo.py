@@ -29,7 +29,7 @@ from consensus.model.operation import OperationStep
 from consensus.model.sizes_and_durations import format_duration, format_size
 from consensus.model.volume import Volume
 from consensus.model.volume_copies import KeptCopy
-from consensus.queries.backups.recovery_options import suggest_wal_archive
+from consensus.queries.backups.lost_data import warn_of_unused_sources
 from consensus.queries.backups.undo_copies import (
     describe_retention,
     find_undo_copy,
@@ -131,8 +131,7 @@ async def preview_replacement(call: Call) -> Response:
         sentences += [source.remark] if source is not None and source.remark else []
     if source is not None:
         sentences.append(source.reach)
-    elif absent or not has_data:
-        sentences.append(suggest_wal_archive(state, volume))
+    sentences.append(warn_of_unused_sources(state, volume, 0.0 if source is None else source.at_s))
     answer = ReplacementAnswer(
         name=strip_namespace(volume.name),
         namespace=volume.namespace,

@@ -10,8 +10,9 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupSpec
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import Volume
-from consensus.queries.backups.recovery_options import format_wal_restore_command, suggest_wal_archive
+from consensus.queries.backups.recovery_options import find_best_recovery_option, format_wal_restore_command
 from consensus.queries.volumes.databases import list_readable_wal_archives, list_volume_databases
+from consensus.store.state import State
 from runtime.databases.peer_calls import RANGES
 from runtime.volumes.backups.naming_and_retention import parse_backup_name
 from runtime.volumes.results import VolumeError
@@ -42,11 +43,21 @@ async def describe_newer_wal_archive(call: Call, volume: Volume, spec: BackupSpe
     later = [each for each in (found.ranges if found else ()) if each.last_s > name.began_s]
     meant = [each for each in later if each.is_latest] or [each for each in later if each.line == name.line]
     if not meant:
-        return suggest_wal_archive(state, volume) if found is None or found.problems else ""
+        return _describe_unlisted_archive(state, volume, database.app) if found is None or found.problems else ""
     best = max(meant, key=lambda each: each.last_s)
     until = f"{format_utc(best.last_s)[:19]}Z"
     command = format_wal_restore_command(database.app, volume.namespace, to=until, history=best.history)
     return (
         f"The WAL archive of database {strip_namespace(database.app)} reaches further, to {until}:"
         f" `{command}` restores that."
+    )
+
+
+def _describe_unlisted_archive(state: State, volume: Volume, app: str) -> str:
+    best = find_best_recovery_option(state, volume, without_node=False)
+    if best is None or best.kind != "archive":
+        return ""
+    return (
+        f"Database {strip_namespace(app)} has a WAL archive, which lacks only {best.data_loss_description}:"
+        f" `{format_wal_restore_command(app, volume.namespace)}` restores it."
     )

@@ -12,6 +12,8 @@ StepAction = Literal[
     "roll_back",
     "roll_back_with_data",
     "restore",
+    "recover",
+    "reset_volume",
     "add_database",
     "edit_variables",
     "edit_service",

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from api.views.failure_steps import choose_steps_after_failure, make_correction_step, make_deploy_step
+from api.views.lost_data_steps import choose_lost_data_steps
 from api.views.next_step import NextStep
 from api.views.reconnect_step import make_reconnect_step
 from api.views.stack_drift import StackUnapplied
@@ -23,6 +24,7 @@ from consensus.queries.backups.restores import explain_stop_by_restore, find_new
 from consensus.queries.network.unserved_domains import list_domain_commands
 from consensus.queries.root_causes import find_root_cause
 from consensus.queries.stacks.git_stacks import find_disconnected_source
+from consensus.queries.stacks.migrated_data import list_migrations_behind_data
 from consensus.queries.stacks.stack_deploys import find_row_by_name, list_desired_replicas
 from consensus.queries.stacks.stack_history import HistoryEntry, list_history_entries
 from consensus.queries.stacks.stack_rendering import find_rendering
@@ -44,9 +46,15 @@ def choose_stack_steps(
     if state.is_namespace_suspended(name):
         text = "Ask an administrator to resume the suspended tenant."
         return [NextStep(action="view_alerts", text=text, person="investigate")]
+    last = find_newest_restore(state, name)
+    # No deploy or start can help a service whose data is lost.
+    if (last is None or last.has_only_data or not last.lacks_data) and (
+        lost := choose_lost_data_steps(state, name)
+    ) is not None:
+        return lost
     if explain_stop_by_restore(state, name):
-        if (stopped := find_newest_restore(state, name)) is not None and stopped.fallback is not None:
-            return [_restore_fallback(stopped.fallback)]
+        if last is not None and last.fallback is not None:
+            return [_restore_fallback(last.fallback)]
         return [_restore_again(name, "The stack stays stopped, because its data is incomplete")]
     repairs = list(_list_repairs(state, stack, shows_logs=shows_logs, shows_variables=shows_variables))
     # Each repair ends with a deploy, which also brings everything else that is missing.
@@ -62,8 +70,8 @@ def choose_stack_steps(
         # After the swap, the data is in place. Restoring it again would only discard the writes since then.
         steps += (
             []
-            if restore.is_swapped
-            else [_restore_again(name, f"Restore {entries[-1].number} has failed", restore.source.point)]
+            if restore.is_swapped or restore.is_recovery
+            else [_restore_again(name, f"Restore {entries[-1].number} has failed", restore)]
         )
     return steps
 
@@ -143,6 +151,9 @@ def _list_prerequisites(state: State, stack: SummaryInputs) -> Iterator[NextStep
         )
     elif stopped:
         yield NextStep(action="start", text="Start the stopped services.", command=("stack", "start", name))
+    if not stopped and (behind := list_migrations_behind_data(state, name)):
+        text = f"The restored data lacks the current version of migration {behind[0]}. Restart the stack to run it."
+        yield NextStep(action="start", text=text, command=("stack", "restart", name), service=behind[0])
     if stack.source is not None and stack.source.poll_error:
         text = "Check the repository's URL, branch and credentials."
         yield NextStep(action="edit_source", text=text, person="investigate")
@@ -241,11 +252,14 @@ def _restore_fallback(source: RestoreSource) -> NextStep:
     )
 
 
-def _restore_again(stack: str, fact: str, point: str = "") -> NextStep:
+def _restore_again(stack: str, fact: str, failed: Restore | None = None) -> NextStep:
+    options = ["--point", failed.source.point] if failed is not None and failed.source.point else []
+    if failed is not None and failed.has_only_data:
+        options += (word for each in failed.volumes for word in ("--volume", each.name))
     return NextStep(
         action="restore",
         text=f"{fact}. Remove the cause, then restore it again.",
         person="investigate",
-        template=("backup", "restore", stack, *(("--point", point) if point else ())),
+        template=("backup", "restore", stack, *options),
         loses="all writes since the recovery point, whose time the command shows first",
     )

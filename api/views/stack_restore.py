@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from api.views.container import format_optional_time
 from consensus.encoding.timestamp import format_utc
 from consensus.log.feature_levels import STACK_STATES
 from consensus.model.restore import Restore, RestoreKind, RestoreStatus, VolumeRestore, VolumeSource
-from consensus.queries.backups import restores
-from consensus.queries.backups.restore_progress import measure_restore_progress
+from consensus.queries.backups import restore_undo, restores
+from consensus.queries.backups.restore_progress import list_pending_promotions, measure_restore_progress
 from consensus.queries.backups.undo_copies import get_undo_retention_s
 from consensus.queries.stacks.operation_conflicts import describe_wait, find_restore_conflict
 from consensus.queries.stacks.stack_deploys import find_row_by_name, is_migration
@@ -24,7 +25,7 @@ class RestoreVolume(Struct, frozen=True, kw_only=True):
 
     Attributes:
         source: where the data comes from: the files or the dump in a recovery point, a local snapshot, the copy
-            retained for an undo, or no source, which leaves the volume empty.
+            retained for an undo, a `replica`, a database's `wal` archive, or no source, which leaves the volume empty.
         latest_commits: whether a managed database also replays the commits that were archived after the recovery point.
         data_at: the time of the restored data, including those commits once they are replayed.
     """
@@ -60,6 +61,7 @@ class RestoreDetail(Struct, frozen=True, kw_only=True):
         data_at: the time of the recovery point or snapshot.
         undo_until: when the replaced data expires, or null if the restore cannot be undone.
         only_host_paths: whether it restores only host paths, and leaves the volumes, specs and secrets unchanged.
+        only_data: whether it restores only the listed volumes and host paths, as a recovery does.
     """
 
     stack: str
@@ -80,10 +82,15 @@ class RestoreDetail(Struct, frozen=True, kw_only=True):
     warnings: list[str]
     host_paths: list[RestoreHostPath] = []
     only_host_paths: bool = False
+    only_data: bool = False
 
 
 def make_restore_detail(state: State, row: Restore) -> RestoreDetail:
-    can_undo = row.previous is not None and not restores.explain_why_not_undoable(state, row)
+    can_undo = row.previous is not None and not restore_undo.explain_why_not_undoable(state, row)
+    pending = list_pending_promotions(state, row) if not row.is_swapped else ()
+    promoted = (
+        replace(each, is_fetched=each not in pending) for each in row.promotions if not row.find_volume(each.name)
+    )
     return RestoreDetail(
         stack=row.stack,
         number=row.number,
@@ -101,13 +108,14 @@ def make_restore_detail(state: State, row: Restore) -> RestoreDetail:
         created_at=format_utc(row.created_at_s),
         finished_at=format_optional_time(row.finished_at_s),
         undo_until=format_utc((row.swapped_at_s or 0.0) + get_undo_retention_s(state)) if can_undo else None,
-        volumes=[_make_restore_volume(row, each) for each in row.volumes],
+        volumes=[_make_restore_volume(row, each) for each in (*promoted, *row.volumes)],
         warnings=list(row.warnings),
         host_paths=[
             RestoreHostPath(path=each.path, node=each.node_id, size_bytes=each.size_bytes, done=each.is_applied)
             for each in row.paths
         ],
         only_host_paths=row.has_only_paths,
+        only_data=row.has_only_data,
     )
 
 
@@ -119,8 +127,8 @@ def _make_restore_volume(row: Restore, volume: VolumeRestore) -> RestoreVolume:
         size_bytes=volume.size_bytes,
         fetched_bytes=volume.size_bytes if volume.is_fetched else min(volume.size_bytes, volume.fetched_bytes),
         done=volume.is_fetched and not volume.awaits_dump_load,
-        latest_commits=bool(volume.until_s) if volume.is_fetched else volume.replays_wal,
-        data_at=format_utc(volume.until_s or row.source.at_s),
+        latest_commits=bool(volume.until_s) if volume.is_fetched else volume.replays_wal or volume.source == "wal",
+        data_at=format_utc(volume.until_s or row.get_source(volume.backup).at_s),
     )
 
 
@@ -144,6 +152,8 @@ def _explain_restore_wait(state: State, row: Restore) -> str:
         services = measure_restore_progress(state, row, row.step_at_s)
         waiting = [f"{each.name} ({each.message})" for each in services if each.ready < each.wanted]
         return f"waiting for {_format_name_list(waiting)}" if waiting else "checking that the services keep running"
+    if pending := list_pending_promotions(state, row):
+        return f"promoting the replica of {_format_name_list([each.name for each in pending])}"
     if restores.map_missing_images(state, row):
         return "fetching images"
     if not all(each.node_id for each in row.volumes):
@@ -162,6 +172,8 @@ def _explain_unsuccessful_restore(state: State, row: Restore, *, can_undo: bool)
         return ""
     if row.lacks_data:
         return f"{row.message}; {restores.explain_stop_by_restore(state, row.stack)}"
+    if row.promotions and not row.is_swapped:
+        return f"{row.message}; `hivemind stack recover {row.stack}` plans again for the data that is still lost"
     if row.has_stopped and not row.is_swapped:
         return f"{row.message}; the services were stopped and start again, with their data and specs unchanged"
     if not row.is_swapped:
@@ -172,7 +184,12 @@ def _explain_unsuccessful_restore(state: State, row: Restore, *, can_undo: bool)
     advice = f"; `hivemind backup undo {row.stack}` returns to the state before the restore" * can_undo
     if _has_failed_migration(state, row):
         advice += f"; `hivemind stack start {row.stack}` runs the migration again"
-        if row.source.point and row.source.stack == row.stack and state.feature_level >= STACK_STATES:
+        if (
+            row.source.point
+            and not row.has_only_data
+            and row.source.stack == row.stack
+            and state.feature_level >= STACK_STATES
+        ):
             advice += f"; `hivemind backup restore {row.stack} --point {row.source.point} --skip-migrations` skips it"
     return f"the data was restored, but {row.message}{advice}" if row.failures else row.message + advice
 

@@ -10,6 +10,8 @@ from functools import cache
 from msgspec import Struct
 
 from api.views.lazy_mapping import LazyMapping
+from api.views.lost_data_steps import choose_volume_steps
+from api.views.next_step import NextStep
 from api.views.replication_progress import ReplicationProgress, make_replication_progress
 from api.views.volume_replication import ReplicationView
 from consensus.encoding.timestamp import format_utc
@@ -19,13 +21,12 @@ from consensus.model.namespace import strip_namespace
 from consensus.model.sizes_and_durations import Memory
 from consensus.model.volume import Volume
 from consensus.model.volume_copies import KeptCopy
+from consensus.queries.backups.lost_data import describe_missing_data, is_failover_expected, list_ways_to_continue
 from consensus.queries.backups.recovery_options import (
-    describe_missing_data,
     find_best_recovery_option,
     is_known_only_from_backup,
 )
 from consensus.queries.backups.undo_copies import compute_expiry_s, find_undo_copy
-from consensus.queries.nodes.stranded_tasks import describe_mirror_takeover, suggest_restore_without_node
 from consensus.queries.volumes.copy_records import (
     describe_unreachable_data,
     describe_why_kept,
@@ -65,6 +66,7 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
             find it, `unreachable` while its node is offline, or `unknown` if its node has not reported it. Null for
             other volume types.
         message: what to do if the data is missing, or what happens to it if its node is offline.
+        next_steps: the steps that bring back lost data.
         copies: the desired number of nodes with the data, including the writer, according to this volume's own
             settings.
         pooled: whether to keep the data in the storage pool even if the volume is not replicated.
@@ -109,6 +111,7 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
     recovery: RecoveryView | None = None
     awaits_replica: bool = False
     progress: ReplicationProgress | None = None
+    next_steps: list[NextStep] = []
 
 
 def map_tasks_by_volume(state: State) -> Mapping[str, list[str]]:
@@ -155,13 +158,10 @@ def _compute_data_status(state: State, volume: Volume) -> tuple[str | None, str]
     if copy is not None and copy.status == "missing":
         return "missing", describe_missing_data(state, volume, volume.node_id)
     if is_node_lost_or_removed(state, volume.node_id):
-        way = suggest_restore_without_node(state, volume)
-        parts = (
-            describe_mirror_takeover(state, volume),
-            way and f"To continue without node {volume.node_id}, {way}.",
-            describe_unreachable_data(state, volume),
-        )
-        return "unreachable", " ".join(filter(None, parts))
+        advice = f"Start node {volume.node_id}, or {', or '.join(list_ways_to_continue(state, volume))}."
+        if is_failover_expected(state, volume):
+            advice = "A replica on another node is about to take over."
+        return "unreachable", f"{advice} {describe_unreachable_data(state, volume)}"
     if alert is not None:
         return "missing", alert.message
     return "unknown" if copy is None else "present", ""
@@ -214,6 +214,7 @@ def make_volume_item(
         in_pool=is_in_pool(state, volume.name),
         replication=replication,
         recovery=_make_best_backup_view(state, volume),
+        next_steps=choose_volume_steps(state, volume),
         awaits_replica=policy.awaits_replica,
         progress=make_replication_progress(state, volume, (state.tasks[key] for key in used_by)),
     )

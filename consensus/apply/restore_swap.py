@@ -63,7 +63,8 @@ def begin(draft: Draft, command: BeginSwap) -> AnyOutcome:
     draft.put(replace(row, is_swapping=True))
     # End any rollouts: they, or their automatic rollback, would run other code on the restored data.
     reason = f"superseded by restore {row.number}"
-    stack_deploy.fail_deploy_for_restore(draft, row.stack, reason, row.number)
+    if row.volumes or not row.promotions or row.paths:
+        stack_deploy.fail_deploy_for_restore(draft, row.stack, reason, row.number)
     for key in list_keys(draft.state, "apps", row.stack):
         if strip_namespace(key) not in row.spared:
             rollout.abandon_deployments(draft, draft.state.apps[key], reason)
@@ -229,6 +230,9 @@ def _find_restored_migrations(state: State, row: Restore, new: VolumeRestore, vo
     if new.source in ("kept", "snapshot"):
         origin = state.kept_copies.get(copy_id(new.engine_name)) or state.volumes.get(new.origin)
         return () if origin is None else origin.migrations
+    if row.has_only_data:
+        later = find_line_migrations(state, volume.name, new.line) if new.until_s and new.replays_wal else ()
+        return rewind_records(later, new.until_s) or new.migrations
     if row.contents is None or new.source == "empty" or (saved := row.contents.objects.volumes.get(new.name)) is None:
         return ()
     # The WAL may hold migrations from after the recovery point.

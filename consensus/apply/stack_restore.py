@@ -32,7 +32,8 @@ from consensus.model.recovery_point import make_point_id
 from consensus.model.restore import KEPT_RESTORES, Restore, RestoreStatus, VolumeRestore
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
 from consensus.queries.apps.dependencies import list_transitive_dependencies
-from consensus.queries.backups import restores
+from consensus.queries.backups import restore_undo, restores
+from consensus.queries.backups.restore_progress import list_pending_promotions
 from consensus.queries.stacks.adoptions import explain_block_by_adoption
 from consensus.queries.stacks.operation_claims import ClaimedObjects, list_claims, make_restore_scope
 from consensus.queries.stacks.operation_conflicts import describe_wait, explain_step_refusal, find_restore_conflict
@@ -66,6 +67,11 @@ def begin(draft: Draft, command: BeginRestore) -> AnyOutcome:
         return conflict(reason)
     if row.has_only_paths and row.kind != "undo" and (reason := restores.explain_stop_by_restore(state, row.stack)):
         return conflict(reason)
+    if row.has_only_data and row.kind != "undo" and last is not None and last.lacks_data:
+        # A partial restore lets the stack start, so it must replace all that is incomplete.
+        remaining = set(restores.list_incomplete_data(last)).difference(restores.list_replaced_data(row))
+        if remaining or not last.has_only_data:
+            return conflict(restores.explain_stop_by_restore(state, row.stack))
     if row.lacks_data:
         row = replace(row, spared=restores.list_untouched_workloads(state, replace(row, contents=None)))
     if last is not None and last.lacks_data:
@@ -167,6 +173,8 @@ def advance_restore_stage(draft: Draft, command: AdvanceRestore) -> AnyOutcome:
         return row
     match row.status, command.status:
         case RestoreStatus.FETCHING, RestoreStatus.STOPPING if row.is_fetched:
+            if list_pending_promotions(draft.state, row):
+                return conflict("a replica has not taken over yet")
             if (claim := find_restore_conflict(draft.state, row)) is not None:
                 return conflict(describe_wait(claim))
             _enter_stopping_stage(draft, row)
@@ -243,8 +251,11 @@ def _fail_and_undo_if_loading(draft: Draft, row: Restore, message: str) -> None:
     """
     is_loading = row.status is RestoreStatus.LOADING
     row = _end_and_discard_staged_data(draft, row, RestoreStatus.FAILED, message)
-    if is_loading and row.previous is not None and not restores.explain_why_not_undoable(draft.state, row):
-        begin(draft, BeginRestore(replace(restores.make_undo_restore(draft.state, row, row.author), is_automatic=True)))
+    if is_loading and row.previous is not None and not restore_undo.explain_why_not_undoable(draft.state, row):
+        begin(
+            draft,
+            BeginRestore(replace(restore_undo.make_undo_restore(draft.state, row, row.author), is_automatic=True)),
+        )
 
 
 def _end_and_discard_staged_data(draft: Draft, row: Restore, status: RestoreStatus, message: str) -> Restore:
@@ -306,7 +317,8 @@ def record_fetch_progress(draft: Draft, command: ReportFetch) -> AnyOutcome:
         start_services(draft, row.with_volume(replace(volume, is_loaded=True)))
     elif not volume.is_fetched:
         done = replace(volume, fetched_bytes=command.fetched_bytes, is_fetched=command.is_fetched)
-        draft.put(row.with_volume(replace(done, until_s=command.until_s)))
+        done = replace(done, until_s=command.until_s, migrations=command.migrations or done.migrations)
+        draft.put(row.with_volume(done))
     return Done()
 
 

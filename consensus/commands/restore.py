@@ -7,6 +7,7 @@ restore's row has a different version.
 from __future__ import annotations
 
 from consensus.commands.base import Command
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.restore import Restore, RestoreStatus, VolumeRestore
 from consensus.model.stack_backup_contents import SealedContents
 from consensus.model.stack_deploy import DeployFailure
@@ -78,7 +79,10 @@ class BeginFetch(Command, frozen=True):
 
 
 class ReportFetch(Command, frozen=True):
-    """Record the progress or result of a node's work on the copy `engine_name`. A `problem` fails the restore."""
+    """Record the progress or result of a node's work on the copy `engine_name`. A `problem` fails the restore.
+
+    `migrations` are the records that came with the data, if it is not from a recovery point.
+    """
 
     id: str
     volume: str
@@ -90,6 +94,7 @@ class ReportFetch(Command, frozen=True):
     until_s: float = 0.0
     warnings: tuple[str, ...] = ()
     problem: str = ""
+    migrations: MigrationRecords = ()
 
 
 class ReportHostPath(Command, frozen=True):

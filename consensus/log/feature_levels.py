@@ -267,7 +267,7 @@ from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.request_origin import Once, Origin
-from consensus.model.restore import Restore, RestoreSource, VolumeRestore
+from consensus.model.restore import PathRestore, Restore, RestoreSource, VolumeRestore
 from consensus.model.service import ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
 from consensus.model.stack_backup_contents import StackContents
@@ -298,6 +298,8 @@ HOST_PATH_HOMES = 9
 """From this level on, a written host path has a recorded home, to which its users are pinned."""
 RECORDED_RECOVERIES = 9
 """From this level on, a forced recovery records the nodes that have yet to rejoin, and advances the API's index."""
+PARTIAL_RESTORES = 9
+"""From this level on, a restore can replace only some of a stack's data, and an undo skips unreachable data."""
 REDIRECT_ADVICE = 9
 """From this level on, the alert about an unserved redirect advises a command without a port."""
 UDP_ALERTS = 8
@@ -847,6 +849,10 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     **{(Restore, name): SELECTED_FILES for name in ("paths", "has_only_paths")},
     **{(PointReport, name): RESTIC_FORMAT for name in ("uncovered", "images")},
     (RestoreSource, "salvages"): RESTIC_FORMAT,
+    **{(Restore, name): PARTIAL_RESTORES for name in ("has_only_data", "promotions", "unrecovered")},
+    **{(VolumeRestore, name): PARTIAL_RESTORES for name in ("backup", "required_node", "line", "migrations")},
+    **{(PathRestore, name): PARTIAL_RESTORES for name in ("backup", "lost_node")},
+    (ReportFetch, "migrations"): PARTIAL_RESTORES,
     (Restore, "obstacle"): STARTABLE_SUCCESSORS,
     (StackDeploy, "follows_restore"): OPERATIONS,
     (Restore, "has_stopped"): OPERATIONS,

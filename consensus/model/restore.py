@@ -3,6 +3,9 @@
 Nodes first fetch the data into new volume copies while the stack keeps serving. Then the stack stops, and a single log
 entry, the swap, replaces all volumes, specs and secrets. Nothing changes before the swap. After the swap, the replaced
 data is kept so that the restore can be undone.
+
+A restore with `has_only_data` replaces the listed volumes and host paths, and nothing else. `stack recover` is such a
+restore, in which each volume has its own source.
 """
 
 from __future__ import annotations
@@ -13,13 +16,14 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.stack_backup_contents import SealedContents
 from consensus.model.stack_deploy import DeployAuthor, DeployFailure, HistoryPosition
 
 KEPT_RESTORES = 5
 RestoreKind = Literal["restore", "clone", "test", "rollback", "cluster", "undo"]
-VolumeSource = Literal["archive", "dump", "snapshot", "kept", "empty"]
+VolumeSource = Literal["archive", "dump", "snapshot", "kept", "empty", "replica", "wal"]
 
 
 class RestoreStatus(enum.StrEnum):
@@ -68,12 +72,30 @@ class RestoreSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return ("backup", "restore", self.stack, "--point", self.point, *("--salvage",) * self.salvages)
 
 
+class BackupReference(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The source of one volume or host path, which overrides the restore's `source`.
+
+    Attributes:
+        at_s: the time of the data.
+        point: together with `incarnation`, identifies a recovery point.
+        schedule: the key of a volume's backup schedule, or POLICY_ARCHIVE.
+        name: the schedule's backup, or the history in its WAL archive.
+    """
+
+    at_s: float
+    point: str = ""
+    incarnation: str = ""
+    schedule: str = ""
+    name: str = ""
+
+
 class VolumeRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The progress of restoring one volume. `name` is the volume's name without its namespace.
 
     Attributes:
         source: where the data comes from: the recovery point's archive or dump, a local volume, a retained older copy,
-            or nowhere for an empty volume. `origin` names the local volume or the retained copy.
+            a replica, a WAL archive, or nowhere for an empty volume. `origin` names the local volume or the retained
+            copy.
         app: the database that loads the dump, or whose WAL is replayed.
         replays_wal: whether a database also gets the commits that were archived after the recovery point.
         node_id: the destination node; "" until the leader has chosen one.
@@ -84,6 +106,9 @@ class VolumeRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         keeps: lists of exclude patterns. Live files that any list excludes from backups are carried over into the new
             copy.
         has_kept: whether those files have been carried over, which happens after the stack has stopped.
+        required_node: the only node that may get the data; "" for any.
+        line: the lineage of the saved data. Like `migrations`, it is set only if the restore has no `contents`.
+        migrations: the migration records of the saved data.
     """
 
     name: str
@@ -103,6 +128,10 @@ class VolumeRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     kept_copy: str = ""
     keeps: tuple[tuple[str, ...], ...] = ()
     has_kept: bool = False
+    backup: BackupReference | None = None
+    required_node: str = ""
+    line: str = ""
+    migrations: MigrationRecords = ()
 
     @property
     def awaits_excluded_files(self) -> bool:
@@ -123,6 +152,7 @@ class PathRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         origin: for an undo, the `token` of the restore whose previous contents are put back.
         keeps: lists of exclude patterns. Live files that any list excludes from backups are carried over into the
             restored contents.
+        lost_node: the lost node that had the path, if this restore moves the path away from it.
     """
 
     path: str
@@ -134,6 +164,8 @@ class PathRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     keeps: tuple[tuple[str, ...], ...] = ()
     is_fetched: bool = False
     is_applied: bool = False
+    backup: BackupReference | None = None
+    lost_node: str = ""
 
 
 class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -162,6 +194,10 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         completed: the one-shot services that are not run again when the services start; see `StackContents`.
         paths: the host paths that the user explicitly asked to restore.
         has_only_paths: whether the restore, and therefore also its undo, replaces only host paths.
+        has_only_data: whether the restore, and its undo, replace only `volumes` and `paths`. Only the apps and jobs
+            that use them, and their dependents, are stopped.
+        promotions: the volumes that fail over to a replica before any other volume is placed.
+        unrecovered: the lost volumes and host paths for which a recovery found no source.
     """
 
     stack: str
@@ -196,6 +232,30 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     paths: tuple[PathRestore, ...] = ()
     has_only_paths: bool = False
     fallback: RestoreSource | None = None
+    has_only_data: bool = False
+    promotions: tuple[VolumeRestore, ...] = ()
+    unrecovered: tuple[str, ...] = ()
+
+    @property
+    def is_recovery(self) -> bool:
+        """Whether `stack recover` has started this restore."""
+        return (
+            bool(self.promotions)
+            or any(each.backup for each in self.volumes)
+            or any(each.backup for each in self.paths)
+        )
+
+    @property
+    def points(self) -> set[str]:
+        """The IDs of the recovery points that the restore reads."""
+        backups = (*(each.backup for each in self.volumes), *(each.backup for each in self.paths))
+        return {self.source.point, *(each.point for each in backups if each is not None)} - {""}
+
+    def get_source(self, backup: BackupReference | None) -> RestoreSource:
+        """Return the source of a volume or host path that has this `backup`."""
+        if backup is None:
+            return self.source
+        return replace(self.source, point=backup.point, incarnation=backup.incarnation, at_s=backup.at_s)
 
     @property
     def is_fetched(self) -> bool:

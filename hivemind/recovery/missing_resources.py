@@ -14,16 +14,25 @@ from typing import TypeVar
 from msgspec import Struct
 from nacl.exceptions import CryptoError
 
+from consensus.log.feature_levels import PARTIAL_RESTORES
 from consensus.model.affinity import AffinityTerm, parse_affinity
 from consensus.model.cloud_machine import MachinePhase
 from consensus.model.cluster_image import ClusterImage, ImageVersion
+from consensus.model.mounts import normalize_path
 from consensus.model.namespace import DEFAULT, strip_namespace
 from consensus.model.secret import Secret
 from consensus.model.secret_and_config_versions import make_version_row_key
 from consensus.model.volume import FOLDER_IMAGES, Volume
-from consensus.queries.backups.recovery_options import find_best_recovery_option, format_wal_restore_command
+from consensus.queries.backups.lost_data import (
+    LostData,
+    has_recorded_source,
+    list_usable_kept_copies,
+    map_host_path_homes,
+)
+from consensus.queries.backups.recovery_options import find_best_recovery_option
 from consensus.queries.backups.stack_backups import list_data_not_backed_up, list_stacks_covered_by_policy
 from consensus.queries.security import encrypted_values
+from consensus.queries.volumes.volume_groups import find_volume_group
 from consensus.store.state import State
 from hivemind.credentials.sealing import unseal
 
@@ -42,9 +51,18 @@ class MissingResource(Struct, frozen=True):
 
 def list_resources_lost_with_nodes(state: State, remaining: Collection[str]) -> Iterator[MissingResource]:
     """List the data, images, labels and taints that existed only on nodes other than `remaining`."""
-    for _, volume in _list_rows_without_test_clones(state, state.volumes):
-        if volume.is_bound and volume.node_id is not None and volume.node_id not in remaining:
-            yield _describe_missing_volume(state, volume)
+    lost = [
+        volume
+        for _, volume in _list_rows_without_test_clones(state, state.volumes)
+        if volume.is_bound and not volume.snapshot and volume.node_id is not None and volume.node_id not in remaining
+    ]
+    yield from (_describe_missing_volume(state, volume, remaining) for volume in lost)
+    described = {(each.namespace, normalize_path(each.path)) for each in lost if each.path}
+    for stack in sorted(state.stack_backups):
+        for path, node_id in sorted(map_host_path_homes(state, stack).items()):
+            if node_id not in remaining and (stack, path) not in described:
+                what = f"the host path {path} of stack {stack}, which was on node {node_id}"
+                yield MissingResource(what, _format_hivemind_command("stack recover", stack))
     for _, image in _list_rows_without_test_clones(state, state.cluster_images):
         version = image.current
         if version is not None and not any(holder in remaining for holder in version.holders):
@@ -65,7 +83,7 @@ def list_unrestored_resources(
 ) -> Iterator[MissingResource]:
     """List what a restored cluster is still missing, given the `volumes` and image `blobs` in its repository."""
     for name, volume in sorted(state.volumes.items()):
-        if volume.is_bound and volume.node_id is not None and name not in volumes:
+        if volume.is_bound and not volume.snapshot and volume.node_id is not None and name not in volumes:
             if (
                 volume.type == "local"
                 and find_best_recovery_option(state, volume, without_node=True, is_outdated=True) is None
@@ -79,7 +97,7 @@ def list_unrestored_resources(
                     what, f"{_format_hivemind_command('backup ls', volume.namespace)}    # or, to start empty: {reset}"
                 )
             else:
-                yield _describe_missing_volume(state, volume)
+                yield _describe_missing_volume(state, volume, ())
     for stack in list_stacks_covered_by_policy(state):
         for path in (what for what, _ in list_data_not_backed_up(state, stack, read_only=True) if what.startswith("/")):
             yield MissingResource(f"the host path {path} of stack {stack}", f"cp -a YOUR_COPY {shlex.quote(path)}")
@@ -127,36 +145,28 @@ def _describe_missing_image(image: ClusterImage, version: ImageVersion) -> Missi
     return MissingResource(what, _format_hivemind_command("image push", image.name, namespace=image.namespace))
 
 
-def _describe_missing_volume(state: State, volume: Volume) -> MissingResource:
-    name = strip_namespace(volume.name)
-    what = f"the data of volume {name} in namespace {volume.namespace}, which was on node {volume.node_id}"
+def _describe_missing_volume(state: State, volume: Volume, remaining: Collection[str]) -> MissingResource:
+    name, stack = strip_namespace(volume.name), volume.namespace
+    what = f"the data of volume {name} in namespace {stack}, which was on node {volume.node_id}"
+    recover, command = (
+        _format_hivemind_command("stack recover", stack),
+        partial(_format_hivemind_command, namespace=stack),
+    )
     if volume.type == "hostpath":
-        return MissingResource(
-            f"{what} in {volume.path}", f"hivemind daemon --name {volume.node_id}    # on a machine with it"
-        )
-    command = partial(_format_hivemind_command, namespace=volume.namespace)
-    recovery = find_best_recovery_option(state, volume, without_node=True, is_outdated=True)
-    remark = f"or, if its machine joins again: {command('volume kept', 'ls')}"
+        path = LostData(stack=stack, name=normalize_path(volume.path or ""), node_id=str(volume.node_id))
+        rejoin = f"hivemind daemon --name {volume.node_id}    # on a machine with it"
+        return MissingResource(f"{what} in {volume.path}", recover if has_recorded_source(state, path) else rejoin)
+    group = find_volume_group(state, volume.name)
+    has_replica = group is not None and any(each in remaining for each in group.mirror_ids)
+    has_kept_copy = any(each.node_id in remaining for each in list_usable_kept_copies(state, volume))
+    # A state backup may be older than the volume's first backup.
+    if has_replica or has_kept_copy or find_best_recovery_option(state, volume, without_node=True, is_outdated=True):
+        # The feature level rises only once the lost nodes, which have an older version, are removed.
+        is_old = bool(remaining) and state.feature_level < PARTIAL_RESTORES
+        remark = "after `hivemind node rm NODE --force` for each lost node" if is_old else "uses the newest source"
+        return MissingResource(what, f"{recover}    # {remark}")
     from_file = command("volume restore", name, "FILE", "--node", "NODE")
-    if recovery is not None and recovery.schedule is not None and recovery.schedule.last_good is None:
-        remark = f"if the schedule has made no backup: {from_file}; {remark}"
-    if recovery is None:
-        first = from_file
-    elif recovery.kind == "archive":
-        first = format_wal_restore_command(recovery.database, volume.namespace)
-        remark = f"to the last second of {recovery.source}; {remark}"
-    elif recovery.kind == "point":
-        first = _format_hivemind_command("backup restore", volume.namespace)
-    elif recovery.kind == "files":
-        first = command("volume backup-schedule restore", recovery.schedule_name, "--node", "NODE")
-    else:
-        # A dump is loaded by the running app, which needs an empty volume to start.
-        first, load = (
-            command("volume reset", name),
-            command("volume backup-schedule restore", recovery.schedule_name),
-        )
-        remark = f"and once its app runs: {load}; {remark}"
-    return MissingResource(what, f"{first}    # {remark}")
+    return MissingResource(what, f"{from_file}    # or, if its machine joins again: {command('volume kept', 'ls')}")
 
 
 def list_resources_tied_to_old_cluster(state: State) -> Iterator[MissingResource]:

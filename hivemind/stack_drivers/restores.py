@@ -53,7 +53,17 @@ log = structlog.get_logger()
 
 LoadImages = Callable[[RepositoryAccess | None, Sequence[ImageVersion]], Awaitable[None]]
 """A function that copies images from a backup repository to this node. Raises StoreError."""
-_WATCHED_TABLES = ("restores", "apps", "tasks", "deployments", "nodes", "tenants", "storage_pools", *CLAIM_TABLES)
+_WATCHED_TABLES = (
+    "restores",
+    "apps",
+    "tasks",
+    "deployments",
+    "nodes",
+    "tenants",
+    "storage_pools",
+    "volume_groups",
+    *CLAIM_TABLES,
+)
 _MIN_APPS_FOR_THREAD = 20
 _PULL_RETRY_S = 10.0
 T = TypeVar("T")

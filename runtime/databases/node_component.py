@@ -105,9 +105,9 @@ class NodeDatabases:
         )
         self._upgrader = MajorVersionUpgrader(node_id, fsm, deps.proposer, deps.engine, data, store.pool, converter)
         self.receivers = WalReceivers(node_id, data_dir.absolute() / "wal", lambda: fsm.state, helpers, store)
-        self._restorer = Restorer(lambda: fsm.state, deps.open_archive, data, self.workbench, self._find_archivers)
+        self.restorer = Restorer(lambda: fsm.state, deps.open_archive, data, self.workbench, self._find_archivers)
         deps.nodes.serve(STATUS, self._get_server_statuses)
-        deps.nodes.serve(RANGES, self._restorer.list_ranges)
+        deps.nodes.serve(RANGES, self.restorer.list_ranges)
         deps.nodes.serve(RESTORE, self._restore)
         deps.nodes.serve(RECEIVE, self.receivers.receive)
         deps.nodes.serve(TRIM, self.receivers.trim_received_wal)
@@ -120,7 +120,7 @@ class NodeDatabases:
         engine_ids = (engine_id for task, engine_id in self._list_servers(self._fsm.state) if task.app == request.app)
         connect = next((partial(open_session, self._deps.engine, each) for each in engine_ids), None)
         losses = await list_losses(connect, replaces=request.replaces)
-        restored = await self._restorer.restore(request)
+        restored = await self.restorer.restore(request)
         return replace(restored, warnings=[*restored.warnings, *losses])
 
     def _find_archivers(self, app: str) -> dict[str, WalArchiver]:

@@ -24,7 +24,7 @@ from consensus.clock_steps import TOLERANCE_S
 from consensus.commands import ReportReversion
 from consensus.model.migration_record import MigrationRecords
 from consensus.model.volume_copies import copy_id, is_pooled
-from consensus.queries.backups.recovery_options import describe_missing_data
+from consensus.queries.backups.lost_data import describe_missing_data
 from consensus.queries.backups.undo_copies import describe_retention
 from consensus.queries.volumes.copy_records import find_live_copy, tracks_volume_copies
 from consensus.queries.volumes.volume_groups import belongs_in_pool, can_have_pool, is_in_pool

@@ -52,6 +52,7 @@ TABLE = (
             f"POST {STACK}/rollback-data",
             f"POST {STACK}/clone",
             f"POST {STACK}/restores/undo",
+            f"POST {STACK}/recover",
             "FinishSwap",
         ),
         "the replaced data, specs and secrets, for 7 days",

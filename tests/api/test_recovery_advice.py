@@ -1,4 +1,4 @@
-"""All advice for a lost database names the same way back, and that is the one which loses the least."""
+"""All advice for a lost database leads to `stack recover`, which chooses the source that loses the least."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from consensus.model.backup import BackupResult, BackupSpec, DirectoryTarget, Du
 from consensus.model.backup_policy import POLICY_ARCHIVE, PointReport
 from consensus.model.database import DataFacts
 from consensus.model.recovery_point import RepositoryAccess
-from consensus.queries.backups.recovery_options import describe_missing_data
+from consensus.queries.backups.lost_data import describe_missing_data
 from consensus.queries.nodes.stranded_tasks import explain_stranded_task
 from hivemind.recovery.missing_resources import list_resources_lost_with_nodes
 from runtime.databases.peer_calls import TimeRange
@@ -26,6 +26,7 @@ from tests.api.conftest import NOW_S, Client
 from tests.api.copied_volumes import CopyWorld, mount
 
 LATEST = "hivemind database restore db -n default --to latest --replace"
+RECOVER = "hivemind stack recover default"
 BUCKET = S3Target(bucket="store")
 
 
@@ -61,6 +62,30 @@ def list_advice(state: Any) -> list[str]:
     return [lack, message, explain_stranded_task(state, task), describe_missing_data(state, volume, "node-1")]
 
 
+def check_advice(state: Any) -> None:
+    for advice in list_advice(state):
+        assert re.findall(r"hivemind [a-z]+ (?:recover|restore|promote|backup-schedule) \w+", advice) == [RECOVER], (
+            advice
+        )
+
+
+def store_backup(world: CopyWorld, name: str, at_s: float, dump: str = "") -> None:
+    backup = make_backup_name("data", began_s=at_s, number=1, compression="zstd", sealed=False, dump=dump)
+    world.volumes.backups[name] = {backup: b"data"}
+
+
+def archive_until(world: CopyWorld, name: str, last_s: float) -> None:
+    world.databases.ranges = [
+        TimeRange(schedule=name, first_s=0, last_s=int(last_s), is_present=True, history="0123abcd", is_latest=True)
+    ]
+
+
+async def plan(admin: Client) -> Any:
+    status, response = await admin.send("POST", "/stacks/default/recover", {"dry_run": True})
+    assert status == 200, response
+    return response
+
+
 def describe_fate(state: Any) -> str:
     loss = NodeFailureImpact(state, "node-1", voters=["node-1"], homeless={}, find_copies=lambda volume: None)
     return next(each.message for each in loss.list_impacts([], [state.volumes["data"]]) if each.kind == "volume")
@@ -72,16 +97,20 @@ def describe_fate(state: Any) -> str:
     [(None, 900, "archive"), (950, 900, "archive"), (800, 900, "dump"), (0, 900, "dump"), (0, 50, "files")],
 )
 async def test_all_advice_takes_the_newest_data(
-    world: CopyWorld, files: str, dumps: str, archived_s: int | None, dumped_s: int, best: str
+    world: CopyWorld, admin: Client, files: str, dumps: str, archived_s: int | None, dumped_s: int, best: str
 ) -> None:
     await schedule(world, files)
     await schedule(world, dumps, is_dump=True)
     await world.do(commands.ReportArchives("db", {} if archived_s is None else {files: archived_s}))
     await world.lose("node-1")
     state, name = with_backups(world.fsm.state, **{files: 100, dumps: dumped_s}), dumps if best == "dump" else files
-    for advice in list_advice(state):
-        found = re.findall(r"hivemind database restore [^`#]*--replace|backup-schedule restore \w+", advice)
-        assert found == [LATEST if best == "archive" else f"backup-schedule restore {name}"], advice
+    check_advice(state)
+    store_backup(world, files, 100)
+    store_backup(world, dumps, dumped_s, "postgres")
+    if archived_s != 0:
+        archive_until(world, files, archived_s or NOW_S)
+    (chosen,) = (await plan(admin))["data"]
+    assert ("WAL archive" if best == "archive" else f"of schedule {name}") in chosen["description"]
     shown, at_s = (
         make_volume_item(state, state.volumes["data"], []).recovery,
         {"dump": dumped_s, "files": 100}.get(best, archived_s),
@@ -92,24 +121,22 @@ async def test_all_advice_takes_the_newest_data(
     assert ("last 30 s" in describe_fate(state)) == ("last 30 s" in shown.message) == (archived_s is None)
 
 
-async def test_a_bucket_is_better_than_a_directory_of_the_lost_node(world: CopyWorld) -> None:
+async def test_a_bucket_is_used_if_no_node_has_the_directory(world: CopyWorld, admin: Client) -> None:
     await schedule(world, "local", DirectoryTarget(path="/backups"))
     await world.lose("node-1")
     state = with_backups(world.fsm.state, local=100)
-    assert all(LATEST in advice for advice in list_advice(state))
-    assert "if other nodes mount /backups" in list_advice(state)[2]
+    check_advice(state)
     assert "unless /backups is on another machine" in describe_fate(state)
     await schedule(world, "dumps", is_dump=True)
-    *without_node, on_node = list_advice(with_backups(world.fsm.state, local=100, dumps=50))
-    assert all("restore dumps" in advice for advice in without_node)
-    assert LATEST in on_node
+    store_backup(world, "dumps", 50, "postgres")
+    assert "of schedule dumps" in (await plan(admin))["data"][0]["description"]
 
 
 async def test_a_backup_of_the_state_may_be_older_than_the_first_base_backup(world: CopyWorld) -> None:
     await schedule(world, "dumps", is_dump=True)
     await schedule(world, "nightly")
     state = with_backups(world.fsm.state, dumps=50)
-    assert list_advice(state)[0].startswith(LATEST)
+    assert list_advice(state)[0].startswith(RECOVER)
     assert "WAL archive" not in describe_fate(state)
 
 
@@ -168,8 +195,8 @@ async def test_a_new_schedule_on_the_target_of_a_lost_cluster_names_the_archive_
     assert re.findall("`(.*?)`", " ".join(answer["warnings"]))[0] == LATEST
 
 
-@pytest.mark.parametrize(("late", "best"), [({}, LATEST), ({POLICY_ARCHIVE: 0}, "hivemind backup restore default")])
-async def test_all_advice_knows_the_backup_repository(world: CopyWorld, late: dict[str, float], best: str) -> None:
+@pytest.mark.parametrize("late", [{}, {POLICY_ARCHIVE: 0}])
+async def test_all_advice_knows_the_backup_repository(world: CopyWorld, late: dict[str, float]) -> None:
     await schedule(world, "dumps", is_dump=True)
     await world.do(commands.SetBackupPolicy(RepositoryAccess(target=BUCKET, key_sealed=b""), "repository"))
     await world.do(commands.BeginStackBackup("default", 1))
@@ -178,6 +205,5 @@ async def test_all_advice_knows_the_backup_repository(world: CopyWorld, late: di
     await world.do(commands.ReportArchives("db", late))
     await world.lose("node-1")
     state = with_backups(world.fsm.state, dumps=50)
-    for advice in list_advice(state):
-        assert (best in advice, "backup-schedule" in advice) == (True, False), advice
+    check_advice(state)
     assert ("since its last backup" if late else "WAL archive in the backup repository") in describe_fate(state)

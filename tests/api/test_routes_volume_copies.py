@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from typing import Any
 
 import pytest
@@ -12,13 +11,10 @@ from msgspec.structs import replace
 from api.resources.mirror_status import LIST_TIMEOUT_S
 from consensus import commands
 from consensus.model.alert import AlertKind, Severity
-from consensus.model.backup import BackupResult, BackupSpec, Dump, S3Target
 from consensus.model.volume import Volume
 from consensus.model.volume_group import StoragePoolReport
 from consensus.queries.alert_reconciliation import raise_alert
-from consensus.queries.backups.recovery_options import describe_missing_data
 from consensus.queries.nodes.stranded_tasks import explain_stranded_task
-from hivemind.recovery.missing_resources import list_resources_lost_with_nodes
 from runtime.volumes.mirrors.lag_clock import UNKNOWN_AGE_S
 from tests.api.conftest import NOW_S, Client
 from tests.api.copied_volumes import CopyWorld, mount
@@ -403,7 +399,7 @@ async def test_the_default_of_the_cluster_counts(admin: Any, world: Any, tenant:
 # -- advice
 
 
-async def test_a_waiting_app_names_the_promotion_only_when_a_person_is_needed(admin: Any, world: Any) -> None:
+async def test_a_waiting_app_names_the_recovery_only_when_a_person_is_needed(admin: Any, world: Any) -> None:
     await world.copy("data", "wal")
     (task_id,) = await world.deploy("db", replicas=1, volumes=mount("data", "wal"))
 
@@ -412,14 +408,14 @@ async def test_a_waiting_app_names_the_promotion_only_when_a_person_is_needed(ad
         return [explain_stranded_task(state, state.tasks[task_id]), (await admin.get("/volumes/data"))["message"]]
 
     await world.lose("node-1")
-    assert all("is about to take over" in text and "promote" not in text for text in await read_advice())
+    assert all("is about to take over" in text and "recover " not in text for text in await read_advice())
     await world.delay_failover("data", "the copy is 90 s behind")
-    command = "the copy on node node-2 with `hivemind volume promote data -n default`"
+    command = "`hivemind stack recover default`"
     assert [text.count(command) for text in await read_advice()] == [1, 1]
     assert (await admin.get("/volumes/data"))["replication"]["manual_because"] == "the copy is 90 s behind"
     await world.lose("node-2")
     assert all(
-        "start node node-2, which has a replica" in text and "promote" not in text for text in await read_advice()
+        "start node node-2, which has a replica" in text and "stack recover" not in text for text in await read_advice()
     )
 
 
@@ -433,7 +429,7 @@ async def test_no_takeover_is_announced_that_the_leader_will_hold_back(admin: An
     if cause == "many nodes":
         details = {"severity": Severity.CRITICAL, "resource": "cluster", "message": "lost", "wall_s": 1.0}
         await world.do(raise_alert(state, AlertKind.MASS_NODE_LOSS, **details))
-    assert "`hivemind volume promote data" in (await admin.get("/volumes/data"))["message"]
+    assert "`hivemind stack recover default`" in (await admin.get("/volumes/data"))["message"]
     group = world.find_group("data")
     await world.do(commands.BeginFailover(group.id, group.epoch))
     shown = await admin.get("/volumes/data")
@@ -449,7 +445,7 @@ async def test_an_app_that_waits_for_its_node_rules_out_a_failover(admin: Any, w
     assert not shown["auto_failover"]
     assert "app db also writes to a volume on a server" in shown["manual_because"]
     await world.lose("node-1")
-    assert "`hivemind volume promote data" in (await admin.get("/volumes/data"))["message"]
+    assert "`hivemind stack recover default`" in (await admin.get("/volumes/data"))["message"]
 
 
 async def test_a_drained_node_names_one_move_for_volumes_in_the_pool(world: Any) -> None:
@@ -462,36 +458,12 @@ async def test_a_drained_node_names_one_move_for_volumes_in_the_pool(world: Any)
     assert commands_named == ["hivemind node activate node-1", "hivemind volume move data NODE -n default"]
 
 
-@pytest.mark.parametrize("is_dump", [False, True])
-async def test_all_advice_on_lost_data_fits_the_kind_of_its_backups(world: Any, is_dump: bool) -> None:
-    await world.fill("data")
-    (task_id,) = await world.deploy("db", replicas=1, volumes=mount("data"))
-    await world.lose("node-1")
-    dump = Dump(app="db", preset="postgres") if is_dump else None
-    spec = BackupSpec(name="nightly", volume="data", schedule="@daily", target=S3Target(bucket="backups"), dump=dump)
-    await world.do(commands.CreateBackupSchedule(spec))
-    state = world.fsm.state
-    result = BackupResult(number=1, node_id="node-1", started_at_s=1, ended_at_s=2)
-    schedule = replace(state.backup_schedules["nightly"], last_good=result)
-    state = replace(state, backup_schedules=state.backup_schedules.set("nightly", schedule))
-
-    def list_verbs(text: str) -> list[str]:
-        return re.findall(r"hivemind (?:volume )?(?:backup-schedule )?(stop|start|reset|restore)", text)
-
-    (lack,) = (each.command for each in list_resources_lost_with_nodes(state, []) if "volume data" in each.what)
-    restore = ["reset", "restore"] if is_dump else ["restore"]
-    assert list_verbs(lack) == restore
-    assert list_verbs(describe_missing_data(state, state.volumes["data"], "node-1")) == [*restore, "reset"]
-    stranded = explain_stranded_task(state, state.tasks[task_id])
-    assert list_verbs(stranded) == (restore if is_dump else ["stop", "restore", "start"])
-
-
-async def test_missing_data_names_the_promotion_first(admin: Any, world: Any) -> None:
+async def test_missing_data_names_the_recovery_first(admin: Any, world: Any) -> None:
     await world.copy("data")
     await world.do(commands.ReportCopies("node-1", absent=(world.choose_copy_name("data"),)))
     volume, (alert,) = await admin.get("/volumes/data"), (await admin.get("/alerts"))["alerts"]
     for text in (volume["message"], alert["message"]):
-        assert text.split("`")[1] == "hivemind volume promote data -n default"
+        assert text.split("`")[1] == "hivemind stack recover default"
     status, plan = await admin.send("POST", "/volumes/data/promote")
     assert (status, "does not find the data" in plan["loss"], plan["warnings"]) == (202, True, [])
 

@@ -44,7 +44,7 @@ def follow(shop: Shop, commands: Iterable[str]) -> str:
 
 def select_restores(text: str) -> list[str]:
     """Return the commands in a message that change the data."""
-    return [each for each in find_commands(text) if re.search(" (restore|reset|promote) ", each)]
+    return [each for each in find_commands(text) if re.search(" (restore|reset|promote|recover) ", each)]
 
 
 def open_shop(shop: Shop) -> None:
@@ -95,12 +95,12 @@ def test_a_node_is_lost(tmp_path: Path) -> None:
                 select_restores(shop.type("hivemind status", fails=None)),
                 select_restores(shop.type("hivemind volume info data -n shop")),
                 select_restores(shop.type("hivemind app info db -n shop")),
-                read_guide("emergencies", "**A managed PostgreSQL**", "**For other data,**"),
+                read_guide("emergencies", "### Unreplicated volume", "### If the node returns"),
                 read_guide("postgres-recovery", "## Recovering from a lost node", "## Disaster recovery"),
             ]
             # They are one path, so one run proves all.
             assert [set(each) for each in advices] == [set(alert)] * len(advices)
-            follow(shop, dict.fromkeys(alert))
+            follow(shop, [f"{each} --yes" for each in dict.fromkeys(alert)])
             assert shop.count_orders() == count
 
         # Who takes the path for databases without an archive is told of it, and gets the rest.

@@ -85,6 +85,10 @@ class Shop:
         done = self.cluster.cli(1, *shlex.split(re.search(rf"`hivemind (volume {verb} [^`]*)`", text)[1]))
         assert done.returncode == 0, done.stdout + done.stderr
 
+    def recover(self, text: str) -> None:
+        done = self.cluster.cli(1, *shlex.split(re.search(r"`hivemind (stack recover [^`]*)`", text)[1]), "--yes")
+        assert done.returncode == 0, done.stdout + done.stderr
+
     def power_off(self) -> None:
         self.cluster.node(3).host.kill_host()
         self.wait(lambda: self.get("/volumes/data")["status"] == "unreachable", "the loss of node 3")
@@ -211,7 +215,7 @@ def test_a_new_machine_takes_the_name_and_the_old_disk_returns(shop: Shop) -> No
     shop.join_again(f"{old_name}-b")
     (copy,) = shop.wait(shop.kept, "the old disk's copy")
     assert copy["node_id"] == node.name
-    shop.follow_hint(shop.alerts("volume-missing")[0], "kept restore")
+    shop.recover(shop.alerts("volume-missing")[0])
     assert (shop.rows(), shop.alerts("volume-missing"), shop.alerts("copy-kept")) == (968, [], [])
 
 
@@ -247,7 +251,7 @@ def test_the_cluster_is_restored_from_a_backup_of_its_state(shop: Shop, tmp_path
     first.start()
     cluster.wait_ready([1])
     shop.wait(shop.kept, "the old cluster's copy")
-    shop.follow_hint(shop.alerts("volume-missing")[0], "kept restore")
+    shop.recover(shop.alerts("volume-missing")[0])
 
     def blocker() -> re.Match[str] | None:
         messages = " ".join(each["message"] or "" for each in shop.get("/containers")["containers"])

@@ -30,7 +30,7 @@ pytestmark = [
 UNTYPED = {
     "hivemind stack clone": "tests/applications/test_clones_and_rollbacks.py has the overlay that isolates a clone",
     "hivemind node rm": "tests/e2e/test_bare_machines.py has a lost machine",
-    "hivemind volume promote": "tests/e2e/test_volume_copies.py types the same on lost-data.md, after a power cut",
+    "hivemind stack recover": "tests/e2e/test_partial_loss.py types it after a power cut",
 }
 PSQL = "hivemind exec db -n shop -- psql -U postgres -At -c"
 ORDERS = f"{PSQL} 'CREATE TABLE orders AS SELECT generate_series(1, 1042) AS n'"

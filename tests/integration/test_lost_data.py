@@ -22,7 +22,7 @@ def test_the_machine_with_the_database_dies_and_returns(tmp_path: Path) -> None:
     home = tmp_path / "home"
     home.mkdir()
     (page,) = pages(["lost-data"])
-    _, died, returned, missing, _ = page.read_text().split("\n## ")
+    _, _, died, returned, missing, _ = page.read_text().split("\n## ")
     words: dict[str, str] = {}
 
     with Cluster(data_dir=tmp_path / "cluster") as cluster:

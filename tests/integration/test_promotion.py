@@ -40,7 +40,7 @@ def test_the_command_line_shows_a_copy_and_promotes_it(cluster):
 
     writer.kill9()
     wait_until(lambda: read_volume()["replication"]["pending_failover"], 90, "the failover waits")
-    assert "`hivemind volume promote data" in three.cli(1, "ps").stdout + three.cli(1, "status").stderr
+    assert "`hivemind stack recover default`" in three.cli(1, "ps").stdout + three.cli(1, "status").stderr
     said = run("volume", "promote", "data", "--yes")
     assert ("is not fenced" in said, f"is on node {mirror} now" in said) == (True, True)
     last = json.loads(run("volume", "info", "data", "-o", "json"))["replication"]["last_failover"]

@@ -518,6 +518,7 @@ def _backup_policy(scene: Scene) -> dict[str, Any]:
         "POST /stacks/{stack_name}/rollback-data": lambda name: Write({"to": 1}, [name], status=404),
         "POST /stacks/{stack_name}/clone": lambda name: Write({"target": f"{name}-copy"}, [name], status=404),
         "POST /backups/verify": with_policy(Write({"stacks": ["default"], "point": "2001-01-01"})),
+        "POST /stacks/{stack_name}/recover": lambda name: Write({"dry_run": False}, [name], status=404),
         "POST /stacks/{stack_name}/restores/undo": lambda name: Write({"dry_run": False}, [name], status=404),
         "PUT /backups/stacks/{stack_name}": lambda name: Write(settings, ["default"]),
         "DELETE /backups/stacks/{stack_name}/points/{point_id}": with_policy(Write(None, ["default", "1"], status=404)),

@@ -9,10 +9,12 @@ database_dumps.py          database dumps: which container runs a backup schedul
 host_path_backups.py       finds the node that holds each host path of a stack, and whether backups may read that path
 data_protection.py         determines whether apps' node-local data is protected by replication, backups, both or
                            neither
+lost_data.py               finds lost volumes and host paths, and words the advice that leads to their recovery
 recovery_options.py        chooses the best way to recover a volume's data from its backups, and describes what would be
                            lost
 restore_progress.py        computes the progress of a restored stack's services, using the same rules as for a deploy
-restores.py                stack restores: which containers they keep stopped, what they replace, and how to undo them
+restores.py                stack restores: which containers they keep stopped, and what they replace
+restore_undo.py            whether and how a stack restore can be undone
 stack_backups.py           the cluster's backup policy: what it covers, when each stack is due, and what has no backup
 undo_copies.py             retention of the volume copies that are kept so that a user can undo a restore or a deploy
 restore_test_budget.py     divides the monthly download budget for scheduled restore tests among the stacks

@@ -39,14 +39,19 @@ def map_host_paths_to_nodes(state: State, stack: str) -> dict[str, set[str]]:
 
 
 def list_stranded_host_volumes(state: State, stack: str, paths: Sequence[PathRestore]) -> list[tuple[Volume, str]]:
-    """Return the stack's hostpath volumes on removed nodes, each with the node where `paths` restore it, or ""."""
+    """Return the stack's hostpath volumes on removed nodes, each with the node where `paths` restore it, or "".
+
+    A node that `paths` replace counts as removed.
+    """
     if state.feature_level < HOST_PATH_MOVES:
         return []
     volumes = (state.volumes[key] for key in sorted(list_keys(state, "volumes", stack)))
+    replaced = {each.lost_node for each in paths}
     return [
         (volume, next((each.node_id for each in paths if is_within(normalize_path(volume.path), each.path)), ""))
         for volume in volumes
-        if volume.type == "hostpath" and volume.path and volume.node_id and not is_member(state, volume.node_id)
+        if volume.type == "hostpath" and volume.path and volume.node_id
+        if volume.node_id in replaced or not is_member(state, volume.node_id)
     ]
 
 

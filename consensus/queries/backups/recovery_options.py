@@ -1,7 +1,7 @@
 """Chooses the best way to recover a volume's data from its backups, and describes what would be lost.
 
-All advice about lost data is based on `find_best_recovery_option`: in alerts, `admin restore`, `volume info`, the
-`survival` (failure impact) report and the dashboard.
+This is an estimate from the replicated state, for `volume info` and the `survival` (failure impact) report. The advice
+about data that is already lost is in `lost_data`.
 """
 
 from __future__ import annotations
@@ -157,6 +157,8 @@ def format_wal_restore_command(database: str, namespace: str, *, to: str = "late
 def suggest_restore_commands(volume: Volume, recovery: RecoveryOption | None) -> str:
     """Return the CLI commands that restore a volume's lost data. If `recovery` is None, they restore from a file.
 
+    Only clusters below feature level 9 get this advice, because they have no `stack recover`.
+
     A dump is loaded by the running app, which therefore needs an empty volume first.
     """
     name, where = strip_namespace(volume.name), f"-n {volume.namespace}"
@@ -172,23 +174,8 @@ def suggest_restore_commands(volume: Volume, recovery: RecoveryOption | None) ->
     return f"`hivemind volume reset {name} {where}` and, once the app runs, {restore}"
 
 
-def suggest_wal_archive(state: State, volume: Volume) -> str:
-    """Return a hint for a user who is replacing a database's data although its WAL archive is the best source.
-
-    Returns "" if the archive is not the best source.
-    """
-    recovery = find_best_recovery_option(state, volume, without_node=False)
-    if recovery is None or recovery.kind != "archive":
-        return ""
-    return (
-        f"Database {strip_namespace(recovery.database)} has a WAL archive, which lacks only"
-        f" {recovery.data_loss_description}:"
-        f" {suggest_restore_commands(volume, recovery)} restores it."
-    )
-
-
-def describe_missing_data(state: State, volume: Volume, node_id: str) -> str:
-    """Return the message for a volume whose data is missing on a node, with the commands to recover."""
+def describe_missing_data_before_level_9(state: State, volume: Volume, node_id: str) -> str:
+    """Return the stored alert about missing data, which must be the same as on nodes of earlier versions."""
     name, where = strip_namespace(volume.name), f"-n {volume.namespace}"
     ways = [
         f"use the copy on node {copy.node_id} with `hivemind volume kept restore {copy.id} {where}`"

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from consensus.model.namespace import strip_namespace
 from consensus.model.ownership import Person
-from consensus.model.restore import Restore, RestoreStatus
+from consensus.model.restore import Restore, RestoreStatus, VolumeRestore
 from consensus.model.stack_deploy import DeployAuthor, ObjectChange, StackDeploy
+from consensus.queries.backups.restores import find_volume_key, list_data_users
 from consensus.queries.stacks.deploy_progress import ServiceProgress, measure_service_progress
+from consensus.queries.volumes.volume_groups import find_volume_group, has_lost_writer
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -18,7 +20,18 @@ def measure_restore_progress(state: State, row: Restore, now_s: float) -> list[S
     """Return the progress of the services that the restore's current stage is waiting for."""
     if row.status not in (RestoreStatus.LOADING, RestoreStatus.STARTING):
         return []
-    names = (name for name in map(strip_namespace, list_keys(state, "apps", row.stack)) if name not in row.spared)
+    if row.unrecovered and row.status is RestoreStatus.STARTING:
+        # Services that need the data which is still lost would never start.
+        return []
+    promoted = list_data_users(state, row.stack, [each.name for each in row.promotions]) if row.promotions else ()
+    ignored = set(row.spared).difference(strip_namespace(spec.name) for spec in promoted)
+    names = (name for name in map(strip_namespace, list_keys(state, "apps", row.stack)) if name not in ignored)
     changes = tuple(ObjectChange(kind="app", name=name, change="start") for name in names if not row.holds(name))
     start = StackDeploy(stack=row.stack, number=0, author=SYSTEM, step_at_s=row.step_at_s, changes=changes)
     return measure_service_progress(state, start, now_s, watch_s=0.0)
+
+
+def list_pending_promotions(state: State, row: Restore) -> list[VolumeRestore]:
+    """Return the promotions whose volumes still have no writer."""
+    groups = ((each, find_volume_group(state, find_volume_key(state, row.stack, each.name))) for each in row.promotions)
+    return [each for each, group in groups if group is not None and has_lost_writer(state, group)]

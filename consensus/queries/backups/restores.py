@@ -1,11 +1,11 @@
-"""Queries about stack restores: which containers they keep stopped, what they replace, and how to undo them.
+"""Queries about stack restores: which containers they keep stopped, and what they replace.
 
 A restore fetches the data, stops the stack, and then replaces its volumes and specs in one step, the "swap".
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
 
@@ -15,8 +15,8 @@ from consensus.model.cluster_image import ClusterImage, ImageVersion
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.recovery_point import RecoveryPoint
-from consensus.model.restore import Restore, RestoreSource, VolumeRestore, make_restore_id
-from consensus.model.stack_deploy import DeployAuthor, StackDeploy
+from consensus.model.restore import Restore, VolumeRestore, make_restore_id
+from consensus.model.stack_deploy import StackDeploy
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
@@ -63,10 +63,63 @@ def explain_stop_by_restore(state: State, stack: str) -> str:
             f" `hivemind {' '.join(row.fallback.make_restore_command())}`, or give up the restore with"
             f" `hivemind backup undo {stack}`"
         )
+    if row.has_only_data:
+        return (
+            f"stack {stack!r} is partly stopped, because its data is incomplete: run `hivemind stack recover {stack}`,"
+            f" or give up the restore with `hivemind backup undo {stack}`"
+        )
     return (
         f"stack {stack!r} stays stopped, because its data is incomplete: run `hivemind backup restore {stack}`, or"
         f" give up the restore with `hivemind backup undo {stack}`"
     )
+
+
+def list_incomplete_data(row: Restore) -> list[str]:
+    """Return the volumes and host paths that a restore has swapped in, but not filled."""
+    if not row.is_swapped:
+        return list_replaced_data(row)
+    names = [each.name for each in row.volumes if each.awaits_dump_load]
+    return [*names, *(each.path for each in row.paths if not each.is_applied)]
+
+
+def list_replaced_data(row: Restore) -> list[str]:
+    return [*(each.name for each in row.volumes), *(each.path for each in row.paths)]
+
+
+def list_data_users(state: State, stack: str, names: Collection[str]) -> list[WorkloadSpec]:
+    """Return the apps and jobs that mount any of these volumes and host paths. Volume names have no namespace."""
+    paths = [name for name in names if name.startswith("/")]
+    volumes = [find_volume_key(state, stack, name) for name in names if name not in paths]
+    rows = (state.volumes[key] for key in list_keys(state, "volumes", stack) if paths)
+    volumes += (each.name for each in rows if each.type == "hostpath" and _overlaps_any(each.path or "", paths))
+    owners = set(state.find(secondary_indexes.APP_VOLUMES_BY_VOLUME, *volumes))
+    owners.update(task.app for volume in volumes for task in state.list_tasks_mounting_volume(volume))
+    return [
+        spec
+        for spec in list_workloads(state, stack)
+        if spec.name in owners
+        or any(_overlaps_any(path, paths) for path in spec.host_paths)
+        or any(mount.may_refer_to(volume) for mount in spec.all_volume_mounts for volume in volumes)
+    ]
+
+
+def _overlaps_any(path: str, paths: Collection[str]) -> bool:
+    return any(paths_overlap(normalize_path(path), each) for each in paths)
+
+
+def _list_workloads_unaffected_by_data(state: State, row: Restore) -> tuple[str, ...]:
+    """Return the apps and jobs that neither use the replaced data nor depend on an app that does.
+
+    Dependents restart, because they may have cached old rows, and because a migration must bring the schema up to date.
+    """
+    specs = [
+        getattr(state, table)[key].spec for table in ("apps", "jobs") for key in list_keys(state, table, row.stack)
+    ]
+    affected = {spec.name for spec in list_data_users(state, row.stack, list_replaced_data(row))}
+    while new := {spec.name for spec in specs if any(each.app in affected for each in spec.depends_on)} - affected:
+        affected |= new
+    spared = (spec for spec in specs if spec.name not in affected or is_completed_standalone_app(state, spec))
+    return tuple(strip_namespace(spec.name) for spec in spared)
 
 
 def was_restored_while_queued(state: State, deploy: StackDeploy) -> bool:
@@ -134,6 +187,8 @@ def list_workloads_to_delete(state: State, row: Restore) -> list[str]:
 
 def list_untouched_workloads(state: State, row: Restore) -> tuple[str, ...]:
     """Return the apps and jobs of the namespace whose specs and data the restore does not replace."""
+    if row.has_only_data:
+        return _list_workloads_unaffected_by_data(state, row)
     if row.contents is None:
         return tuple(
             strip_namespace(spec.name)
@@ -227,65 +282,12 @@ def make_volume_restores_from_point(point: RecoveryPoint, *, replays_wal: bool =
     )
 
 
-def find_undoable_restore(state: State, stack: str) -> Restore | None:
-    """Return the last restore that changed the stack, if it still holds the previous objects, otherwise None."""
-    return next((row for row in reversed(list_restores(state, stack)) if row.previous is not None), None)
-
-
-def explain_why_not_undoable(state: State, row: Restore) -> str:
-    """Return why a restore cannot be fully undone, or "" if it can."""
-    for each in row.volumes:
-        copy = state.kept_copies.get(each.kept_copy)
-        if each.awaits_dump_load and not each.kept_copy:
-            return f"volume {each.name} had no data before"
-        if each.kept_copy and copy is None:
-            return f"the earlier data of volume {each.name} has expired, was deleted, or is in use again"
-        if copy is not None and (not copy.found or is_node_lost_or_removed(state, copy.node_id)):
-            return f"the earlier data of volume {each.name} is on node {copy.node_id}, which is unreachable"
-    for path in (each for each in row.paths if is_node_lost_or_removed(state, each.node_id)):
-        return f"the previous contents of {path.path} are on node {path.node_id}, which is unreachable"
-    return ""
-
-
-def make_undo_restore(state: State, row: Restore, author: DeployAuthor | None) -> Restore:
-    """Return the restore that undoes `row`. Call it only if `explain_why_not_undoable` returns ""."""
-    kept = {each.name: state.kept_copies[each.kept_copy] for each in row.volumes if each.kept_copy}
-    volumes = (
-        VolumeRestore(
-            name=name,
-            source="kept",
-            origin=copy.id,
-            node_id=copy.node_id,
-            engine_name=copy.engine_name,
-            is_fetched=True,
-        )
-        for name, copy in kept.items()
-    )
-    others = (each.name for each in row.volumes if each.name not in kept)
-    return Restore(
-        stack=row.stack,
-        kind="undo",
-        author=author,
-        source=RestoreSource(stack=row.stack, at_s=row.swapped_at_s or 0.0, undoes=row.number),
-        volumes=tuple(volumes),
-        contents=None if row.has_only_paths else row.previous,
-        paths=tuple(
-            # A path that was never applied may have no previous contents to check.
-            replace(each, origin=each.token, keeps=(), is_fetched=not each.is_applied, is_applied=False)
-            for each in row.paths
-        ),
-        has_only_paths=row.has_only_paths,
-        removes=row.created,
-        warnings=tuple(f"volume {name} had no data before, and keeps the restored data" for name in others),
-    )
-
-
 def may_prune_recovery_points(state: State, stack: str, now_s: float) -> bool:
     """Return whether the stack's recovery points may be pruned.
 
     Pruning is forbidden while a restore is reading a recovery point, and for a day after a restore, because a user may
     be trying several points in turn.
     """
-    if any(row.source.stack == stack and row.source.point for row in list_restores_in_progress(state)):
+    if any(row.source.stack == stack and row.points for row in list_restores_in_progress(state)):
         return False
-    return not any(row.source.point and abs(now_s - row.created_at_s) < _TRIAL_S for row in list_restores(state, stack))
+    return not any(row.points and abs(now_s - row.created_at_s) < _TRIAL_S for row in list_restores(state, stack))

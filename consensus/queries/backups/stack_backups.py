@@ -229,7 +229,7 @@ def explain_delay(state: State, stack: str) -> str:
 
 
 def list_points_being_restored(state: State) -> set[str]:
-    return {row.source.point for row in list_restores_in_progress(state)}
+    return {point for row in list_restores_in_progress(state) for point in row.points}
 
 
 def explain_unreadable_volume(state: State, volume: Volume) -> str:

@@ -118,6 +118,25 @@ def has_version_succeeded(state: State, spec: WorkloadSpec) -> bool:
     return any(each.has_done(compute_version(state, spec)) for each in records)
 
 
+def list_migrations_behind_data(state: State, stack: str) -> list[str]:
+    """Return the completed migrations whose work is gone, because a volume has since been restored to older data."""
+    behind = []
+    for key in state.find(secondary_indexes.APPS_BY_STACK, stack):
+        tasks, name = state.list_app_tasks(key), strip_namespace(key)
+        if not tasks or not all(each.has_completed for each in tasks) or not is_recorded_migration(state, key, stack):
+            continue
+        version = compute_version(state, state.apps[key].spec)
+        reached = {target.volume for each in tasks if each.migration for target in each.migration.targets}
+        for volume in (state.volumes[each] for each in list_keys(state, "volumes", stack)):
+            records = [each for each in volume.migrations if each.migration == name]
+            # A backup from before the migration's first run has no record of it.
+            is_target = bool(records) or volume.name in reached
+            if volume.restored_line and is_target and not any(each.has_done(version) for each in records):
+                behind.append(name)
+                break
+    return behind
+
+
 def describe_skip(stack: str, name: str) -> str:
     return (
         f"{name} counts as completed without running, because a newer version has migrated the data;"

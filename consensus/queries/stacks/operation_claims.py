@@ -24,7 +24,7 @@ from consensus.model.task import Task
 from consensus.model.update_strategy import RollingUpdate, Simple
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps.dependencies import list_transitive_dependencies
-from consensus.queries.backups import restores
+from consensus.queries.backups import restore_undo, restores
 from consensus.queries.nodes.reboots import find_running_reboot
 from consensus.queries.stacks.migrations import list_running_migrations
 from consensus.queries.stacks.stack_deploys import find_deploy_in_progress
@@ -208,10 +208,12 @@ def _list_restore_claims(state: State, stack: str) -> Iterator[OperationClaim]:
 
 def _list_undo_data_claims(state: State, stack: str) -> Iterator[OperationClaim]:
     """Claim the node that holds the data replaced by a restore, as an undo needs that unreplicated data."""
-    if (row := restores.find_undoable_restore(state, stack)) is None or restores.explain_why_not_undoable(state, row):
+    if (row := restore_undo.find_undoable_restore(state, stack)) is None or restore_undo.explain_why_not_undoable(
+        state, row
+    ):
         return
-    for each in row.volumes:
-        if (copy := state.kept_copies.get(each.kept_copy)) is not None:
+    for copy in restore_undo.map_reachable_undo_copies(state, row).values():
+        if copy.reason != "failed_over":
             yield OperationClaim(
                 activity=OperationStage.RESTORE_UNDOABLE,
                 id=row.id,

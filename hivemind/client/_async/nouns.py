@@ -42,6 +42,7 @@ from hivemind.client._async.services import AsyncServiceMethods
 from hivemind.client._async.stack_adoption import AsyncStackAdoptionMethods
 from hivemind.client._async.stack_deploys import AsyncStackDeployMethods
 from hivemind.client._async.stack_history import AsyncStackHistoryMethods
+from hivemind.client._async.stack_recovery import AsyncStackRecoveryMethods
 from hivemind.client._async.stack_runs import AsyncStackRunMethods
 from hivemind.client._async.stack_settings import AsyncStackSettingMethods
 from hivemind.client._async.stack_undo import AsyncStackUndoMethods
@@ -58,6 +59,7 @@ class AsyncNounMethods(
     AsyncJobMethods,
     AsyncStackMethods,
     AsyncRestoreMethods,
+    AsyncStackRecoveryMethods,
     AsyncCloneMethods,
     AsyncStackDeployMethods,
     AsyncStackHistoryMethods,

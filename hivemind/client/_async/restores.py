@@ -37,6 +37,7 @@ class AsyncRestoreMethods(AsyncOperations):
         only_host_paths: bool | None = None,
         images: Mapping[str, str] | None = None,
         pull: bool | None = None,
+        volumes: Sequence[str] | None = None,
     ) -> models.RestoreStarted:
         """Restore the specs, secrets and data of a stack or namespace from a recovery point.
 
@@ -54,6 +55,7 @@ class AsyncRestoreMethods(AsyncOperations):
                 "only_host_paths": only_host_paths,
                 "images": images,
                 "pull": pull,
+                "volumes": volumes,
             }
         )
         return typed(await self.post(f"/stacks/{path_part(name)}/restores", body), models.RestoreStarted)

@@ -48,6 +48,7 @@ stack_undo.py        the rollback of a stack's last change
 stack_adoption.py    the compose project that a stack would adopt
 stack_deploys.py     the deploys of a stack; stack_runs.py: its one-off containers
 restores.py          the restores of a stack
+stack_recovery.py    the recovery of lost data
 tenants.py           tenants
 volumes.py           volumes
 survival.py          failure impact: what stops if a machine fails

@@ -42,6 +42,7 @@ from hivemind.client._sync.services import SyncServiceMethods
 from hivemind.client._sync.stack_adoption import SyncStackAdoptionMethods
 from hivemind.client._sync.stack_deploys import SyncStackDeployMethods
 from hivemind.client._sync.stack_history import SyncStackHistoryMethods
+from hivemind.client._sync.stack_recovery import SyncStackRecoveryMethods
 from hivemind.client._sync.stack_runs import SyncStackRunMethods
 from hivemind.client._sync.stack_settings import SyncStackSettingMethods
 from hivemind.client._sync.stack_undo import SyncStackUndoMethods
@@ -58,6 +59,7 @@ class SyncNounMethods(
     SyncJobMethods,
     SyncStackMethods,
     SyncRestoreMethods,
+    SyncStackRecoveryMethods,
     SyncCloneMethods,
     SyncStackDeployMethods,
     SyncStackHistoryMethods,

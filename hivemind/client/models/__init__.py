@@ -41,6 +41,7 @@ secrets        secrets
 security       scans of images, and security policies
 stack_adoption stack adoption
 stack_history  stack history
+stack_recovery stack recovery
 stack_runs     stack runs
 stack_settings stack settings
 stack_undo     stack undo
@@ -374,6 +375,10 @@ from hivemind.client.models.stack_history import (
     StackHistoryEntry,
     StackHistoryLog,
 )
+from hivemind.client.models.stack_recovery import (
+    RecoveredData,
+    StackRecovery,
+)
 from hivemind.client.models.stack_runs import (
     OneOff,
 )
@@ -614,6 +619,7 @@ __all__ = [
     "RebootPlan",
     "RebootProgress",
     "RebootState",
+    "RecoveredData",
     "RecoveredFiles",
     "Recovery",
     "RecoveryCodes",
@@ -682,6 +688,7 @@ __all__ = [
     "StackMember",
     "StackName",
     "StackNextStep",
+    "StackRecovery",
     "StackRoute",
     "StackRun",
     "StackServiceSettings",

@@ -8,6 +8,8 @@ from typing import Any
 
 from msgspec import Struct, field
 
+from hivemind.client.models.apps import NextStep
+
 
 class Endpoint(Struct, frozen=True, kw_only=True):
     """An endpoint of a service: either a replica's port, or a user-supplied address that has no container.
@@ -229,6 +231,7 @@ class Volume(Struct, frozen=True, kw_only=True):
             find it, `unreachable` while its node is offline, or `unknown` if its node has not reported it. Null for
             other volume types.
         message: what to do if the data is missing, or what happens to it if its node is offline.
+        next_steps: the steps that bring back lost data.
         copies: the desired number of nodes with the data, including the writer, according to this volume's own
             settings.
         pooled: whether to keep the data in the storage pool even if the volume is not replicated.
@@ -273,6 +276,7 @@ class Volume(Struct, frozen=True, kw_only=True):
     recovery: Recovery | None = None
     awaits_replica: bool = False
     progress: ReplicationProgress | None = None
+    next_steps: list[NextStep] = field(default_factory=list)
 
 
 class VolumeUsage(Struct, frozen=True, kw_only=True):

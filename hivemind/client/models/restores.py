@@ -24,7 +24,7 @@ class RestoreVolume(Struct, frozen=True, kw_only=True):
 
     Attributes:
         source: where the data comes from: the files or the dump in a recovery point, a local snapshot, the copy
-            retained for an undo, or no source, which leaves the volume empty.
+            retained for an undo, a `replica`, a database's `wal` archive, or no source, which leaves the volume empty.
         latest_commits: whether a managed database also replays the commits that were archived after the recovery point.
         data_at: the time of the restored data, including those commits once they are replayed.
     """
@@ -51,6 +51,7 @@ class RestoreDetail(Struct, frozen=True, kw_only=True):
         data_at: the time of the recovery point or snapshot.
         undo_until: when the replaced data expires, or null if the restore cannot be undone.
         only_host_paths: whether it restores only host paths, and leaves the volumes, specs and secrets unchanged.
+        only_data: whether it restores only the listed volumes and host paths, as a recovery does.
     """
 
     stack: str
@@ -71,6 +72,7 @@ class RestoreDetail(Struct, frozen=True, kw_only=True):
     warnings: list[str]
     host_paths: list[RestoreHostPath] = field(default_factory=list)
     only_host_paths: bool = False
+    only_data: bool = False
 
 
 class RestoreStarted(Struct, frozen=True, kw_only=True):
@@ -100,5 +102,6 @@ class RestoreStarted(Struct, frozen=True, kw_only=True):
     warnings: list[str]
     host_paths: list[RestoreHostPath] = field(default_factory=list)
     only_host_paths: bool = False
+    only_data: bool = False
     action: str
     changes: list[DeployedObject]

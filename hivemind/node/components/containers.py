@@ -32,6 +32,7 @@ from runtime.backups.host_paths.safe_access import HostPathAccess
 from runtime.backups.repository_opener import RepositoryOpener
 from runtime.backups.restore.database_check import CHECK_DATABASE, check_database
 from runtime.backups.restore.restore_runner import RestoreStepRunner
+from runtime.backups.restore.schedule_sources import ScheduleSources
 from runtime.backups.restore.volume_fetch import VolumeFetcher
 from runtime.container_gateway.client import ContainerGateway
 from runtime.container_gateway.local_handlers import LAYER_DATA, LocalContainerHandlers
@@ -283,8 +284,11 @@ class ContainerComponents:
             config.data_dir,
             caught_up,
         )
+        schedules = ScheduleSources(
+            self.agent.volumes, volume_data, backups, dump_commands, self.databases.restorer.restore
+        )
         fetcher = VolumeFetcher(
-            self.agent.volumes, volume_data, dump_commands, self.repositories, self.databases.workbench
+            self.agent.volumes, volume_data, dump_commands, self.repositories, self.databases.workbench, schedules
         )
         paths = HostPathRestorer(host_paths, self.repositories)
         self._restores = RestoreStepRunner(node_id, fsm, core.proposer, fetcher, paths, self.backup_slots, caught_up)

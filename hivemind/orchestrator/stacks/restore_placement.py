@@ -183,7 +183,9 @@ def _find_nodes_with_data(state: State, row: Restore, group: frozenset[str]) -> 
         new, volume = row.find_volume(name), find_volume(state, row.stack, name)
         if new is not None and new.node_id:
             preferred = new.node_id
-        if new is not None and new.source == "snapshot":
+        if new is not None and new.required_node:
+            required[new.required_node] = name
+        elif new is not None and new.source == "snapshot":
             if not has_data(state, origin := state.volumes.get(new.origin)) or origin is None:
                 raise NoPlace(f"the snapshot of volume {name} was deleted, or its node is unreachable")
             required[str(origin.node_id)] = name

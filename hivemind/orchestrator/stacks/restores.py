@@ -8,12 +8,17 @@ import math
 from consensus.clock_steps import NO_STEPS, ClockJumps
 from consensus.commands import AdvanceRestore, PlaceRestore, ReleaseRestore
 from consensus.model.restore import Restore, RestoreStatus
-from consensus.queries.backups.restore_progress import measure_restore_progress
-from consensus.queries.backups.restores import list_running_tasks, map_missing_images
+from consensus.queries.backups.restore_progress import list_pending_promotions, measure_restore_progress
+from consensus.queries.backups.restores import (
+    find_volume_key,
+    list_running_tasks,
+    map_missing_images,
+)
 from consensus.queries.backups.undo_copies import get_undo_retention_s
 from consensus.queries.stacks.operation_conflicts import find_restore_conflict
 from consensus.queries.stacks.stack_deploys import find_row_by_name
 from consensus.queries.volumes.copy_records import is_member, is_node_lost_or_removed
+from consensus.queries.volumes.volume_groups import find_volume_group
 from consensus.store.state import State
 from hivemind.orchestrator.stacks.restore_forecast import predict_restore
 from hivemind.orchestrator.stacks.restore_placement import NoPlace
@@ -93,6 +98,14 @@ def _wait_or_fail_for_lost_nodes(state: State, row: Restore, now_s: float) -> Ad
 
 
 def _decide_step_while_fetching(state: State, row: Restore, now_s: float) -> Decision:
+    # Volumes that are mounted with a promoted one must follow it to its new node.
+    for each in list_pending_promotions(state, row):
+        group = find_volume_group(state, find_volume_key(state, row.stack, each.name))
+        failover = None if group is None else group.failover
+        if failover is not None and failover.ordered:
+            return _wait_then_fail(row, now_s, row.step_at_s + NODE_TIMEOUT_S, f"no replica of {each.name} took over")
+        problem = (failover and failover.problem) or "its new node was lost"
+        return make_failure_command(row, f"the replica of volume {each.name} cannot take over: {problem}")
     # Images come first, because a database's WAL is replayed by its own image.
     if map_missing_images(state, row):
         return RestoreStep.LOAD_IMAGES

@@ -16,7 +16,7 @@ from msgspec import Struct
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import format_for_command, strip_namespace
 from consensus.model.volume_group import CLOCK_RATIO, LEASE_S, RENEW_S, Failover, Promotion, VolumeGroup
-from consensus.queries.nodes.stranded_tasks import suggest_kept_copy, suggest_restore_without_node
+from consensus.queries.backups.lost_data import list_ways_to_continue
 from consensus.queries.volumes.architecture_warnings import has_different_architecture
 from consensus.queries.volumes.durable_responses import explain_missing_writes
 from consensus.queries.volumes.volume_groups import (
@@ -181,13 +181,7 @@ def describe_blocked_failover(state: State, group: VolumeGroup, failover: Failov
     """Return the alert message for a failover that is waiting for an operator."""
     name = merge_policies(state, group.volumes).volume
     cause = explain_writer_outage(state, group) or "cannot find the data"
-    if failover.lacks_copy:
-        ways = suggest_kept_copy(state, state.volumes[name]), suggest_restore_without_node(state, state.volumes[name])
-        way = ", or ".join(filter(None, ways)) or "see `hivemind help lost-data`"
-    else:
-        way = (
-            f"accept the loss of newer data with `hivemind volume promote {format_for_command(name, group.namespace)}`"
-        )
+    way = ", or ".join(list_ways_to_continue(state, state.volumes[name]))
     return (
         f"node {group.writer}, which writes volume {strip_namespace(name)}, {cause}, and no replica has taken over:"
         f" {failover.problem}. Bring that machine back, or {way}"

@@ -55,7 +55,7 @@ class HostPathRestorer:
                     raise VolumeError(f"{work.real}/{BEFORE}{wanted.origin} with the previous contents was deleted")
                 return []
             work.require_not_writable_by_containers()
-            repository, source = self._repositories.open(row.source.access), row.source
+            repository, source = self._repositories.open(row.source.access), row.get_source(wanted.backup)
             await repository.check()
             point = await repository.find_point(source.stack, source.point, source.incarnation)
             if (entry := next((each for each in point.volumes if each.host_path == wanted.path), None)) is None:

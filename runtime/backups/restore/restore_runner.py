@@ -131,6 +131,8 @@ class RestoreStepRunner:
             if row.is_swapped
             else self._carry_over_excluded_files
             if volume.is_fetched
+            else self._replay_wal
+            if volume.source == "wal"
             else self._fetch_volume,
             MAX_FAILURES_IN_CLUSTER_RESTORE if row.kind == "cluster" else MAX_FAILURES,
         )
@@ -186,7 +188,27 @@ class RestoreStepRunner:
                 nursery.cancel_scope.cancel()
             if failure is not None:
                 raise failure
-        return report(is_fetched=True, until_s=tally.until_s, warnings=tuple(tally.warnings))
+        warnings = tuple(tally.warnings)
+        return report(is_fetched=True, until_s=tally.until_s, warnings=warnings, migrations=tally.migrations)
+
+    async def _replay_wal(self, row: Restore, volume: VolumeRestore) -> ReportFetch:
+        """Restore a database from its WAL archive. Each attempt makes a new copy, which is recorded afterwards."""
+        async with self._slots.hold_slot(_SLOT_TIMEOUT_S):
+            done = await self._fetcher.schedules.replay_wal(row.stack, volume)
+        outcome = await retry_until_committed(
+            self._proposer, BeginFetch(row.id, volume.name, volume.attempts + 1, done.engine_name)
+        )
+        if isinstance(outcome, Refusal):
+            raise VolumeBusy(outcome.message)
+        return ReportFetch(
+            row.id,
+            volume.name,
+            done.engine_name,
+            is_fetched=True,
+            until_s=done.until_s,
+            warnings=tuple(done.warnings),
+            migrations=done.migrations,
+        )
 
     async def _carry_over_excluded_files(self, row: Restore, volume: VolumeRestore) -> ReportFetch:
         await self._fsm.watch.wait_until(lambda: not list_running_tasks(self._fsm.state, row))

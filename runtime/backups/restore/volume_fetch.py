@@ -17,6 +17,7 @@ import trio
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import Dump
 from consensus.model.backup_selection import make_exclusion_filter
+from consensus.model.migration_record import MigrationRecords
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.restore import Restore, VolumeRestore
 from consensus.model.sizes_and_durations import format_size
@@ -33,6 +34,7 @@ from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic.restoring import holds_interrupted_restore
 from runtime.backups.repository_opener import RepositoryOpener
 from runtime.backups.restore.excluded_files import keep_excluded, warn_of_lost_excluded_files
+from runtime.backups.restore.schedule_sources import ScheduleSources
 from runtime.databases.recovery_point_replay import plan_replay, run_replay
 from runtime.databases.workbench import Workbench
 from runtime.engine.base import VolumeState
@@ -57,6 +59,7 @@ class FetchProgress:
 
     fetched_bytes: int = 0
     until_s: float = 0.0
+    migrations: MigrationRecords = ()
     warnings: list[str] = field(default_factory=list)
 
     def add(self, size_bytes: int) -> None:
@@ -73,7 +76,9 @@ class VolumeFetcher:
         dumps: DumpCommandRunner,
         repositories: RepositoryOpener,
         workbench: Workbench,
+        schedules: ScheduleSources,
     ) -> None:
+        self.schedules = schedules
         self._provider = provider
         self._data = data
         self._dumps = dumps
@@ -105,10 +110,14 @@ class VolumeFetcher:
                     if origin and not is_filled:
                         self._reserve_disk_space(copy, (await self._data.usage(origin)).size_bytes, tally)
                         await self._data.copy_files(origin, copy)
+                    elif volume.backup is not None and volume.backup.schedule:
+                        self._reserve_disk_space(copy, volume.size_bytes, tally)
+                        key = self._find_volume_key(row, volume)
+                        tally.migrations = await self.schedules.fetch(key, volume.backup, copy)
                     elif volume.source in ("archive", "dump"):
                         await self._download(row, volume, copy, tally)
         except RepositoryDamaged as error:
-            if row.kind not in ("restore", "cluster"):
+            if row.kind not in ("restore", "cluster") or volume.backup is not None:
                 raise
             raise RepositoryDamaged(f"{error}{await self._suggest_older_point(row)}") from error
         finally:
@@ -126,7 +135,7 @@ class VolumeFetcher:
             if point.complete and point.id != source.point and point.id not in damaged:
                 option = f"--point {point.id}"
                 if source.access is None and source.stack == row.stack:
-                    option = f"hivemind backup restore {row.stack} {option}"
+                    option = f"hivemind backup restore {row.stack}{_format_volume_options(row)} {option}"
                 return f"; `{option}` restores an older recovery point instead"
         return ""
 
@@ -164,7 +173,8 @@ class VolumeFetcher:
             else:
                 await trio.to_thread.run_sync(write_sync_record, Path(copy.path), base)
         if replay is not None and server is not None:
-            command = f"hivemind backup restore {row.source.stack}{' --salvage' * row.source.salvages}"
+            command = f"hivemind backup restore {row.source.stack}{_format_volume_options(row)}"
+            command += " --salvage" * row.source.salvages
             await run_replay(self._workbench, replay, server, copy.name, command)
             tally.until_s = replay.chain.until_ms / 1000
 
@@ -197,7 +207,8 @@ class VolumeFetcher:
     ) -> tuple[Repository, RecoveryPoint, VolumeEntry]:
         repository = self._repositories.open(row.source.access)
         await repository.check()
-        point = await repository.find_point(row.source.stack, point_id or row.source.point, row.source.incarnation)
+        source = row.get_source(volume.backup)
+        point = await repository.find_point(source.stack, point_id or source.point, source.incarnation)
         entry = next((each for each in point.volumes if each.name == volume.name), None)
         if entry is None or bool(entry.dump) != (volume.source == "dump"):
             raise RepositoryDamaged(f"recovery point {point.id} has changed during the restore")
@@ -224,6 +235,8 @@ class VolumeFetcher:
 
     async def load(self, row: Restore, volume: VolumeRestore) -> list[str]:
         """Load the dump into the database, replacing anything that an interrupted load left. Return any warnings."""
+        if volume.backup is not None and volume.backup.schedule:
+            return await self.schedules.load_dump(self._find_volume_key(row, volume), volume, volume.backup)
         repository, point, entry = await self._find_backup_entry(row, volume)
         key, stderr = self._find_volume_key(row, volume), StderrTail()
         with self._dumps.reserve(key), translate_disk_errors(volume.name):
@@ -242,6 +255,11 @@ class VolumeFetcher:
             except DumpFailed as error:
                 raise DumpFailed(stderr.append_to_error(f"{volume.app} did not load the dump: {error}")) from error
         return [f"volume {volume.name}: {each}" for each in stderr.warnings]
+
+
+def _format_volume_options(row: Restore) -> str:
+    """Return the options with which a repeated restore replaces the same volumes."""
+    return "".join(f" --volume {each.name}" for each in row.volumes) if row.has_only_data else ""
 
 
 def _parse_dump_preset(entry: VolumeEntry) -> Dump:

@@ -31,7 +31,7 @@ from consensus.model.volume_copies import (
     make_legacy_engine_name,
     make_unique_engine_name,
 )
-from consensus.queries.backups.recovery_options import describe_missing_data
+from consensus.queries.backups.lost_data import describe_missing_data
 from consensus.queries.volumes.copy_records import find_live_copy, tracks_volume_copies
 from consensus.replica.background_proposals import try_propose
 from consensus.replica.proposer import Proposer

@@ -7,6 +7,7 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume_copies import FoundCopy
 from consensus.model.volume_group import LEASE_S
+from consensus.queries.backups.lost_data import list_usable_kept_copies
 from consensus.queries.nodes.drain import count_serving_replicas
 from hivemind.orchestrator.apps import replicas
 from hivemind.orchestrator.nodes import rescheduling
@@ -106,7 +107,8 @@ def test_without_a_complete_copy_the_alert_leads_to_the_kept_one():
 
     advice = describe_blocked_failover(cluster.state, cluster.group, cluster.group.failover)
     assert "promote" not in advice
-    assert f"`hivemind stop db -n default`, then `hivemind volume kept restore {kept.id} -n default`" in advice
+    assert "`hivemind stack recover default`" in advice
+    assert [each.id for each in list_usable_kept_copies(cluster.state, cluster.state.volumes["data"])] == [kept.id]
     for command in (c.StopApp("db"), c.RestoreKeptCopy(kept.id, "data"), c.StartApp("db")):
         cluster.accepted(command)
         cluster.settle()

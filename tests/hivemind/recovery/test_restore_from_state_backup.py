@@ -162,7 +162,7 @@ def test_a_restore_lists_what_the_cluster_lacks_with_commands_that_exist(tmp_pat
     commands = {lack.command.partition("    #")[0] for lack in (*done.lacks, *done.unreadable)}
     assert commands >= {
         # The schedule has made no backup yet, and may have made some since.
-        "hivemind volume backup-schedule restore encrypted --node NODE",
+        "hivemind stack recover default",
         "hivemind volume restore shop-data FILE --node NODE -n shop",
         "hivemind image held",
         "hivemind admin ca > ca.pem",
@@ -192,7 +192,7 @@ def test_a_recovery_lists_only_what_other_nodes_had() -> None:
     assert commands >= {
         "hivemind node label NODE 'disk=fast ssd'",
         "hivemind node taint NODE gpu:NoSchedule",
-        "hivemind volume backup-schedule restore nightly --node NODE",
+        "hivemind stack recover default",
     }
     for command in commands:
         assert_exists(command)

@@ -219,7 +219,7 @@ async def test_a_restored_cluster_offers_the_data_of_the_old_one(world: World) -
     one = world.join("n1")
     await one.clean()
     assert kept(world) == [("known", "n1", "former_cluster", 1), ("shop/later", "n1", "former_cluster", 1)]
-    with pytest.raises(VolumeNotHere, match="use the copy on node n1 with `hivemind volume kept restore"):
+    with pytest.raises(VolumeNotHere, match="`hivemind stack recover default`"):
         await one.mount("known")
     for copy in list(world.state.kept_copies.values()):
         world.feed.accepted(c.RestoreKeptCopy(copy.id, copy.volume.rpartition("/")[2]))

@@ -288,7 +288,7 @@ def test_a_hostpath_volume_of_a_lost_node_moves_to_its_restored_directory(simula
     wait_until(lambda: shop.read("node", "info", old)["status"] == "lost", 300, "the loss of the node", poll_s=5)
     if is_removed:
         shop.run("node", "rm", old, "--force")
-    advice = "`hivemind volume move media NODE -n shop`"
+    advice = "`hivemind stack recover shop`"
     wait_until(lambda: advice in shop.run("alert", "ls", "-o", "json"), 600, "the advice", poll_s=10)
     assert f"--host-path {new}:{shop.path}`" in shop.run(*move, fails=True)
     assert "--host-path NODE:" in shop.restore("--host-path", shop.path, fails=True)

@@ -8,6 +8,7 @@ import pytest
 
 from consensus.log import feature_levels
 from tests.sim.cluster.test_migration_records import open_shop
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -67,3 +68,27 @@ def test_a_scheduled_backup_carries_the_record(shop, options):
 
     backups = back_up_before_and_after_a_newer_migration(shop, run_schedule)
     assert [count_runs_after(shop, "backup-schedule", "restore", "nightly", each) for each in backups] == [1, 0]
+
+
+def test_the_status_names_the_migration_that_a_restored_volume_lacks(shop):
+    def list_steps():
+        return [each["command"] for each in json.loads(shop.run("stack", "info", "shop", "-o", "json"))["next_steps"]]
+
+    shop.deploy(1)
+    shop.run("volume", "backup", "data", shop.folder / "old", "-n", "shop")
+    (shop.folder / "target").mkdir()
+    (passphrase := shop.folder / "passphrase").write_text("correct horse")
+    shop.run("backup", "init", shop.folder / "target", "--passphrase-file", passphrase, "--schedule", "off")
+    shop.run("backup", "run", "shop")
+    shop.deploy(2)
+    shop.run("stop", "db", "-n", "shop")
+    shop.run("volume", "restore", "data", shop.folder / "old", "-n", "shop", "--yes")
+    shop.run("start", "db", "-n", "shop")
+    shop.take_runs()
+    assert list_steps() == [["stack", "restart", "shop"]]
+    shop.run("stack", "restart", "shop")
+    assert (wait_until(shop.take_runs, 60, "the migration", poll_s=1), list_steps()) == ([2], [])
+
+    # This restore restarts the volume's dependents, so the migration runs at once.
+    shop.run("backup", "restore", "shop", "--volume", "data")
+    assert (shop.take_runs(), list_steps()) == ([2], [])

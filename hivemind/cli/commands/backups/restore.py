@@ -45,6 +45,9 @@ detach_option = click.option("-d", "--detach", is_flag=True, help="Do not wait. 
 @location_options
 @click.option("--skip-migrations", is_flag=True, help="Start the services without running their migrations.")
 @click.option("--salvage", is_flag=True, help="Restore a damaged backup, and list the damaged files.")
+@click.option(
+    "--volume", "volumes", multiple=True, metavar="NAME", help="Restore only this volume, and no code or secrets."
+)
 @click.option("--host-path", "host_paths", multiple=True, metavar="[NODE:]PATH", help="Also restore this host path.")
 @click.option("--only-host-paths", is_flag=True, help="Leave the code, secrets and volumes as they are.")
 @click.option("--pull", is_flag=True, help="Use a tag's current image if the backup and the registry lack the old one.")
@@ -61,6 +64,7 @@ def restore(
     passphrase: str | None,
     skip_migrations: bool,
     salvage: bool,
+    volumes: Sequence[str],
     host_paths: Sequence[str],
     only_host_paths: bool,
     pull: bool,
@@ -73,10 +77,12 @@ def restore(
     """Restore the code, secrets and data of a stack.
 
     The stack keeps serving while the data is downloaded, and its domains reopen once its services are healthy. `backup
-    undo` reverses the restore. STACK may be a deleted stack, or a namespace.
+    undo` reverses the restore. STACK may be a deleted stack, or a namespace. After the loss of a node, use `stack
+    recover`, which leaves intact volumes alone.
     """
     body: dict[str, Any] = {"point": point} | ({"skip_migrations": True} if skip_migrations else {})
     body |= {"salvage": True} if salvage else {}
+    body |= {"volumes": list(volumes)} if volumes else {}
     if host_paths:
         body |= {"host_paths": list(host_paths), "only_host_paths": only_host_paths}
     elif only_host_paths:
@@ -200,7 +206,7 @@ def follow_restore(session: Session, started: Mapping[str, Any], *, detach: bool
 
     wait_for_replication(session.with_namespace(stack), [each["name"] for each in row["volumes"]])
     lines = [summary or f"Restored {_describe_restore_target(row)} to {describe_restore_source(row)}."]
-    for each in (each for each in row["volumes"] if each["latest_commits"]):
+    for each in (each for each in row["volumes"] if each["latest_commits"] and not row.get("only_data")):
         lines.append(
             f"The database in volume {each['name']} has all commits up to"
             f" {format_utc_timestamp(each['data_at'])}, so it is"
@@ -212,7 +218,8 @@ def follow_restore(session: Session, started: Mapping[str, Any], *, detach: bool
 
 
 def _describe_restore_target(row: Mapping[str, Any]) -> str:
-    return f"{'the host paths of ' if row.get('only_host_paths') else ''}stack {row['stack']}"
+    part = "the host paths of " if row.get("only_host_paths") else "some data of " if row.get("only_data") else ""
+    return f"{part}stack {row['stack']}"
 
 
 def describe_restore_plan(plan: Mapping[str, Any]) -> str:

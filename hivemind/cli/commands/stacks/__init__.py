@@ -9,6 +9,7 @@ fields.py        ``hivemind set`` and ``unset``: the settings of a stack's servi
 git.py           the flags and commands for stacks that are deployed from a git repository
 git_runs.py      follows the pipeline run that builds and deploys a git stack
 keep_secrets.py  the ``--keep-secrets`` flag of the commands that roll back a stack
+recover.py       ``hivemind stack recover``: brings back lost volumes and host paths
 previews.py      ``hivemind stack previews …``: preview environments for pull requests
 rollback.py      ``hivemind rollback``: undoes the last change of a stack
 run.py           ``hivemind stack run`` and ``compose run``: a command in a new container of a service

@@ -15,6 +15,7 @@ from hivemind.cli.commands.backups.clones import clone
 from hivemind.cli.commands.stacks import deploys, git
 from hivemind.cli.commands.stacks.dockerfile import dockerfile
 from hivemind.cli.commands.stacks.previews import previews
+from hivemind.cli.commands.stacks.recover import recover
 from hivemind.cli.commands.stacks.run import compose_run, run
 from hivemind.cli.commands.volumes.losses import add_ignored_yes_option, make_deleted_volume_reporter
 from hivemind.cli.connection.session import Session, pass_session, pass_session_with_name_output
@@ -312,6 +313,7 @@ for command in (
     deploys.history,
     deploys.rollback,
     clone,
+    recover,
     git.detach,
 ):
     stack.add_command(command)

@@ -131,6 +131,10 @@ class Follower:
                 await self._send("undo-change", number)
             case ["backup", "restore", stack, *_] if stack == STACK:
                 await self._send("restore")
+            case ["stack", "recover", stack] if stack == STACK:
+                await self._send("recover")
+            case ["stack", "restart", stack] if stack == STACK:
+                await self._send("restart")
             case ["env", "set", "-n", _, *rest]:
                 rest, flags = (rest[:-1], rest[-1:]) if rest[-1] == "--secret" else (rest, [])
                 service, assignments = (rest[1], rest[2:]) if rest[0] == "--service" else (None, rest)

@@ -415,6 +415,20 @@ async def _undo(call: Call) -> None:
         call.operation.effect = Effect.NONE
 
 
+@_command("recover", f"POST {_STACK}/recover", f"POST {_STACK}/recover")
+async def _recover(call: Call) -> None:
+    """Read the plan, and confirm it if each node that it asks about is really powered off."""
+    user, operation = call.user, call.operation
+    plan = await call.send({"dry_run": True})
+    sources = call.require([each for each in plan["data"] if each["source"]], "lost data with a source")
+    off = (each.node for each in user.record.operations if each.name == "power-off" and each.is_open)
+    call.require(set(plan["unfenced_nodes"]) <= {user.cluster.node(each).name for each in off}, "proof of a power-off")
+    operation.effect = Effect.REPLACES_DATA | Effect.RESTARTS | Effect.STARTS
+    started = (await call.send({"plan": plan["plan"], "confirm": True}))["restore"]
+    operation.number, operation.data_at_s = started["number"], user.read_time(sources[0]["data_at"])
+    await call.follow(f"/stacks/{STACK}/restores/{started['number']}")
+
+
 @_command("verify", "POST /backups/verify")
 async def _verify(call: Call) -> None:
     await call.send({"stacks": [STACK]})

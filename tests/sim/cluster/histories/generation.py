@@ -31,7 +31,7 @@ _PREREQUISITES = {
     "volume-rollback": ("snapshot",),
     "move-cancel": ("move", "drain"),
     "reboot-cancel": ("reboot",),
-    "promote": ("power-off", "isolate"),
+    **dict.fromkeys(("promote", "recover"), ("power-off", "isolate")),
     "backup-init": ("backup-disable",),
 }
 """Without one of these steps before it, a command is mostly refused, and so is rarely drawn."""
@@ -88,7 +88,7 @@ _PAUSED = "set worker; settle; set cron; settle; pause worker; pause cron; deplo
 _INVERSES = {"deploy": "rollback", "stop": "start", "schedule": "volume-restore", "snapshot": "volume-rollback"}
 _INVERSES |= dict.fromkeys(_RESTORES, "undo") | {"set": "undo-change"}
 """People often undo what they have just done."""
-_NEEDS_NODES = ("move", "move-cancel", "promote", "leave", "node-rm", "reboot", "reboot-cancel", "copies")
+_NEEDS_NODES = ("recover", "move", "move-cancel", "promote", "leave", "node-rm", "reboot", "reboot-cancel", "copies")
 
 SITUATIONS: Mapping[str, str] = {
     "migrating": "3 copies+; deploy; until migrating",

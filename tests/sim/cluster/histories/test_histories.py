@@ -257,6 +257,15 @@ def test_the_advice_repairs_a_restore_whose_migration_lost_its_database(outage_s
     assert (restore.status, start.name) == ("failed", "start"), describe(result)
 
 
+@pytest.mark.parametrize("volume", ["plain+", pytest.param("pooled", marks=pytest.mark.soak)])
+def test_a_recovery_replaces_the_volume_of_a_lost_node(volume):
+    text = f"3 {volume}; backup; settle; deploy; settle; power-off data; wait 30; recover; wait 40"
+    result = run_history(parse_history(text))
+    check_invariants(result)
+    (recovery,) = (each for each in result.record.operations if each.name == "recover")
+    assert recovery.status == "succeeded", describe(result)
+
+
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_history(seed):
     check_invariants(run_history(draw_history(seed)))

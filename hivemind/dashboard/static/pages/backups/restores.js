@@ -12,7 +12,7 @@ import { Ago, Loading, Problem, Status, prose } from "../../parts/state.js";
 import { NO_TARGET, SECRET, readTarget, targetFields } from "./target.js";
 
 /** Restores check several permissions. This operation has the one for replacing data. */
-const NEEDS = "PUT /backups/stacks/{stack_name}";
+export const NEEDS = "PUT /backups/stacks/{stack_name}";
 const REPLACES = "The stack stops briefly. Its code, secrets and data are replaced together, and later writes are discarded. You can undo this.";
 
 /** @param {string} stack @param {string} operation */
@@ -31,7 +31,7 @@ function Plan({ path, body }) {
   if (plan.action === "cancel") return html`<p>The running restore is cancelled.</p>`;
   if (plan.action === "release") return html`<p class="caution" role="note">The stack starts without the data that could not be restored.</p>`;
   const changes = plan.changes.filter((/** @type {any} */ one) => one.change !== "none");
-  return html`<p>${plan.only_host_paths ? "The stack stops briefly. Its code, secrets and volumes stay as they are. You can undo this." : REPLACES}</p>
+  return html`<p>${plan.only_host_paths ? "The stack stops briefly. Its code, secrets and volumes stay as they are. You can undo this." : plan.only_data ? "Its services stop briefly. Only this data is replaced. You can undo this." : REPLACES}</p>
     <ul>
       ${plan.host_paths.map((/** @type {any} */ one) => html`<li>Host path <b>${one.path}</b> on ${one.node}: data from ${exactly(plan.data_at)}</li>`)}
       ${plan.volumes.map((/** @type {any} */ volume) => html`<li>Volume <b>${volume.name}</b>: ${volume.source === "empty" ? "empty" : `data from ${exactly(volume.data_at)}`}${volume.latest_commits && ", with all archived commits"}</li>`)}

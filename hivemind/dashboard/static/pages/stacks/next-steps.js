@@ -6,6 +6,7 @@ import { to } from "../../core/router.js";
 import { may } from "../../core/session.js";
 import { Command } from "../../parts/command.js";
 import { EDIT_SETTINGS } from "../../parts/stack-settings.js";
+import { Recover } from "../backups/recover.js";
 import { AddDatabase, listDatabases } from "./add-database.js";
 
 /** @param {any} stack @param {string | null} name */
@@ -32,6 +33,10 @@ function StepButton({ stack, step: { action, command, service } }) {
       return link(EDIT_SETTINGS, "Open Settings", to("stacks", name, "settings"));
     case "restore":
       return link("GET /apps/{app_name}", "Open Data", to("stacks", name, "data"));
+    case "recover":
+      return html`<${Recover} stack=${name} />`;
+    case "reset_volume":
+      return link("GET /volumes/{volume_name}", "Open Data", to("stacks", name, "data"));
     case "registry_login":
       return link("GET /security/secrets", "Add registry credentials", "secrets");
     case "view_nodes":

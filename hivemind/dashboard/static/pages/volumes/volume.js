@@ -14,6 +14,7 @@ import { Check, Field } from "../../parts/form.js";
 import { Facts, Page, Panel, Waiting } from "../../parts/page.js";
 import { Ago, Problem, Status, prose } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
+import { Recover } from "../backups/recover.js";
 import { VolumeBackups } from "./backups.js";
 import { Copies, EditCopies, FOLLOW_LAGS, Promote } from "./copies.js";
 import { Files } from "./files.js";
@@ -41,6 +42,7 @@ export function Volume({ name, tab }) {
   return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${html`<${Actions} volume=${volume} />`} command=${["volume", "info", name, ...inNamespace(namespace)]}>
     <${Problem} error=${error} />
     ${volume.message && html`<p class="problem" role="alert">${prose(volume.message)}</p>`}
+    ${volume.next_steps?.[0]?.action === "recover" && html`<p><${Recover} stack=${namespace} /></p>`}
     <${Panel} title="General">
       <${Facts} rows=${[
         ["Status", volume.status && html`<${DataStatus} volume=${volume} />`],

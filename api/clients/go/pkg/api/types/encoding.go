@@ -542,6 +542,18 @@ func (b BackupTarget) MarshalJSON() ([]byte, error) {
 	return marshal(plain(b), b.rest)
 }
 
+// UnmarshalJSON keeps the fields that StackRecovery lacks.
+func (s *StackRecovery) UnmarshalJSON(data []byte) error {
+	type plain StackRecovery
+	return unmarshal(data, (*plain)(s), &s.rest)
+}
+
+// MarshalJSON adds the fields that StackRecovery lacks.
+func (s StackRecovery) MarshalJSON() ([]byte, error) {
+	type plain StackRecovery
+	return marshal(plain(s), s.rest)
+}
+
 // UnmarshalJSON keeps the fields that Manifests lacks.
 func (m *Manifests) UnmarshalJSON(data []byte) error {
 	type plain Manifests

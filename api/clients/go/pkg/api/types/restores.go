@@ -32,13 +32,15 @@ type RestoreDetail struct {
 	HostPaths []RestoreHostPath `json:"host_paths"`
 	// OnlyHostPaths: whether it restores only host paths, and leaves the volumes, specs and secrets unchanged.
 	OnlyHostPaths bool `json:"only_host_paths"`
+	// OnlyData: whether it restores only the listed volumes and host paths, as a recovery does.
+	OnlyData bool `json:"only_data"`
 }
 
 // RestoreVolume is a volume whose data a restore replaces.
 type RestoreVolume struct {
 	Name string `json:"name"`
 	// Source: where the data comes from: the files or the dump in a recovery point, a local snapshot, the copy retained
-	// for an undo, or no source, which leaves the volume empty.
+	// for an undo, a replica, a database's wal archive, or no source, which leaves the volume empty.
 	Source       string `json:"source"`
 	Node         string `json:"node"`
 	SizeBytes    int    `json:"size_bytes"`
@@ -83,6 +85,8 @@ type StackRestore struct {
 	Images *map[string]string `json:"images,omitempty"`
 	// Pull: whether to use the current image of a tag if neither the point nor the registry has the saved digest.
 	Pull bool `json:"pull,omitempty"`
+	// Volumes: if set, only these volumes and HostPaths are restored, and no specs or secrets.
+	Volumes *[]string `json:"volumes,omitempty"`
 }
 
 // RestoreRepository is a backup repository to restore from, such as another cluster's. The repository is only read, and
@@ -131,6 +135,7 @@ type RestoreStarted struct {
 	Warnings      []string          `json:"warnings"`
 	HostPaths     []RestoreHostPath `json:"host_paths"`
 	OnlyHostPaths bool              `json:"only_host_paths"`
+	OnlyData      bool              `json:"only_data"`
 	// Action: normally restore. An undo may instead cancel a restore in progress, or release a stack that a failed
 	// restore keeps stopped.
 	Action string `json:"action"`

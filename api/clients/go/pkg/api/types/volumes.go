@@ -53,6 +53,8 @@ type StoredVolume struct {
 	// Progress: its progress towards the storage pool and the replicas that its settings require. Null once it has
 	// them.
 	Progress *ReplicationProgress `json:"progress"`
+	// NextSteps: the steps that bring back lost data.
+	NextSteps []NextStep `json:"next_steps"`
 }
 
 // Replication is the replication status of a volume. Volumes that are mounted together share the same status.

@@ -1,0 +1,106 @@
+"""Chooses the next steps for lost volumes and host paths."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from api.views.next_step import NextStep
+from consensus.log.feature_levels import PARTIAL_RESTORES
+from consensus.model.mounts import normalize_path
+from consensus.model.namespace import strip_namespace
+from consensus.model.volume import Volume
+from consensus.queries.apps.lost_replicas import list_superseded_replicas
+from consensus.queries.backups.lost_data import (
+    LostData,
+    has_recorded_source,
+    is_failover_expected,
+    is_volume_lost,
+    list_lost_data,
+)
+from consensus.queries.backups.restores import find_restore_in_progress, list_data_users
+from consensus.queries.volumes.copy_records import is_node_lost_or_removed, list_tasks_using_volume
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+
+def choose_lost_data_steps(state: State, stack: str) -> list[NextStep] | None:
+    """Return the steps for a stack's lost data, or None if it has all the data that it needs.
+
+    The list is empty while replicas are about to take over.
+    """
+    lost = list_lost_data(state, stack)
+    waiting = [each for each in lost if each.volume is None or not is_failover_expected(state, each.volume)]
+    if recoverable := [each for each in waiting if has_recorded_source(state, each)]:
+        return [_make_recovery_step(state, stack, recoverable)]
+    needed = (each for each in waiting if list_data_users(state, stack, [each.name]))
+    if (first := next(needed, None)) is not None:
+        return list(list_steps_without_source(state, first))
+    return [] if len(waiting) < len(lost) else None
+
+
+def choose_volume_steps(state: State, volume: Volume) -> list[NextStep]:
+    """Return the steps for a local volume whose data is lost."""
+    if not is_volume_lost(state, volume) or is_failover_expected(state, volume):
+        return []
+    if find_restore_in_progress(state, volume.namespace) is not None:
+        return []
+    lost = LostData(
+        stack=volume.namespace, name=strip_namespace(volume.name), node_id=str(volume.node_id), volume=volume
+    )
+    if has_recorded_source(state, lost):
+        return [_make_recovery_step(state, volume.namespace, [lost])]
+    return list(list_steps_without_source(state, lost))
+
+
+def _make_recovery_step(state: State, stack: str, lost: list[LostData]) -> NextStep:
+    titles = ", ".join(each.title for each in lost[:5]) + f" and {len(lost) - 5} more" * (len(lost) > 5)
+    if state.feature_level < PARTIAL_RESTORES:
+        text = f"Recover {titles}, as the volume's details describe."
+        return NextStep(action="view_alerts", text=text, person="investigate")
+    away = sorted({each.node_id for each in lost if is_node_lost_or_removed(state, each.node_id)})
+    return NextStep(
+        action="recover",
+        text=f"{f'Unless node {away[0]} can be started, recover' if away else 'Recover'} {titles}.",
+        command=("stack", "recover", stack),
+        loses="the writes that the newest replica or backup lacks, which the command shows first",
+    )
+
+
+def list_steps_without_source(state: State, lost: LostData) -> Iterator[NextStep]:
+    """Yield the steps for data that has no reachable replica and no backup."""
+    remedy = "Start that machine" if is_node_lost_or_removed(state, lost.node_id) else "Check that its disk is mounted"
+    text = f"No replica or backup can replace {lost.title} of node {lost.node_id}. {remedy}."
+    yield NextStep(action="view_nodes", text=text, person="provide_node")
+    if lost.volume is not None:
+        yield from _list_reset_steps(state, lost, lost.volume)
+        return
+    volumes = (state.volumes[key] for key in sorted(list_keys(state, "volumes", lost.stack)))
+    own = (each for each in volumes if each.type == "hostpath" and normalize_path(each.path or "") == lost.name)
+    volume = next((strip_namespace(each.name) for each in own), "")
+    yield NextStep(
+        action="view_nodes",
+        text=f"Or stop the apps that use {lost.name}, put its files on another node, and move it there.",
+        person="supply_value",
+        template=("volume", "move", *((volume, "NODE", "-n", lost.stack) if volume else (lost.name, "NODE"))),
+        is_alternative=True,
+    )
+
+
+def _list_reset_steps(state: State, lost: LostData, volume: Volume) -> Iterator[NextStep]:
+    # A reset is refused while replicas are still assigned to the lost node, as after the loss of many nodes.
+    is_away = is_node_lost_or_removed(state, lost.node_id)
+    tasks = [each for each in list_tasks_using_volume(state, volume.name) if is_away and each.node_id == lost.node_id]
+    superseded = list_superseded_replicas(state, tasks)
+    apps = sorted({strip_namespace(each.app) for each in tasks if each not in superseded and each.app in state.apps})
+    if apps:
+        text = f"Or, to start with an empty {lost.title}, stop its apps."
+        yield NextStep(action="reset_volume", text=text, command=("stop", *apps, "-n", lost.stack), is_alternative=True)
+    yield NextStep(
+        action="reset_volume",
+        text=f"Reset {lost.title}." if apps else f"Or start with an empty {lost.title}.",
+        command=("volume", "reset", lost.name, "-n", lost.stack),
+        is_alternative=not apps,
+        loses=f"all data of {lost.title}",
+    )
+    if apps:
+        yield NextStep(action="start", text="Start its apps.", command=("start", *apps, "-n", lost.stack))

@@ -1,0 +1,260 @@
+"""`stack recover` on whole daemons: each kind of data meets each kind of loss, with and without backups.
+
+One stack mixes all kinds of data. The user types only what Hivemind advises. Simulated nodes have no PostgreSQL, so
+its sources are enumerated in `tests/api/test_stack_recovery.py`, and `tests/e2e/test_partial_loss.py` runs a real one.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import shutil
+import time
+
+import pytest
+import yaml
+from click.testing import CliRunner
+
+from hivemind.cli.main import cli
+from tests.sim.cluster.test_backup_policy import Owner
+from tests.support.leaders import wait_all_voting
+from tests.support.simulated.faults import Faults
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+KINDS = ("plain", "replicated", "path")
+SERVICE = {"image": "busybox:local", "pull_policy": "never", "command": ["sleep", "99999"]}
+_MAX_STEPS = 5
+
+
+class MixedStack(Owner):
+    """The stack `shop` has a service for each kind of data, and the volume `intact` on node 1.
+
+    The other data starts on node 2. The replicated volume, which never fails over by itself, has its replica on node
+    `replica`. Each volume has the file `version`.
+    """
+
+    def __init__(self, cluster, home, *, replica, has_backups):
+        super().__init__(cluster, home)
+        wait_all_voting(cluster)
+        self.faults, self.path = Faults(cluster), home / "srv/media"
+        self.path.mkdir(parents=True)
+        name = self.get_name
+        self.run("volume", "create", "intact", "--node", name(1), "-n", "shop")
+        self.run("volume", "create", "plain", "--node", name(2), "-n", "shop")
+        self.run("volume", "create", "path", "--type", "hostpath", "--path", self.path, "--node", name(2), "-n", "shop")
+        self.run("volume", "create", "replicated", "--node", name(2), "--pooled", "--failover", "manual", "-n", "shop")
+        self.release("old")
+        self.run("node", "maintenance", other := name(4 - replica), "--no-drain")
+        self.run("volume", "update", "replicated", "--copies", 2, "-n", "shop")
+        wait_until(lambda: self.read_volume("replicated")["replication"]["ready"] == 2, 60, "the replica", poll_s=2)
+        self.run("node", "activate", other)
+        self.write("saved")
+        if has_backups:
+            self.init("--schedule", "off")
+            self.run("backup", "set", "shop", "--include", self.path)
+            self.run("backup", "run", "shop")
+        self.release("new")
+        self.write("newest")
+        time.sleep(6)
+
+    def release(self, version):
+        volumes = {each: {"external": True} for each in ("intact", *KINDS)}
+        services = {
+            each: SERVICE | {"volumes": [f"{each}:/data"], "environment": {"KIND": each, "RELEASE": version}}
+            for each in volumes
+        }
+        (self.home / "compose.yaml").write_text(yaml.safe_dump({"services": services, "volumes": volumes}))
+        self.run("stack", "deploy", "-f", self.home / "compose.yaml", "shop")
+
+    def get_name(self, number):
+        return self.cluster.node(number).name
+
+    def read_volume(self, name):
+        return self.read("volume", "info", name, "-n", "shop")
+
+    def map_processes(self):
+        return {each.env["KIND"]: each for each in self.cluster.list_running() if "KIND" in each.env}
+
+    def locate_data(self, kind):
+        return self.path if kind == "path" else self.map_processes()[kind].volumes["/data"]
+
+    def write(self, version):
+        for kind in self.map_processes():
+            (self.locate_data(kind) / "version").write_text(version)
+
+    def read_versions(self):
+        files = {kind: self.locate_data(kind) / "version" for kind in self.map_processes()}
+        return {kind: file.read_text() if file.exists() else "empty" for kind, file in files.items()}
+
+    def lose(self, *numbers):
+        for number in numbers:
+            self.faults.power_off(number)
+        if 2 in numbers:
+            # Simulated nodes share one file system.
+            (self.path / "version").unlink()
+
+    def wait_lost(self, number):
+        def is_lost():
+            return self.read("node", "info", self.get_name(number))["status"] == "lost"
+
+        wait_until(is_lost, 120, "the loss of the node", poll_s=3)
+        time.sleep(20)
+
+    def recover_quorum(self):
+        """Make node 1 the only voter, and return the commands that `admin recover` prints."""
+        survivor = self.cluster.node(1)
+        survivor.sigterm()
+        done = CliRunner().invoke(cli, ["admin", "recover", "--from", str(survivor.data_dir), "--yes"])
+        assert done.exit_code == 0, done.output
+        survivor.start()
+        self.cluster.wait_ready([1])
+        return [shlex.split(line, comments=True)[1:] for line in re.findall(r"(?m)^ +hivemind .*", done.output)]
+
+    def follow_advice(self):
+        """Follow the first step until none is left, or until it needs a lost machine. Return the remaining steps."""
+        seen = []
+        while steps := self.read("stack", "info", "shop")["next_steps"]:
+            if steps[0]["person"] == "provide_node":
+                break
+            assert steps[0] not in seen, f"the advice loops: {steps[0]}"
+            assert len(seen) < _MAX_STEPS
+            seen.append(steps[0])
+            assert "--yes" in self.run(*steps[0]["command"], fails=True)
+            done = self.cluster.cli(self.at, *steps[0]["command"], "--yes")
+            assert done.returncode == 0 or "not recovered: " in done.stderr, done.stdout + done.stderr
+        return steps
+
+
+def expect_versions(lost, replica, has_backups):
+    """Return the newest version that each kind of data has on a remaining node or in a backup, if it has any."""
+    fallback = "saved" if has_backups else None
+    best = dict.fromkeys(KINDS, fallback if 2 in lost else "newest") | {"intact": "newest"}
+    if replica not in lost:
+        best["replicated"] = "newest"
+    return {kind: version for kind, version in best.items() if version is not None}
+
+
+@pytest.mark.parametrize("has_backups", [True, False], ids=["backups", "no-backups"])
+@pytest.mark.parametrize(
+    ("lost", "replica"),
+    [
+        pytest.param((2,), 3, id="writer"),
+        pytest.param((3,), 3, id="replica"),
+        pytest.param((2, 3), 1, id="quorum"),
+        pytest.param((2, 3), 3, id="quorum-and-replica"),
+    ],
+)
+def test_following_the_advice_recovers_the_newest_data_and_nothing_else(simulate, tmp_path, lost, replica, has_backups):
+    shop = MixedStack(simulate(nodes=3, seed=1), tmp_path, replica=replica, has_backups=has_backups)
+    expected, intact = expect_versions(lost, replica, has_backups), shop.map_processes()["intact"]
+    shop.lose(*lost)
+    if len(lost) == 1:
+        shop.wait_lost(lost[0])
+    else:
+        commands = shop.recover_quorum()
+        assert commands.count(["stack", "recover", "shop"]) == len(expected) - 1
+        shop.run("stack", "recover", "shop", "--dry-run")
+    for kind in {"plain", "replicated"}.intersection(expected) if 2 in lost else ():
+        volume = shop.read_volume(kind)
+        assert "`hivemind stack recover shop`" in volume["message"]
+        assert volume["next_steps"][0]["command"] == ["stack", "recover", "shop"]
+
+    remaining = shop.follow_advice()
+    wait_until(lambda: shop.read_versions() == expected, 60, "the services", poll_s=2)
+    assert shop.map_processes()["intact"] is intact
+    assert {each.env["RELEASE"] for each in shop.map_processes().values()} == {"new"}
+    assert bool(remaining) == (len(expected) <= len(KINDS))
+    if remaining:
+        assert "no usable source" in shop.run("stack", "recover", "shop", "--yes", fails=True)
+        for step in remaining[1:]:
+            shop.run(*step["command"])
+        wait_until(lambda: "empty" in shop.read_versions().values(), 60, "the start on an empty volume", poll_s=2)
+    else:
+        assert "no lost data" in shop.run("stack", "recover", "shop")
+
+
+def test_an_undo_brings_back_what_was_replaced_and_is_reachable(simulate, tmp_path):
+    shop = MixedStack(simulate(nodes=3, seed=1), tmp_path, replica=3, has_backups=True)
+    shop.lose(2)
+    shop.wait_lost(2)
+    plan = shop.run("backup", "restore", "shop", "--dry-run")
+    assert "replaces the intact, newer data of intact" in plan
+    assert "Volume replicated has newer data in a replica" in plan
+    assert "`hivemind stack recover shop`" in plan
+    assert "expected a volume" in shop.run("backup", "restore", "shop", "--volume", "nothing", fails=True)
+
+    untouched = shop.read_volume("replicated")["node_id"]
+    shop.run("backup", "restore", "shop", "--volume", "intact", "--volume", "plain")
+    assert shop.read_versions() == {"intact": "saved", "plain": "saved"}
+    assert shop.read_volume("replicated")["node_id"] == untouched
+    assert "volume plain keeps the restored data" in shop.run("backup", "undo", "shop")
+    assert shop.read_versions() == {"intact": "newest", "plain": "saved"}
+
+    (shop.locate_data("intact") / "version").write_text("later")
+    stale = json.loads(shop.run("stack", "recover", "shop", "--dry-run", "-o", "json"))
+    assert {each["name"]: each["source"] for each in stale["data"]} == {
+        "replicated": "replica",
+        str(shop.path): "point",
+    }
+    shop.run("stack", "recover", "shop", "--yes")
+    shop.write("recovered")
+    assert "unreachable" in shop.run("backup", "undo", "shop", fails=True)
+    shop.faults.heal_all()
+    wait_until(
+        lambda: (
+            "--number" not in (done := shop.cluster.cli(1, "backup", "undo", "shop")).stderr and not done.returncode
+        ),
+        120,
+        "the undo",
+        poll_s=5,
+    )
+    assert shop.read_versions() == {
+        "intact": "recovered",
+        "plain": "recovered",
+        "path": "recovered",
+        "replicated": "newest",
+    }
+
+
+def test_missing_data_comes_from_the_newer_of_a_volume_backup_and_a_recovery_point(simulate, tmp_path):
+    shop = Owner(simulate(nodes=1), tmp_path)
+    shop.deploy("shop", uploads=1, rows=1, cache=1)
+    names = ("uploads", "rows", "cache")
+
+    def write(version):
+        for process in shop.cluster.list_running():
+            (process.volumes["/data"] / "version").write_text(version)
+        time.sleep(5)
+
+    def back_up_volume(name):
+        (target := tmp_path / name).mkdir()
+        options = ("--volume", name, "--schedule", "@yearly", "--directory", target, "-n", "shop")
+        shop.run("volume", "backup-schedule", "create", name, *options)
+        shop.run("volume", "backup-schedule", "run", name, "-n", "shop", "--wait")
+
+    write("first")
+    back_up_volume("rows")
+    write("second")
+    shop.init("--schedule", "off")
+    shop.run("backup", "run", "shop")
+    write("third")
+    back_up_volume("uploads")
+    write("fourth")
+    for name in names[:2]:
+        shop.run("stop", name, "-n", "shop")
+        shutil.rmtree(shop.locate(name))
+        (key,) = (each for each in shop.cluster.node(1).engine.volumes if f"-{name}-IN-" in each)
+        del shop.cluster.node(1).engine.volumes[key]
+        shop.cluster.cli(1, "start", name, "-n", "shop", "--detach")
+
+    def list_advice():
+        return [each["message"] for each in shop.read("alert", "ls") if each["kind"] == "volume-missing"]
+
+    wait_until(lambda: len(list_advice()) == 2, 120, "the alerts", poll_s=5)
+    assert {each.split("`")[1] for each in list_advice()} == {"hivemind stack recover shop"}
+    shop.run("stack", "recover", "shop", "--yes")
+    found = {name: (shop.locate(name) / "version").read_text() for name in names}
+    assert found == {"uploads": "third", "rows": "second", "cache": "fourth"}
+    assert (len(shop.cluster.list_running()), list_advice()) == (3, [])
