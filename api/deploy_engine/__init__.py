@@ -26,7 +26,6 @@ previews.py                   adapts a stack's files for a pull request preview
 stack_removal.py              plans the deletion of a stack
 second_writers.py             rejects plans that accidentally give a volume two writers
 secret_rows.py                the secrets in which stacks and releases store their own data
-folder_warnings.py            warns when a deploy replaces a mounted folder whose newest files are only in its volume
 revert_warnings.py            warns about the domains, access restrictions and manual changes that a deploy removes
 route_guards.py               finds the proxy route that serves a path, and compares the access restrictions of routes
 settings_store.py             reads and writes a stack's settings

@@ -21,7 +21,6 @@ from api.deploy_engine.content_versions import find_pinned_versions, keep_pinned
 from api.deploy_engine.desired_state import DesiredObjects, Owner
 from api.deploy_engine.execution import DeployedObject, DeployResult, describe_object_change, dry_run_plan, execute_plan
 from api.deploy_engine.field_diff import PlanFieldDiffer
-from api.deploy_engine.folder_warnings import warn_of_replaced_folders
 from api.deploy_engine.image_digests import plan_with_digests
 from api.deploy_engine.loss_warnings import warn_of_losses
 from api.deploy_engine.missing_secrets import refuse_unresolved_secrets
@@ -180,7 +179,7 @@ async def commit_plan(
     )
     notes = [*warn_of_ownership_changes(namespace, planned), *wanted.notes, *outdated]
     lost = warn_of_lost_routes(state, namespace, planned) if _is_stack_deploy(call, owner) else ()
-    reverts = [*await trio.to_thread.run_sync(list, lost), *warn_of_replaced_folders(state, namespace, planned)]
+    reverts = await trio.to_thread.run_sync(list, lost)
     pauses = describe_pauses(whole) if _is_stack_deploy(call, owner) else ()
     warnings = [*reverts, *pauses, *map(str, notes), *of_writers, *done.warnings, *of_images, *ignored]
     return replace(done, warnings=[*of_layers, *warnings])

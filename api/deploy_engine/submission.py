@@ -81,6 +81,7 @@ class SubmitOptions(Struct, frozen=True, kw_only=True):
         adoption: the running Compose project that the deploy takes over. The deploy is queued until the data is copied.
         follows: if the desired objects were derived from the running ones, the number of the newest deploy at that
             time.
+        records: further commands to commit with the deploy, which are no change of the stack by themselves.
     """
 
     atomic: bool = False
@@ -92,6 +93,7 @@ class SubmitOptions(Struct, frozen=True, kw_only=True):
     is_chart: bool = False
     adoption: Adoption | None = None
     follows: int | None = None
+    records: Sequence[AnyCommand] = ()
 
     @property
     def mode(self) -> DeployMode:
@@ -288,7 +290,7 @@ async def submit_deploy(
         row = await trio.to_thread.run_sync(describe)
         records.append(make_begin_deploy_command(plan, row, pending))
         number = row.number
-    done = await execute_plan(call, now, more, records)
+    done = await execute_plan(call, now, more, [*records, *submission.records])
     removals = _warn_of_serving_app_removals(plan) if is_recorded and submission.mode == "immediate" else []
     if is_recorded and not is_queued and awaits_restore(plan):
         removals.append(f"this deploy cannot wait for the restore of stack {stack}, which may replace its result")

@@ -87,7 +87,9 @@ class Result(Struct, frozen=True, kw_only=True):
 
 
 def make_failed_result(error: ApiError) -> Result:
-    return Result(success=False, status=error.status, error=ErrorBody(error.code, error.message))
+    return Result(
+        success=False, status=error.status, error=ErrorBody(error.code, error.message, tuple(error.next_steps))
+    )
 
 
 async def run(batch: Call, operations: Sequence[Operation]) -> list[Result]:

@@ -39,6 +39,7 @@ LEADERLESS_ROUTES = frozenset(
         "POST /observability/tracing/test",
         "POST /security/scan",
         "POST /stacks/{stack_name}/compose",
+        "POST /stacks/{stack_name}/mounts",
         "POST /stacks/{stack_name}/inspect",
         "POST /variables/parse",
         # Actions on machines, some of which can restore the quorum.

@@ -12,6 +12,7 @@ ApiError
 ├── NotAcceptable           406 not_acceptable
 ├── Conflict                409 resource_conflict
 │   ├── Overtaken
+│   ├── DecisionNeeded
 │   └── ResponseLost        409 response_lost
 ├── PreconditionFailed      412 precondition_failed
 ├── PayloadTooLarge         413 payload_too_large
@@ -29,7 +30,8 @@ from __future__ import annotations
 
 import math
 import secrets
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
 
 import structlog
 import trio
@@ -60,6 +62,7 @@ from runtime.volumes.results import (
 
 log = structlog.get_logger()
 
+NextStep = Any
 STORAGE_RETRY_S = 10.0
 """Retry-After for a full disk. It is longer than the usual second, because freeing space takes a while."""
 
@@ -72,6 +75,7 @@ class ApiError(Exception):
 
     status = 500
     code = "internal_error"
+    next_steps: Sequence[NextStep] = ()
 
     def __init__(self, message: str, *, headers: Mapping[str, str] | None = None) -> None:
         super().__init__(message)
@@ -133,6 +137,14 @@ class Conflict(ApiError):
 
 class Overtaken(Conflict):
     """A concurrent write changed the state that a request was based on. The dispatcher reruns the handler."""
+
+
+class DecisionNeeded(Conflict):
+    """A request was refused because only a person can decide what is right. `next_steps` are the ways forward."""
+
+    def __init__(self, message: str, next_steps: Sequence[NextStep]) -> None:
+        super().__init__(message)
+        self.next_steps = next_steps
 
 
 class ResponseLost(Conflict):
@@ -295,9 +307,12 @@ def to_api_error(error: BaseException) -> ApiError:
     return InternalError(f"internal error {error_id}; see the node's log for details")
 
 
-class ErrorBody(Struct, frozen=True):
+class ErrorBody(Struct, frozen=True, omit_defaults=True):
+    """An error. `next_steps` is present only if the request needs a person's decision."""
+
     code: str
     message: str
+    next_steps: tuple[NextStep, ...] = ()
 
 
 class ErrorEnvelope(Struct, frozen=True, kw_only=True):
@@ -306,4 +321,4 @@ class ErrorEnvelope(Struct, frozen=True, kw_only=True):
 
 
 def make_error_envelope(error: ApiError) -> ErrorEnvelope:
-    return ErrorEnvelope(error=ErrorBody(error.code, error.message))
+    return ErrorEnvelope(error=ErrorBody(error.code, error.message, tuple(error.next_steps)))

@@ -16,6 +16,7 @@ ROUTES_IGNORING_IDEMPOTENCY_KEY = frozenset(
         "POST /images/build",
         "POST /images/check-login",
         "POST /stacks/{stack_name}/compose",
+        "POST /stacks/{stack_name}/mounts",
         "POST /stacks/{stack_name}/inspect",
         "POST /variables/parse",
     }

@@ -34,6 +34,7 @@ volume_files.py            individual files in a volume
 database_logins.py         connection details and the URL of a stack's managed database
 databases.py               databases: replication, point-in-time recovery and major upgrades
 survival.py                failure impact: what stops if a node fails
+mount_homes.py             which data the bind mounts of a compose project get
 volume_undo.py             what replacing a volume's data would lose, and how to undo that
 foreign_backup_warning.py  warns about other clusters' backups in a schedule's target
 dump_restore.py            loads a backup schedule's dumps into an app

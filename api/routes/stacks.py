@@ -32,7 +32,7 @@ from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.stored.rendered_specs import collect_deployed_objects, load_settings_and_rendering
 from api.formats.compose.stored.stored_files import load_files, plan_file_storage
 from api.formats.compose.stored.stored_variables import list_secret_variables
-from api.formats.compose.translation import list_existing_stack_objects
+from api.formats.compose.translation import ExistingObjects, list_existing_stack_objects
 from api.formats.helm.releases import find_release_secret
 from api.formats.helm.storage_secrets import plan_secret_deletion
 from api.http.errors import Conflict, InvalidRequest, NotFound
@@ -223,7 +223,7 @@ async def read_compose_file(call: Call) -> Response:
     name = parse_stack_name(call.path["stack_name"])
     # Reveal the stack's contents only to users who may deploy it.
     may_see = call.identity.get_allowed_namespaces(VIEW_ENV).holds(name)
-    present = list_existing_stack_objects(call.state, name) if may_see else {}
+    present = list_existing_stack_objects(call.state, name) if may_see else ExistingObjects()
     variables = load_settings_for_next_deploy(call, name).interpolation_variables if may_see else {}
     return Response(
         await trio.to_thread.run_sync(partial(read_project, name, body, present, stack_variables=variables))

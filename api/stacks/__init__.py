@@ -5,6 +5,7 @@ A stack is a set of apps, volumes, secrets and configs in one namespace. `api/fo
 
 adoption/                     adoption of a running docker compose project as a stack, with its data
 catalog/                      the app catalog: deploys Coolify and Dokploy templates as ordinary stacks
+mounts/                       refuses deploys that would strand or split the data of mounts, and records its homes
 settings/                     the variables, domains and service fields that users set outside a stack's files
 build_secret_substitution.py  substitutes the values of a stack's secret variables into an image build request
 build_secret_values.py        supplies builds with the passwords of added databases, and a digest for the build cache

@@ -31,18 +31,20 @@ from api.formats.compose.extensions.backup_settings import build_backup_settings
 from api.formats.compose.extensions.routes import EXTENSION
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.built_images import GENERATED_MARKER
+from api.formats.compose.mounts.facts import ProjectFacts
 from api.formats.compose.networks import warn_if_isolation_unenforced
 from api.formats.compose.secret_fields import select_exposed_secrets, substitute_secret_values
 from api.formats.compose.stored.decrypted_values import extract_decrypted_values
 from api.formats.compose.stored.reinterpolation import compare_interpolations, read_files
 from api.formats.compose.stored.rendered_specs import load_source_and_rendered_specs, reinterpolate_source
 from api.formats.compose.stored.stored_files import plan_file_storage
-from api.formats.compose.translation import list_existing_stack_objects, translate_stack
+from api.formats.compose.translation import ExistingObjects, list_existing_stack_objects, translate_stack
 from api.http.errors import ApiError, Conflict, InvalidRequest, PermissionDenied, to_api_error
 from api.resources.name_resolution import get_read_permission
 from api.stacks.adoption.messages import AdoptionPlan, AdoptionRequest
 from api.stacks.adoption.project_search import warn_about_competing_project
 from api.stacks.host_path_warnings import warn_about_host_paths
+from api.stacks.mounts.checking import check_deployed_mounts
 from api.stacks.project_collisions import exempt_other_projects_from_prune
 from api.stacks.shared_volumes import warn_about_same_name_volumes
 from api.views.stack import (
@@ -88,6 +90,7 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         adopt: whether to take over the Docker Compose project of this name that runs on a node, with its data. Requires
             `atomic` and node access.
         adopt_options: options for `adopt`.
+        mount_facts: the facts about the mounted paths, as sent to `POST /stacks/NAME/mounts`.
     """
 
     compose: dict[str, Any]
@@ -103,6 +106,7 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     restart: list[str] = []
     adopt: bool = False
     adopt_options: AdoptionRequest | None = None
+    mount_facts: ProjectFacts | None = None
 
 
 class StackAnswer(Struct, frozen=True, kw_only=True):
@@ -136,11 +140,12 @@ async def deploy_project(
     *,
     template: str = "",
     settings: StackSettings | None = None,
+    is_rehearsal: bool = False,
 ) -> StackAnswer:
     """Deploy a compose project as the stack `name`. Raises ApiError.
 
     `secret_variables` and `more` (extra API operations for the same batch) are passed on to `deploy`. If given,
-    `settings` replace the stack's stored settings.
+    `settings` replace the stack's stored settings. A rehearsal only checks permissions, so no mount may end it early.
     """
     if body.adopt and not (body.atomic or body.dry_run):
         raise InvalidRequest("adopt: `atomic` is required, because a failed adoption is rolled back")
@@ -154,7 +159,11 @@ async def deploy_project(
     if not body.dry_run and (own := find_resumable_deploy(call, name, submission)) is not None:
         return StackAnswer(name=name, message="The deploy was submitted before", **asdict(own))
     return await retry_on_stack_change(
-        call, name, lambda: _attempt_deploy(call, name, body, secret_variables, more, submission, settings)
+        call,
+        name,
+        lambda: _attempt_deploy(
+            call, name, body, secret_variables, more, submission, settings, is_rehearsal=is_rehearsal
+        ),
     )
 
 
@@ -166,6 +175,8 @@ async def _attempt_deploy(
     more: Mapping[str, Operation],
     submission: SubmitOptions,
     settings: StackSettings | None,
+    *,
+    is_rehearsal: bool,
 ) -> StackAnswer:
     from api.stacks.build_settings import warn_if_client_ignored_settings
 
@@ -207,6 +218,9 @@ async def _attempt_deploy(
         objects, adoption = await plan_adoption(call, name, objects, body.adopt_options, services, prune=prune)
         submission = replace(submission, adoption=adoption)
         plan = None if adoption is None else describe_plan(name, objects, adoption)
+    is_exempt = plan is not None or is_rehearsal
+    mounts = await check_deployed_mounts(call, name, body.compose, objects, body.mount_facts, is_exempt=is_exempt)
+    submission = replace(submission, records=mounts.records)
     decrypted, source = await extract_decrypted_values(call, name, body.compose, body.source, body.decrypted)
     storage = await plan_file_storage(call, name, source, external=_list_external_objects(objects))
     previous = await load_source_and_rendered_specs(call, name)
@@ -238,7 +252,7 @@ async def _attempt_deploy(
         if not strangers:
             raise
         raise Conflict(f"{to_api_error(errors).message}; {advice}") from None
-    warnings = [*storage.warnings, *([advice] if strangers else [])]
+    warnings = [*mounts.warnings, *storage.warnings, *([advice] if strangers else [])]
     # This must follow the deploy, which checks that the user may mount host paths.
     warnings += await warn_about_host_paths(call, objects.workloads)
     if call.identity.run is None and find_stack_pipeline(call.state, name) is not None:
@@ -316,7 +330,7 @@ async def _translate_deploy_request(
 
 
 def _source_matches_compose(
-    stack: str, body: StackBody, present: Mapping[str, set[str]], variables: Mapping[str, str]
+    stack: str, body: StackBody, present: ExistingObjects, variables: Mapping[str, str]
 ) -> bool:
     """Return whether parsing `body.source` with `variables` on this node yields `body.compose`. Blocks.
 
@@ -382,6 +396,7 @@ async def authorise_source_files(call: Call, name: str, body: StackBody, secret_
                     compose=read.compose, decrypted=body.decrypted, variables=variables, prune=False, dry_run=True
                 ),
                 secret_variables,
+                is_rehearsal=True,
             )
     except* PermissionDenied as errors:
         raise PermissionDenied(f"source: {to_api_error(errors).message}") from None

@@ -29,6 +29,7 @@ from api.formats.compose.translation import translate_stack
 from api.http.errors import InvalidRequest
 from api.seeded_random import RANDOM
 from api.specs.retained_digests import RunningImageDigests
+from api.stacks.mounts.checking import check_deployed_mounts
 from api.stacks.project_collisions import exempt_other_projects_from_prune
 from api.views.stack import LABEL
 from consensus.apply.stack_change_blockers import find_target_spec
@@ -103,6 +104,7 @@ async def prepare_one_off_container(
     )
     if whole.refusals:
         raise InvalidRequest("; ".join(map(str, whole.refusals)))
+    mounts = await check_deployed_mounts(call, stack, body.compose, whole, None)
     settings = load_settings_for_next_deploy(call, stack)
     whole, _ = exempt_other_projects_from_prune(call.state, stack, replace(whole, settings=settings), is_asked=True)
     service = body.service.lower()
@@ -130,7 +132,8 @@ async def prepare_one_off_container(
     # Skip volume updates, which would restart the deployed services that use the volumes.
     planned = await trio.to_thread.run_sync(plan.replan, wanted)
     warnings += await trio.to_thread.run_sync(check_writers, plan.state, stack, planned, wanted.project)
-    done = await execute_plan(call, [each for each in planned if (each.kind, each.verb) != ("volume", "update")], {})
+    planned = [each for each in planned if (each.kind, each.verb) != ("volume", "update")]
+    done = await execute_plan(call, planned, {}, mounts.records)
     facts = (await call.deps.inspect_image(spec.pinned_image, stack) if body.inspect else None) or ImageFacts()
     return OneOffAnswer(
         spec=to_builtins(spec),

@@ -15,6 +15,7 @@ StepAction = Literal[
     "recover",
     "reset_volume",
     "add_database",
+    "choose_data",
     "edit_variables",
     "edit_service",
     "edit_domains",

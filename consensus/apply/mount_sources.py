@@ -8,12 +8,14 @@ from msgspec.structs import replace
 
 from consensus.apply.draft import Draft
 from consensus.commands import BindSource, RecordSources, SeparateSource
+from consensus.log.entry import CommandId
 from consensus.model.mount_source import MountSource, SourceOrigin, find_relative_path, is_path_source
 from consensus.model.namespace import strip_namespace
 from consensus.model.stack_backup_contents import StackContents
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.volumes.source_homes import map_stack_volumes
+from consensus.store.state import State
 
 _KEPT_ORIGINS = 4
 """The number of origins that a source keeps besides those on nodes. Each CI job may be a new machine."""
@@ -28,7 +30,28 @@ def record(draft: Draft, command: RecordSources) -> AnyOutcome:
         if name in volumes and not (command.is_derived and volumes[name].sources is not None)
     }
     _merge_sources(draft, volumes, given)
+    if (row := draft.state.stack_states.get(command.stack)) is not None and command.embedded is not None:
+        known, node_machines = {each.path: each for each in row.embedded_sources}, _list_node_machines(draft.state)
+        embedded = tuple(_update_source(known.get(each.path, each), each, node_machines) for each in command.embedded)
+        if embedded != row.embedded_sources:
+            draft.put(replace(row, embedded_sources=embedded))
     return Done()
+
+
+def changes_records(state: State, command: RecordSources) -> bool:
+    """Return whether the command has an effect, if the deploy that it belongs to creates what is missing."""
+    draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("preview", 0))
+    record(draft, command)
+    is_new = command.sources.keys() - map_stack_volumes(state, command.stack).keys() or (
+        command.embedded and command.stack not in state.stack_states
+    )
+    return (
+        bool(is_new) or draft.state.volumes is not state.volumes or draft.state.stack_states is not state.stack_states
+    )
+
+
+def _list_node_machines(state: State) -> set[str]:
+    return {node.machine for node in state.nodes.values()}
 
 
 def bind(draft: Draft, command: BindSource) -> AnyOutcome:
@@ -69,7 +92,7 @@ def restore_sources(draft: Draft, contents: StackContents) -> None:
 def _merge_sources(draft: Draft, volumes: dict[str, Volume], given: dict[str, tuple[MountSource, ...]]) -> None:
     """Make `given` the current sources of their volumes. What they replace becomes a former source."""
     homes = {each.path: name for name, sources in given.items() for each in sources}
-    node_machines = {node.machine for node in draft.state.nodes.values()}
+    node_machines = _list_node_machines(draft.state)
     for name, volume in volumes.items():
         if name not in given and not volume.sources:
             continue

@@ -41,11 +41,13 @@ class RecordSources(Command, frozen=True):
     """Record the sources that a stack mounts, by the unqualified names of their volumes. A named volume has none.
 
     Missing volumes are skipped. If the sources were `is_derived` from stored files, so are volumes that have a record.
+    `embedded` replaces `StackState.embedded_sources`, unless it is None.
     """
 
     stack: str
     sources: dict[str, tuple[MountSource, ...]]
     is_derived: bool = False
+    embedded: tuple[MountSource, ...] | None = None
 
 
 class BindSource(Command, frozen=True):

@@ -9,6 +9,7 @@ from msgspec import Struct, field
 
 from consensus.model.compose_adoption import AdoptedProject
 from consensus.model.migration_record import MigrationRecords
+from consensus.model.mount_source import MountSource
 from consensus.model.saved_git_source import SavedGitSource
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeploySource, SavedDeploy
@@ -61,6 +62,8 @@ class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
         paused: the apps and jobs that a user has stopped individually. See `consensus.queries.stacks.pauses`.
         migrations: the versions of the migrations that have started on data outside the stack's volumes, such as an
             external database.
+        embedded_sources: the mounted paths outside the project's folder that became config files. Another project that
+            begins to write to one must know of them.
         disconnected: the repository of a restored stack that has no pipeline, until a user connects a repository or
             deploys other files.
     """
@@ -76,4 +79,5 @@ class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
     adopted: AdoptedProject | None = None
     paused: tuple[str, ...] = ()
     migrations: MigrationRecords = ()
+    embedded_sources: tuple[MountSource, ...] = ()
     disconnected: SavedGitSource | None = None

@@ -242,6 +242,17 @@ VOLUMES_BY_ORIGIN_MACHINE: SecondaryIndex[str] = _declare(
     "volumes", "origin", lambda _, row: {origin.machine for each in row.sources or () for origin in each.origins}
 )
 """Volumes by the machines from which their sources were deployed."""
+STACKS_BY_ORIGIN_MACHINE: SecondaryIndex[str] = _declare(
+    "stack_states",
+    "origin",
+    lambda _, row: {origin.machine for each in row.embedded_sources for origin in each.origins},
+)
+UNRECORDED_VOLUMES_BY_STACK: SecondaryIndex[str] = _declare(
+    "volumes",
+    "missing sources",
+    lambda _, row: (row.namespace,) if row.sources is None and STACK_LABEL in row.labels and not row.snapshot else (),
+)
+"""The volumes of stacks that have no record of their sources."""
 REMOTE_VOLUMES: SecondaryIndex[str] = _declare("volumes", "remoteness", lambda _, row: (True,) if row.is_remote else ())
 DEPLOYMENTS_BY_APP: SecondaryIndex[str] = _declare("deployments", "app", lambda _, row: (row.app,))
 DEPLOYMENTS_BY_END: SecondaryIndex[str] = _declare("deployments", "end", lambda _, row: (row.status.finished,))

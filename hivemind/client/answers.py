@@ -79,7 +79,9 @@ def _make_api_error(answer: Answer, content: Any) -> ApiError:
     if not isinstance(problem, dict):
         problem = {}
     code, message = problem.get("code", "unknown"), problem.get("message", f"status {answer.status_code}")
-    return ApiError(answer.status_code, code, message, retry_after_s(answer), answer.headers)
+    return ApiError(
+        answer.status_code, code, message, retry_after_s(answer), answer.headers, problem.get("next_steps", ())
+    )
 
 
 def retry_after_s(answer: Answer) -> float:

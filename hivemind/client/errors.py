@@ -9,7 +9,8 @@ ClientError
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 
 class ClientError(Exception):
@@ -69,10 +70,17 @@ class ApiError(ClientError):
     Attributes:
         after_s: the seconds to wait before a retry, from the Retry-After header.
         headers: the response headers.
+        next_steps: the ways forward if the request needs a person's decision, as the API sent them.
     """
 
     def __init__(
-        self, status: int, code: str, message: str, after_s: float = 0.0, headers: Mapping[str, str] = {}
+        self,
+        status: int,
+        code: str,
+        message: str,
+        after_s: float = 0.0,
+        headers: Mapping[str, str] = {},
+        next_steps: Sequence[Mapping[str, Any]] = (),
     ) -> None:
         super().__init__(message)
         self.status = status
@@ -80,6 +88,7 @@ class ApiError(ClientError):
         self.message = message
         self.after_s = after_s
         self.headers = headers
+        self.next_steps = next_steps
 
     @property
     def stale(self) -> bool:

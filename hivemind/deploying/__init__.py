@@ -20,6 +20,7 @@ generated_project.py        generates a compose file for a folder that has none
 image_build.py              builds one image on a node
 input_files.py              reads input from paths, standard input and URLs
 manifests.py                reads Kubernetes manifests
+mount_homes.py              asks the cluster which data a project's bind mounts get
 older_node_fallbacks.py     fallbacks for older nodes that reject newer request fields
 one_off_container.py        prepares a one-off container of a service from the project's files
 project_deploy.py           prepares and submits a compose project, or does a dry run

@@ -14,8 +14,7 @@ from msgspec.structs import replace
 
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
-from hivemind.deploying.connection import Connection, fetch_all_rows
-from hivemind.deploying.errors import DeployError
+from hivemind.deploying.connection import Connection
 from hivemind.deploying.events import DeployWarning, Notice, Report
 from runtime.portable_files import make_relative
 
@@ -105,35 +104,3 @@ def omit_folders_adopted_by_node(project: Project, response: Mapping[str, Any]) 
     plan = response.get("adoption") or {}
     copied = {*(each["volume"] for each in plan.get("copies", ())), *plan.get("in_place", ())}
     return replace(project, folders={name: each for name, each in project.folders.items() if name not in copied})
-
-
-def check_copies_of_shared_folders(connection: Connection, project: Project, report: Report) -> None:
-    """Check whether the deploy copies a folder that overlaps with one that an adopted stack uses in place.
-
-    A new volume would split the data, and raises DeployError. A folder that becomes config files only gets a warning,
-    because each deploy copies it again. Also raises ClientError.
-    """
-    from api.views.stack import FOLDER_LABEL
-
-    if project.adoption is not None or not (project.folders or project.embedded_folders):
-        return
-    volumes = fetch_all_rows(connection.with_namespace(None), "/volumes", "volumes")
-    in_place = [each for each in volumes if each["type"] == "hostpath" and FOLDER_LABEL in each["labels"]]
-    own = {each["name"] for each in volumes if each["namespace"] == project.name}
-
-    def describe_overlap(folder: Path) -> str:
-        path = folder.resolve()
-        for volume in in_place:
-            if path.is_relative_to(shared := Path(volume["path"]).resolve()) or shared.is_relative_to(path):
-                return (
-                    f"stack {volume['namespace']} uses {volume['path']} in place, on node {volume['node_id']}. To share"
-                    " the files, write the absolute path in the mount"
-                )
-        return ""
-
-    for name, each in project.folders.items():
-        if name not in own and (overlap := describe_overlap(each.path)):
-            raise DeployError(f"{each.path} would be copied to a new volume, but {overlap}. Nothing was deployed")
-    for path in sorted(project.embedded_folders):
-        if overlap := describe_overlap(path):
-            report(DeployWarning(f"{path} is copied, so its mount shows no later changes, but {overlap}"))

@@ -7,12 +7,12 @@ from contextlib import ExitStack
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+import msgspec
 from msgspec.structs import replace
 
 from hivemind.client.address import path_part
 from hivemind.deploying.compose_adoption import (
     add_folders_to_adoption,
-    check_copies_of_shared_folders,
     omit_folders_adopted_by_node,
     report_adoption_plan,
 )
@@ -20,8 +20,8 @@ from hivemind.deploying.connection import Connection
 from hivemind.deploying.errors import DeployError
 from hivemind.deploying.events import DeployWarning, Notice, Report, ignore_event
 from hivemind.deploying.folder_conflict_choices import FolderConflictChoices
+from hivemind.deploying.mount_homes import fetch_volumes
 from hivemind.deploying.older_node_fallbacks import put_stack_with_fallbacks
-from hivemind.deploying.project_files import fetch_volumes
 from hivemind.deploying.submission import DeployMode, SubmittedDeploy, submit_deploy
 
 if TYPE_CHECKING:
@@ -61,7 +61,6 @@ def deploy_project(
         return submit_deploy(project.name, send, mode).response
 
     project = add_folders_to_adoption(project)
-    check_copies_of_shared_folders(connection, project, report)
     own, services = connection.with_namespace(project.name), project.document["services"]
     with ExitStack() as clones:
         builds = [] if build is False else list_builds(whole or project, clones, report, services, build_args)
@@ -117,7 +116,6 @@ def dry_run_project(
     )
 
     own, project = connection.with_namespace(project.name), add_folders_to_adoption(project)
-    check_copies_of_shared_folders(connection, project, report)
     with ExitStack() as clones:
         builds = [] if build is False else list_builds(project, clones, report)
         pending = list(find_outdated_builds(own, builds, again=bool(build)))
@@ -206,6 +204,9 @@ def _send_deploy(
     body |= ({} if prune is None else {"prune": prune}) | ({"pull": True} if pull else {})
     body |= {"adopt": True} if adopt else {}
     body |= {} if project.adoption is None else {"adopt_options": project.adoption}
+    if project.mounts is not None and project.mounts.sources:
+        # The mounts themselves are in the project.
+        body["mount_facts"] = msgspec.to_builtins(replace(project.mounts, mounts=[]))
     body |= {"variables": project.stack_variables} if project.stack_variables else {}
     answer = connection.ask(
         lambda client: put_stack_with_fallbacks(client, f"/stacks/{path_part(project.name)}", body, report)

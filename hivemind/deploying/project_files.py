@@ -67,26 +67,33 @@ def read_project(
     check: Callable[[Project, Path], Project] = lambda project, folder: project,
     variables: Mapping[str, str] = {},
     secret_values: Mapping[str, str] = {},
+    is_checkout: bool = False,
     application: BuildWithoutComposeOptions = BuildWithoutComposeOptions(),  # noqa: B008
 ) -> tuple[Project, dict[str, Any]]:
     """Load a compose project. Return it with its local files embedded, and its source files as written.
 
-    With `connection`, the stack's variables are applied to the files, and mounted paths keep using the stack's existing
-    volumes. `check` is called with the project and its folder before mounted files are read, and returns the project to
+    With `connection`, the stack's variables are applied to the files, and the cluster resolves the mounted paths.
+    `check` is called with the project and its folder before mounted files are read, and returns the project to
     use. `keyring` defaults to the SOPS keys in `environment`.
 
     `target` names a service whose profiles are also activated. `variables` selects the entries of `environment` to
     treat like stack variables: if there is no ``.env``, they are passed on to the services. For `secret_values`, see
-    `load`. Raises InvalidInput.
+    `load`. `is_checkout` says that the files are the cluster's temporary checkout of a repository. Raises InvalidInput.
     """
     from api.formats.compose.loader.build_secrets import drop_build_only_secrets, make_build_secret_readers
     from api.formats.compose.loader.errors import ComposeError
-    from api.formats.compose.loader.loading import FILE_NAMES, find_project_name, load, read_project_variables
+    from api.formats.compose.loader.loading import (
+        FILE_NAMES,
+        derive_project_name_from_folder,
+        find_project_name,
+        load,
+        read_project_variables,
+    )
     from api.formats.compose.loader.local_files import embed_local_files
-    from api.formats.compose.loader.mount_layout import list_project_bind_mounts
+    from api.formats.compose.loader.mounted_paths import list_project_bind_mounts
     from api.formats.compose.loader.source_files import collect_source_files
-    from api.views.stack import FOLDER_LABEL
     from hivemind.deploying.decrypted_variables import add_decrypted_variables
+    from hivemind.deploying.mount_homes import ClusterResolver
 
     contents: dict[Path, bytes] = {}
     keyring = keyring or SopsKeyring.from_environment(environment)
@@ -164,19 +171,25 @@ def read_project(
             command = f"hivemind stack deploy {project.name} {application.flags}"
             for warning in list_dev_compose_warnings(Path.cwd(), read_file, chosen, project.document, command):
                 report(DeployWarning(warning))
-        folder, volumes = Path(os.path.abspath(chosen[0])).parent, []
+        folder = Path(os.path.abspath(chosen[0])).parent
         project = check(add_decrypted_variables(project, folder, contents, keyring), folder)
-        if connection is not None and any(list_project_bind_mounts(project, folder)):
-            if ".." in chosen[0].parts and _has_bind_mount_under(connection, project.name, folder):
-                # Older versions treated the folder of `-f ../compose.yaml` as a host path on the nodes, so the data is
-                # there.
-                folder = chosen[0].absolute().parent
-            volumes = fetch_volumes(connection, project.name)
-        are_folders = {each["name"]: FOLDER_LABEL in each["labels"] for each in volumes}
-        in_place = [each["name"] for each in volumes if each["type"] == "hostpath"]
+        if (
+            connection is not None
+            and ".." in chosen[0].parts
+            and any(list_project_bind_mounts(project, folder))
+            and _has_bind_mount_under(connection, project.name, folder)
+        ):
+            # Older versions treated the folder of `-f ../compose.yaml` as a host path, so the data is there.
+            folder = chosen[0].absolute().parent
+        resolver = ClusterResolver(connection, project.name)
         embedded = embed_local_files(
-            drop_build_only_secrets(project), folder, are_folders, in_place=in_place, open_secret=decrypt
+            drop_build_only_secrets(project),
+            folder,
+            resolver.resolve,
+            folder_name=None if is_checkout else derive_project_name_from_folder(Path(os.path.abspath(folder))),
+            open_secret=decrypt,
         )
+        embedded = resolver.omit_unsupported_facts(embedded)
         project = replace(embedded, build_secrets=make_build_secret_readers(project, decrypt))
         if generated is not None:
             # Use `build_secrets`, because the stack's variables do not include the URLs of added databases.
@@ -220,8 +233,3 @@ def _has_bind_mount_under(connection: Connection, stack: str, folder: Path) -> b
 
     names = [app["name"] for app in fetch_all_rows(own, "/apps", "apps")]
     return any(Path(bind["host_path"]).is_relative_to(folder) for bind in own.ask(lambda c: fetch_binds(c, names)))
-
-
-def fetch_volumes(connection: Connection, stack: str) -> list[dict[str, Any]]:
-    """Return the volumes of a stack. Raises ClientError."""
-    return fetch_all_rows(connection.with_namespace(stack), "/volumes", "volumes")

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from api.formats.compose.loader.built_images import is_folder, is_remote_context
 from api.formats.compose.loader.loading import Project
-from api.formats.compose.loader.mount_layout import is_local
+from api.formats.compose.loader.mounted_paths import is_local
 from hivemind.deploying.errors import InvalidInput
 
 HOME = Path("/nonexistent")

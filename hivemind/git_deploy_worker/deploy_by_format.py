@@ -185,6 +185,7 @@ def _deploy_compose_project(
         read_file=checkout.read,
         keyring=_make_sops_keyring(request),
         check=checkout.confine_project_paths,
+        is_checkout=True,
         variables=request.variables,
         secret_values=request.secret_values,
         application=BuildWithoutComposeOptions(

@@ -90,7 +90,7 @@ TABLE = (
         (
             *(f"PUT {STACK}", f"PUT {STACK}/source", f"DELETE {STACK}/source", "POST /manifests"),
             *(f"POST {STACK}/{verb}" for verb in ("stop", "start", "restart", "revert", "undo", "prepare-run")),
-            f"PATCH {STACK}/settings",
+            *(f"PATCH {STACK}/settings", f"POST {STACK}/sources", f"POST {ONE}/separations"),
             *(f"POST {STACK}/deploys/{{number}}/{verb}" for verb in ("cancel", "redeploy")),
             *("POST /helm/releases", f"PUT {RELEASE}", f"POST {RELEASE}/rollback", f"POST {RELEASE}/test"),
             *("POST /helm/repositories", "DELETE /helm/repositories/{repository_name}"),

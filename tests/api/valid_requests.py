@@ -271,6 +271,9 @@ _CASES = {
     "POST /stacks/{stack_name}/inspect": Case({"repository_url": "$git"}, "new", before=[_serve_repository]),
     "POST /variables/parse": Case({"text": "A=1"}),
     "POST /stacks/{stack_name}/compose": Case({"file": "services: {front: {image: 'web:1'}}"}, "new"),
+    "POST /stacks/{stack_name}/mounts": Case({"mounts": [{"service": "a", "target": "/d", "source": "./data"}]}, "new"),
+    "POST /stacks/{stack_name}/sources": Case({"source": "./data", "volume": "data", "create": True}, "new"),
+    "POST /volumes/{volume_name}/separations": Case({"source": "./data"}),
     "POST /stacks/{stack_name}/prepare-run": Case({"compose": COMPOSE, "service": "front"}, "new"),
     "POST /stacks/{stack_name}/revert": Case(
         {"checkpoint": "$checkpoint"},

@@ -285,6 +285,12 @@ def _documents(scene: Scene) -> dict[str, Any]:
         "POST /stacks/{stack_name}/prepare-run": lambda name: Write(
             {"compose": stack(name).body["compose"], "service": "web"}, [name]
         ),
+        "POST /stacks/{stack_name}/mounts": lambda name: Write(
+            {"folder": "/srv/shop", "mounts": [{"service": "web", "target": "/data", "source": "./data"}]}, [name]
+        ),
+        "POST /stacks/{stack_name}/sources": lambda name: Write(
+            {"source": "./data", "volume": "data", "sub_path": "db", "create": True}, [name]
+        ),
         "POST /manifests": manifests,
         "POST /manifests/delete": lambda name: Write({"objects": documents.manifests(name, 20000)[:3]}),
         **_noun(
@@ -488,6 +494,7 @@ def _volumes(scene: Scene) -> dict[str, Any]:
         "DELETE /kept-copies/{copy_id}": lambda name: Write(None, [name], status=404),
         f"POST {one}/rollback": of_volume(rollback),
         f"POST {one}/undo": of_volume(undo),
+        f"POST {one}/separations": of_volume(lambda name: Write({"source": "./data", "stack": "shop"}, [name])),
         f"POST {one}/move": of_volume(lambda name: Write({"node": "node-1"}, [name], status=409)),
         f"DELETE {one}/move": of_volume(lambda name: Write(None, [name], status=409)),
         **_noun(scene, "/backup-schedules", "name", schedule, then=run, actions=["run"]),

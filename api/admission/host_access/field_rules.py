@@ -28,6 +28,7 @@ from consensus.model.http_route import HttpRoute, Redirect
 from consensus.model.image_update import ImageUpdates
 from consensus.model.job import JobSpec, KeptRuns
 from consensus.model.migration_record import MigrationRecord, MigrationVersion, RecordedVersion
+from consensus.model.mount_source import MountSource, Place, Separation, SourceOrigin
 from consensus.model.mounts import BindMount, DataDirectory, DataMount, ScratchMount, VolumeMount
 from consensus.model.pipeline import PipelineBuild, PipelineDeployment, PipelineRuns, PipelineSpec, PipelineTests
 from consensus.model.pipeline_cache import PipelineCache
@@ -231,8 +232,15 @@ RULES: Mapping[type[Struct], Mapping[str, FieldAccessRule]] = {
             UNRESTRICTED, "name namespace size labels created_at_s node_id without_quota cloned_from snapshot"
         ),
         **_map_fields_to_rule(UNRESTRICTED, "restored_line migrations"),
+        # No request sets them on a new volume, and they only choose among the volumes of a namespace.
+        **_map_fields_to_rule(UNRESTRICTED, "sources separations"),
         "access": CONFINED,
     },
+    MountSource: _map_fields_to_rule(UNRESTRICTED, "path sub_path is_written is_former is_chosen origins"),
+    Separation: _map_fields_to_rule(UNRESTRICTED, "stack source"),
+    # A client reports them. A node acts on one only in `volume share`, which needs node access.
+    SourceOrigin: _map_fields_to_rule(UNRESTRICTED, "machine place project names_stack"),
+    Place: _map_fields_to_rule(UNRESTRICTED, "path identity rest"),
     # The cluster records these digests, which can only make it skip a migration of the volume's own namespace.
     MigrationRecord: _map_fields_to_rule(UNRESTRICTED, "migration database versions"),
     RecordedVersion: _map_fields_to_rule(UNRESTRICTED, "version at_s has_succeeded"),

@@ -7,6 +7,7 @@ from typing import Any
 from msgspec import Struct, field
 
 from api.deploy_engine.desired_state import ComposeContent, Texts
+from api.formats.compose.mounts.facts import MOUNTS_KEY, ProjectMount
 from consensus.model.mounts import DataDirectory
 
 
@@ -247,6 +248,7 @@ class ComposeProject(Struct, frozen=True, kw_only=True):
         inactive_mounts: the container paths of each inactive service's writable mounts.
         unselected: for each inactive service that `--only` excludes, the compose keys (such as ports and Traefik
             labels) that other services' routes depend on.
+        mounts: the bind mounts as the files have them, each with its home. None if the client only sent volume names.
     """
 
     services: dict[str, dict[str, Any]]
@@ -258,4 +260,5 @@ class ComposeProject(Struct, frozen=True, kw_only=True):
     inactive: list[str] = field(default_factory=list, name="x-hivemind-inactive")
     inactive_mounts: dict[str, list[str]] = field(default_factory=dict, name="x-hivemind-inactive-mounts")
     unselected: dict[str, dict[str, Any]] = field(default_factory=dict, name="x-hivemind-unselected")
+    mounts: list[ProjectMount] | None = field(default=None, name=MOUNTS_KEY)
     extension: dict[str, Any] | None = field(default=None, name="x-hivemind")

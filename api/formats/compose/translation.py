@@ -2,30 +2,36 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 import msgspec
+from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects, MountPaths
 from api.formats.compose.aliases import add_dns_aliases_to_apps
 from api.formats.compose.extensions.schedules import check_schedule_feature_level
 from api.formats.compose.model import ComposeProject
+from api.formats.compose.mounts.facts import ProjectMount
+from api.formats.compose.mounts.layout import Surroundings
 from api.formats.compose.project import translate_project
 from api.formats.compose.secret_fields import substitute_secret_values
 from api.formats.compose.traefik.service_detection import runs_traefik
 from api.formats.compose.volume_names import resolve_cluster_volume_names
 from api.http.errors import InvalidRequest, UnresolvedReference
 from api.views.stack import (
-    FOLDER_LABEL,
     LABEL,
 )
 from consensus.apply.stack_change_blockers import find_target_spec
 from consensus.log.feature_levels import ROUTE_RULES
+from consensus.model.mount_source import spell_path_source
 from consensus.model.namespace import strip_namespace
 from consensus.model.published_port import PublishedPort
+from consensus.model.volume import Volume
+from consensus.model.workload import WorkloadSpec
 from consensus.queries.apps.unresolved_secret_references import describe_unresolved, suggest_fix_for_stack_files
+from consensus.queries.volumes.source_homes import map_stack_volumes
 from consensus.store.state import State
 from consensus.store.tables import list_keys, list_rows_by_label
 
@@ -67,6 +73,7 @@ def _translate_substituted_project(state: State, compose: Mapping[str, Any], sta
     wanted = translate_project(project, stack, proxy=proxy, has_route_rules=state.feature_level >= ROUTE_RULES)
     if (row := state.stack_states.get(stack)) is not None and row.adopted is not None:
         wanted = add_dns_aliases_to_apps(wanted, row.adopted.aliases)
+    wanted = _put_shared_homes_in_place(wanted, project.mounts or ())
     notes += check_schedule_feature_level(state, wanted.jobs)
     inactive = {(kind, service.lower()) for kind in ("app", "job") for service in project.inactive}
     return replace(
@@ -75,6 +82,19 @@ def _translate_substituted_project(state: State, compose: Mapping[str, Any], sta
         spared=wanted.spared | inactive,
         project=_map_writable_mount_paths(project, wanted),
     )
+
+
+def _put_shared_homes_in_place(wanted: DesiredObjects, mounts: Iterable[ProjectMount]) -> DesiredObjects:
+    """Make each new volume that stands for a shared folder of a node a `hostpath` volume."""
+    homes = {each.home.volume: each.home for each in mounts if each.home is not None and each.home.host_path}
+    volumes = {
+        name: replace(each, type="hostpath", path=home.host_path, node_id=home.node_id)
+        if (home := homes.get(name))
+        else each
+        for name, each in wanted.volumes.items()
+    }
+    policies = {name: each for name, each in wanted.volume_policies.items() if name not in homes}
+    return replace(wanted, volumes=volumes, volume_policies=policies)
 
 
 def _map_writable_mount_paths(project: ComposeProject, wanted: DesiredObjects) -> MountPaths:
@@ -87,28 +107,53 @@ def _map_writable_mount_paths(project: ComposeProject, wanted: DesiredObjects) -
     return paths
 
 
-def list_existing_stack_objects(state: State, stack: str) -> dict[str, set[str]]:
-    """Return the names of the stack's existing secrets, volumes and images, for `reading.read_project`."""
-    volumes = list_keys(state, "volumes", stack)
+class ExistingObjects(Struct, frozen=True, kw_only=True):
+    """What a stack already has, by unqualified name.
+
+    Attributes:
+        builds: the built image that each service runs.
+    """
+
+    secrets: Collection[str] = ()
+    volumes: Mapping[str, Volume] = {}
+    images: Collection[str] = ()
+    builds: Mapping[str, str] = {}
+    surroundings: Surroundings = Surroundings()
+
+
+def list_existing_stack_objects(state: State, stack: str) -> ExistingObjects:
     images = (state.cluster_images[key] for key in list_keys(state, "cluster_images", stack))
-    return {
-        "secrets": set(map(strip_namespace, list_keys(state, "secrets", stack))),
-        "volumes": set(map(strip_namespace, volumes)),
-        "folders": {strip_namespace(key) for key in volumes if FOLDER_LABEL in state.volumes[key].labels},
-        "images": {row.name for row in images if row.digest},
-        "builds": set(_list_built_service_images(state, stack)),
-    }
+    return ExistingObjects(
+        secrets=set(map(strip_namespace, list_keys(state, "secrets", stack))),
+        volumes=map_stack_volumes(state, stack),
+        images={row.name for row in images if row.digest},
+        builds=dict(_list_built_service_images(state, stack)),
+        surroundings=describe_surroundings(state, stack),
+    )
 
 
-def _list_built_service_images(state: State, stack: str) -> Iterator[str]:
-    """Yield ``SERVICE=IMAGE`` for each image that exists only in the cluster's registry.
+def describe_surroundings(state: State, stack: str) -> Surroundings:
+    """Return what the layout of a stack's mounts needs to know, apart from the folders that it shares with others."""
+    return Surroundings(
+        node_machines={node.machine for node in state.nodes.values() if node.machine},
+        host_paths={spell_path_source(path) for spec in list_stack_specs(state, stack) for path in spec.host_paths},
+    )
+
+
+def list_stack_specs(state: State, stack: str) -> Iterator[WorkloadSpec]:
+    """Yield the specs of a stack's apps and jobs, as they will be after the running rollouts."""
+    for row in list_rows_by_label(state, "apps", stack, LABEL, stack):
+        yield find_target_spec(state, row)
+    yield from (row.spec for row in list_rows_by_label(state, "jobs", stack, LABEL, stack))
+
+
+def _list_built_service_images(state: State, stack: str) -> Iterator[tuple[str, str]]:
+    """Yield (service, image) for each image that exists only in the cluster's registry.
 
     The image includes its digest if its tag now points to another image.
     """
-    for table in ("apps", "jobs"):
-        for row in list_rows_by_label(state, table, stack, LABEL, stack):
-            spec = find_target_spec(state, row) if table == "apps" else row.spec
-            if (version := state.find_registry_image(spec.pinned_image, stack)) is not None:
-                named = state.find_registry_image(spec.image, stack)
-                is_named = named is not None and named.digest == version.digest
-                yield f"{strip_namespace(row.name)}={spec.image if is_named else spec.pinned_image}"
+    for spec in list_stack_specs(state, stack):
+        if (version := state.find_registry_image(spec.pinned_image, stack)) is not None:
+            named = state.find_registry_image(spec.image, stack)
+            is_named = named is not None and named.digest == version.digest
+            yield strip_namespace(spec.name), spec.image if is_named else spec.pinned_image

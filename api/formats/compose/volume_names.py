@@ -7,17 +7,19 @@ name that docker compose would choose, is stored as a label. Volumes that earlie
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import DeployNote
 from api.formats.compose.model import ComposeProject, ComposeVolume
-from api.views.stack import FOLDER_LABEL, LABEL
+from api.views.stack import LABEL
+from consensus.model.mount_source import is_path_source
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import COMPOSE_NAME_LABEL, Volume
 from consensus.queries.namespace_authorization import make_namespace_lookup
+from consensus.queries.volumes.source_homes import map_stack_volumes
 from consensus.store.name_resolution import find_row_key
 from consensus.store.state import State
 from consensus.store.tables import list_rows_by_label
@@ -27,33 +29,39 @@ def resolve_cluster_volume_names(
     state: State, project: ComposeProject, stack: str
 ) -> tuple[ComposeProject, list[DeployNote]]:
     """Return the project with its non-external volume keys replaced by cluster volume names, and any warnings."""
+    homes = {mount.home.volume for mount in project.mounts or () if mount.home is not None}
     own_volumes = {
-        key: each or ComposeVolume() for key, each in project.volumes.items() if not (each and each.external)
+        key: each or ComposeVolume()
+        for key, each in project.volumes.items()
+        if not (each and each.external) and key not in homes
     }
     named = {key: replace(each, name=each.name or f"{stack}_{key}") for key, each in own_volumes.items()}
     if not named:
         return project, []
+    existing = map_stack_volumes(state, stack)
+    # Clients before 0.9.0 do not say which keys stand for folders, so their names are accepted.
+    foreign = set() if project.mounts is None else _list_folder_volumes(existing, homes)
     labelled, keys, notes = dict[str, str](), dict[str, str](), []
     for key, declared in named.items():
         name, own = str(declared.name), key.lower()
         if name not in labelled:
-            found = _find_existing_volume(state, stack, name, own)
+            found = _find_bound_volume(existing, stack, name) or next(
+                (each for each in _list_existing_volumes(state, stack, name, own) if each not in foreign), None
+            )
             renamed = _list_rename_candidates(state, project, stack, key) if own_volumes[key].name else iter(())
-            if found is None and (found := next(renamed, None)):
+            if found is None and (found := next((each for each in renamed if each not in foreign), None)):
                 text = f"is volume {found}, which its services have mounted there until now"
                 notes.append(DeployNote(f"volumes.{key}", text))
-            is_taken = _find_volume(state, stack, own) is not None or own in labelled.values()
+            is_taken = own in existing or own in labelled.values()
             labelled[name] = found or (f"{own}-{hashlib.sha256(name.encode()).hexdigest()[:8]}" if is_taken else own)
             if found is None and (mounted := next(_list_volumes_at_same_path(state, project, stack, key), None)):
                 service, old = mounted
                 text = f"is the new, empty volume {labelled[name]}; volume {old}, which {service} has there now, stays"
-                # A new folder's volume is not empty; see `warn_of_replaced_folders`.
-                if (volume := _find_volume(state, stack, old)) is None or FOLDER_LABEL not in volume.labels:
-                    notes.append(DeployNote(f"volumes.{key}", text))
+                notes.append(DeployNote(f"volumes.{key}", text))
         keys[key] = labelled[name]
     volumes = {key: each for key, each in project.volumes.items() if key not in keys}
     for key, declared in named.items():
-        if keys[key] in map(str.lower, project.volumes.keys() - keys.keys()) and not _has_default_compose_name(
+        if keys[key] in map(str.lower, project.volumes.keys() - keys.keys() - homes) and not _has_default_compose_name(
             declared, keys[key], stack
         ):
             message = f"is volume {keys[key]}, and another volume of the file has that key: give that one another key"
@@ -72,21 +80,38 @@ def _find_volume(state: State, stack: str, name: str) -> Volume | None:
     return state.volumes.get(find_row_key(make_namespace_lookup(state, "volumes"), stack, name) or "")
 
 
-def _find_existing_volume(state: State, stack: str, name: str, key: str) -> str | None:
-    """Return the volume labelled with `name`, or else an unlabelled volume that matches `key` or `name`.
+def to_named_source(stack: str, name: str) -> str:
+    """Return the source that stands for the named volume `name:`, which is its key unless the file sets a name."""
+    return name.removeprefix(f"{stack}_").lower()
+
+
+def _list_folder_volumes(existing: Mapping[str, Volume], homes: Collection[str]) -> set[str]:
+    """Return the volumes that have only ever been the homes of paths, whose data a named volume never gets."""
+    return {
+        name
+        for name, volume in existing.items()
+        if (volume.sources or name in homes) and all(is_path_source(each.path) for each in volume.sources or ())
+    } | (set(homes) - existing.keys())
+
+
+def _find_bound_volume(existing: Mapping[str, Volume], stack: str, name: str) -> str | None:
+    """Return the volume to which a user has bound the named volume `name`."""
+    source = to_named_source(stack, name)
+    sources = ((key, each) for key, volume in existing.items() for each in volume.sources or ())
+    return next((key for key, each in sources if each.path == source and not each.is_former), None)
+
+
+def _list_existing_volumes(state: State, stack: str, name: str, key: str) -> Iterator[str]:
+    """Yield the volumes labelled with `name`, and then the unlabelled volumes that match `key` or `name`.
 
     A cloned volume inherits its original's label, which is ignored.
     """
     labelled: list[Volume] = list_rows_by_label(state, "volumes", stack, COMPOSE_NAME_LABEL, name)
-    for volume in labelled:
-        if volume.cloned_from is None:
-            return strip_namespace(volume.name)
-    keys = [key, name.removeprefix(f"{stack}_").lower()] if name.startswith(f"{stack}_") else [key]
-    for each in keys:
+    yield from (strip_namespace(volume.name) for volume in labelled if volume.cloned_from is None)
+    for each in [key, to_named_source(stack, name)] if name.startswith(f"{stack}_") else [key]:
         found = _find_volume(state, stack, each)
         if found is not None and (COMPOSE_NAME_LABEL not in found.labels or found.cloned_from is not None):
-            return each
-    return None
+            yield each
 
 
 def _list_rename_candidates(state: State, project: ComposeProject, stack: str, key: str) -> Iterator[str]:

@@ -21,7 +21,7 @@ from api.dispatch.call import Call
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.stored.stored_files import load_files
 from api.formats.compose.stored.stored_variables import load_secret_variables, plan_secret_variables_write
-from api.formats.compose.translation import list_existing_stack_objects, translate_stack
+from api.formats.compose.translation import ExistingObjects, list_existing_stack_objects, translate_stack
 from api.formats.helm.releases import VIEW_VALUES_PERMISSION
 from api.http.errors import ApiError, Conflict, InvalidRequest, to_api_error, translate_refusal
 from api.specs.parallel_image_lookup import run_concurrently_for_each
@@ -404,14 +404,14 @@ def _render_template(state: State, template: Template, values: TemplateValues) -
     """Render the template's unmodified project. This blocks. Raises InvalidRequest."""
     with _translate_template_errors(template, BrokenTemplate, InvalidRequest, TooLarge):
         layout = template.build_project(values)
-        return layout, _parse_project(state, values.stack, layout.write(), {}).wanted
+        return layout, _parse_project(state, values.stack, layout.write(), ExistingObjects()).wanted
 
 
 def _parse_project(
     state: State,
     stack: str,
     files: ComposeFiles,
-    present: Mapping[str, set[str]],
+    present: ExistingObjects,
     variables: Mapping[str, str] = {},
     secret_values: Mapping[str, str] = {},
 ) -> _ParsedProject:

@@ -41,6 +41,7 @@ class AsyncStackMethods(AsyncOperations):
         restart: Sequence[str] | None = None,
         adopt: bool | None = None,
         adopt_options: Mapping[str, Any] | None = None,
+        mount_facts: Mapping[str, Any] | None = None,
     ) -> models.Stack:
         """Deploy a Compose project as a stack, creating, updating and deleting objects to match its files.
 
@@ -63,6 +64,7 @@ class AsyncStackMethods(AsyncOperations):
                 "restart": restart,
                 "adopt": adopt,
                 "adopt_options": adopt_options,
+                "mount_facts": mount_facts,
             }
         )
         return typed(await self.put(f"/stacks/{path_part(name)}", body), models.Stack)
@@ -128,3 +130,46 @@ class AsyncStackMethods(AsyncOperations):
         that consists only of settings, the settings are deleted.
         """
         return typed(await self.delete(f"/stacks/{path_part(name)}", volumes=volumes, secrets=secrets), models.Done)
+
+    async def resolve_mounts(
+        self,
+        name: str,
+        *,
+        folder: str | None = None,
+        mounts: Sequence[Mapping[str, Any]] | None = None,
+        sources: Mapping[str, Mapping[str, Any]] | None = None,
+        declared: Sequence[str] | None = None,
+        can_copy: bool | None = None,
+        adopts: bool | None = None,
+        origins: Mapping[str, Any] | None = None,
+    ) -> models.ResolvedMounts:
+        """Resolve the bind mounts of a Compose project to the volumes that hold their data. Nothing is changed.
+
+        The response is 409, with `next_steps`, if a deploy would strand or split written data.
+        """
+        body = given(
+            {
+                "folder": folder,
+                "mounts": mounts,
+                "sources": sources,
+                "declared": declared,
+                "can_copy": can_copy,
+                "adopts": adopts,
+                "origins": origins,
+            }
+        )
+        return typed(await self.post(f"/stacks/{path_part(name)}/mounts", body), models.ResolvedMounts)
+
+    async def bind_source(
+        self, name: str, source: str, volume: str, *, sub_path: str | None = None, create: bool | None = None
+    ) -> models.Done:
+        """Give a source of a stack's files the data in a volume, from the next deploy on. No data is moved."""
+        body = given({"source": source, "volume": volume, "sub_path": sub_path, "create": create})
+        return typed(await self.post(f"/stacks/{path_part(name)}/sources", body), models.Done)
+
+    async def separate_source(self, name: str, source: str, *, stack: str | None = None) -> models.Done:
+        """Let a source go on without a volume's data, although a deploy would otherwise be refused. No data is
+        deleted.
+        """
+        body = given({"source": source, "stack": stack})
+        return typed(await self.post(f"/volumes/{path_part(name)}/separations", body), models.Done)

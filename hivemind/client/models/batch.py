@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 
 class Operation(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -21,8 +21,11 @@ class Operation(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class OperationError(Struct, frozen=True, kw_only=True):
+    """An error. `next_steps` is present only if the request needs a person's decision."""
+
     code: str
     message: str
+    next_steps: list[Any] = field(default_factory=list)
 
 
 class OperationResult(Struct, frozen=True, kw_only=True):

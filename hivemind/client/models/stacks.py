@@ -404,3 +404,14 @@ class Compose(Struct, frozen=True, kw_only=True):
     warnings: list[str]
     web_ports: list[WebPort] = field(default_factory=list)
     variables: dict[str, str] = field(default_factory=dict)
+
+
+class ResolvedMounts(Struct, frozen=True, kw_only=True):
+    """The home of each source that has one. Other relative sources become config files.
+
+    Attributes:
+        is_recorded: whether a deploy records the homes. That needs version 0.9.0 on all nodes.
+    """
+
+    homes: dict[str, dict[str, Any]]
+    is_recorded: bool = False

@@ -57,6 +57,7 @@ from hivemind.reboots.machine_rebooter import MachineRebooter
 from hivemind.recovery.project_snapshot import add_compose_project_snapshot
 from hivemind.stack_drivers.deploys import DeployDriver
 from hivemind.stack_drivers.restores import RestoreDriver
+from hivemind.stack_drivers.source_homes import SourceHomeRecorder
 from hivemind.upgrade.upgrader import Upgrader
 from membership import Membership
 from runtime.addresses.listeners import FloatingAddressWatcher
@@ -231,6 +232,9 @@ class NodeComponents:
             self.images.pulls.is_in_registry if isinstance(core.engine, DockerEngine) else None,
             verify_newest_state,
         )
+        self._home_recorder = SourceHomeRecorder(
+            self.api.services.deps, core.leader_proposer, RaftViewAdapter(core.raft)
+        )
         self._deploy_driver = DeployDriver(
             self.api.services, core.leader_proposer, RaftViewAdapter(core.raft), LogTailReader(self.containers.gateway)
         )
@@ -257,6 +261,7 @@ class NodeComponents:
             *self.network.list_components(),
             Component("orchestrator", self.orchestrator.run),
             Component("stack-deploys", self._deploy_driver.run),
+            Component("source-homes", self._home_recorder.run),
             Component("restores", self._restore_driver.run),
             Component("restore-tests", self._verify_driver.run),
             Component("volume-groups", self._keep_volumes, optional=False),

@@ -13,7 +13,9 @@ from api.formats.compose.loader.loading import load
 from api.formats.compose.loader.local_files import embed_local_files
 from api.formats.compose.loader.source_files import collect_source_files
 from api.formats.compose.server_side_parsing import read_project
+from api.formats.compose.translation import ExistingObjects
 from api.http.errors import InvalidRequest
+from consensus.model.volume import Volume
 
 
 def test_a_file_with_variables_and_a_folder() -> None:
@@ -104,7 +106,9 @@ secrets: {key: {file: key.txt}, token: {environment: TOKEN}}
     assert kept["environment"] == {"SHELL_MODE": "fast", "TAG": "$1 'a'"}
     assert "hush" not in str(kept)
 
-    present = {"secrets": {"key", "token"}, "volumes": {"data"}, "images": {"shop-web:latest"}}
+    present = ExistingObjects(
+        secrets={"key", "token"}, volumes={"data": Volume(name="data", created_at_s=0.0)}, images={"shop-web:latest"}
+    )
     given = msgspec.convert(kept, ComposeFiles)
     answer = read_project("shop", given, present)
     document, warnings = answer.compose, answer.warnings

@@ -14,6 +14,7 @@ import pytest
 import trio
 
 from consensus.model.image import ImageFound
+from hivemind.terminal.notes_and_exit_codes import ExitCode
 from runtime.adoption.adoption_runner import AdoptionRunner
 from runtime.engine.base import ContainerSpec, ImageRef, Mount
 from runtime.engine.errors import ImageNotFound
@@ -140,25 +141,33 @@ def test_later_deploys_copy_code_and_leave_data_alone(project):
 
 
 @pytest.mark.parametrize("edit", ["renamed", "after-failure", "host-path", "with-service", "read-only"])
-def test_a_deploy_that_replaces_a_written_folder_warns_and_the_old_mount_brings_it_back(project, tmp_path, edit):
+def test_a_written_folder_is_replaced_only_by_a_decision_and_the_old_mount_brings_it_back(project, tmp_path, edit):
     project.add_service("web", SLEEP, ["./data/db:/db", "./data/files:/files", "./data:/all"])
     (project.folder / "data/files/old").write_text("old")
     run(project, "deploy", "--adopt")
     (project.locate_new("web", "/files") / "new").write_text("production")
-    original, warning = project.services.pop("web"), "what it has written to /files is not in your local folder"
+    original = project.services.pop("web")
     shutil.copytree(project.folder / "data/files", moved := (tmp_path if edit == "host-path" else project.folder) / "b")
-    source = {"host-path": f"{moved}:/files", "read-only": "./data/files:/files:ro"}.get(edit, "./b:/files")
-    name, edited = "front" if edit == "with-service" else "web", original | {"volumes": ["./data/db:/db", source]}
+    source = {"host-path": str(moved), "read-only": "./data/files"}.get(edit, "./b")
+    name, mount = "front" if edit == "with-service" else "web", f"{source}:/files{':ro' * (edit == 'read-only')}"
+    project.services[name] = edited = original | {"volumes": ["./data/db:/db", mount]}
+    if edit not in ("with-service", "read-only"):
+        assert "has written data in volume data/files" in run(project, "deploy", "--prune", code=ExitCode.CONFLICT)
+        assert call(project, "volume", "ls", "-n", project.name, "-q").split() == ["data"]
+        call(project, "volume", "separate", "data", source, "-n", project.name)
     if edit == "after-failure":
         project.services[name] = edited | {"command": ["false"]}
-        assert warning in run(project, "deploy", code=1)
-    project.services[name] = edited
-    assert run(project, "deploy", "--prune").count(warning) == 1
+        run(project, "deploy", code=1)
+        project.services[name] = edited
+    assert ("stays in volume data/files" in run(project, "deploy", "--prune")) == (edit == "with-service")
+    if edit == "host-path":
+        assert list_sources(project)["/files"] == source
+    else:
+        assert (project.locate_new(name, "/files") / "new").exists() == (edit == "read-only")
     project.services.clear()
     project.services["web"] = original
     run(project, "deploy", "--prune")
     assert (project.locate_new("web", "/files") / "new").read_text() == "production"
-    assert "not in your local folder" not in run(project, "deploy", "--force-recreate")
 
 
 def test_an_adopted_database_counts_as_written_although_the_stack_has_not_touched_it(project):
@@ -341,8 +350,8 @@ def test_a_shared_folder_stays_shared_after_later_deploys(project, tmp_path):
     (folder / "new/film").write_text("small enough for a config file")
     for each, target in ((project, "/downloads"), (reader, "/media")):
         output = run(each, "deploy", "--adopt")
-        assert (f"{folder} is shared with" in output, "other files there" in output) == (True, False)
-        assert "other files there" not in run(each, "deploy", "--force-recreate")
+        assert f"{folder} is shared with" in output
+        run(each, "deploy", "--force-recreate")
         assert list_sources(each)[target] == str(folder)
     assert (list_sources(project)["/new"], list_sources(reader)["/index.json"]) == (str(folder / "new"), str(file))
     (folder / "old").mkdir()
@@ -350,11 +359,12 @@ def test_a_shared_folder_stays_shared_after_later_deploys(project, tmp_path):
     newcomer = make_neighbour(project, "newcomer")
     for mount in ("../downloads/old:/a", "../downloads:/a", "..:/a", "../downloads/old:/a:ro"):
         newcomer.services["web"] = project.services["web"] | {"volumes": [mount]}
-        assert "write the absolute path" in run(newcomer, "deploy", code=int(not mount.endswith(":ro"))), mount
-    call(project, "stack", "rm", newcomer.name)
+        assert "uses it in place" in run(newcomer, "deploy"), mount
+        assert list_sources(newcomer)["/a"] == os.path.normpath(newcomer.folder / mount.partition(":")[0]), mount
+        call(project, "stack", "rm", newcomer.name, "--volumes")
     shutil.copytree(folder, tmp_path / "moved")
     reader.services["web"]["volumes"] = ["../moved:/media:ro"]
-    assert "is no longer shared" in run(reader, "deploy")
+    assert "has written data in volume downloads" in run(reader, "deploy", code=ExitCode.CONFLICT)
     call(project, "stack", "rm", reader.name, "--volumes")
     assert (folder / "new/film").exists()
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+import msgspec
 from msgspec import Struct
 
 from api.formats.compose.loader.env_file import parse_env_variables
@@ -19,6 +20,7 @@ from api.formats.compose.loader.normalisation import normalise_compose_document
 from api.formats.compose.loader.ports import count_ports
 from api.formats.compose.loader.secret_references import has_secret_reference, substitute_load_time_secrets
 from api.formats.compose.loader.yaml_parsing import OverrideTag, parse_documents
+from api.formats.compose.mounts.facts import MOUNTS_KEY, ProjectFacts
 from api.formats.compose.partial_deploys import list_writable_mount_paths
 from api.formats.text_files import decode_file
 from consensus.model.database_variables import omit_database_variables
@@ -76,7 +78,7 @@ class Project(Struct, frozen=True, kw_only=True):
         beside: paths outside the project's folder that the files refer to by relative path.
         folders: the volumes that represent files of the project, keyed by name.
         embedded: the local files whose contents became configs, plus the empty files and directories among them.
-        embedded_folders: the mounted folders whose files became configs.
+        mounts: the facts about the bind mounts, with their homes. None until the local files are embedded.
         inactive: the services whose profiles are not enabled, each with the container paths that it mounts as writable.
         files: all compose files, including those that are included or extended.
         interpolated: the location and original text of each value that uses variables.
@@ -97,7 +99,7 @@ class Project(Struct, frozen=True, kw_only=True):
     beside: frozenset[Path] = frozenset()
     folders: Mapping[str, FolderBackedVolume] = {}
     embedded: frozenset[Path] = frozenset()
-    embedded_folders: frozenset[Path] = frozenset()
+    mounts: ProjectFacts | None = None
     inactive: Mapping[str, list[str]] = {}
     files: frozenset[Path] = frozenset()
     interpolated: frozenset[tuple[str, str]] = frozenset()
@@ -110,9 +112,10 @@ class Project(Struct, frozen=True, kw_only=True):
 
     @property
     def document_for_deploy(self) -> dict[str, Any]:
-        """`document` as a deploy sends it, including the inactive services that the deploy must not delete."""
+        """`document` as a deploy sends it, with the bind mounts' homes, and the inactive services that it must keep."""
         inactive = {"x-hivemind-inactive": list(self.inactive), "x-hivemind-inactive-mounts": dict(self.inactive)}
-        return {**self.document, **inactive} if self.inactive else self.document
+        mounts = {} if self.mounts is None else {MOUNTS_KEY: msgspec.to_builtins(self.mounts.mounts)}
+        return {**self.document, **mounts, **(inactive if self.inactive else {})}
 
 
 class _ComposeFileContext(Struct, frozen=True, kw_only=True):

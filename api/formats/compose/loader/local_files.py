@@ -1,14 +1,16 @@
 """Embeds a compose project's local files into the project, since cluster nodes do not have its folder.
 
 - Secrets and configs get the contents of their files or variables.
-- A bind mount of a file, or of a directory that all services mount read-only, becomes configs.
-- Any other bind mount inside the folder becomes a volume, or a subpath of one (see `mount_layout`).
+- A bind mount that has or gets a home (see `api.formats.compose.mounts`) becomes a volume, or a subpath of one.
+- Any other bind mount of a file or a directory of the project becomes configs.
 
 Other paths, such as ``/var/run/docker.sock``, refer to the nodes' file systems.
 """
 
 from __future__ import annotations
 
+import hashlib
+import os
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path, PurePosixPath
 from typing import Any
@@ -18,9 +20,12 @@ from msgspec.structs import replace
 from api.formats.compose.files import FileAccess
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import EXPANSION_CAUSES, FolderBackedVolume, Project
-from api.formats.compose.loader.mount_layout import VALUES_PER_FILE, MountLayout, VolumeLocation, is_local
+from api.formats.compose.loader.mounted_paths import VALUES_PER_FILE, MountedPaths, is_local, spell_source
 from api.formats.compose.loader.volumes_from import expand_volumes_from
+from api.formats.compose.mounts.facts import ProjectFacts, SourceHome
+from api.formats.compose.mounts.layout import derive_names, resolve_homes
 from consensus.model.expansion_limits import ExpansionBudget, TooLarge
+from consensus.model.mount_source import spell_path_source
 from consensus.model.mounts import normalize_path
 from consensus.model.secret_and_config_versions import MAX_BYTES, encode_as_text
 from runtime.portable_files import make_relative, to_portable_file_mode
@@ -37,19 +42,19 @@ def read_mode_and_owner(file: Path) -> FileAccess:
 def embed_local_files(
     project: Project,
     folder: Path,
-    volumes: Mapping[str, bool] = {},
+    resolve: Callable[[ProjectFacts], Mapping[str, SourceHome]] = lambda facts: resolve_homes(facts, {}),
     *,
     copies: bool = True,
-    in_place: Collection[str] = (),
+    folder_name: str | None = None,
     get_access: Callable[[Path], FileAccess] = read_mode_and_owner,
     open_secret: Callable[[Path, bytes], bytes] = lambda file, data: data,
 ) -> Project:
     """Return `project` with its local files converted to secrets, configs and volumes.
 
-    Local files are those inside `folder`, and those that the project names by a relative path. `volumes` maps each
-    existing volume to whether it began as a copy of project files. `copies` says whether the caller can copy files into
-    volumes. `open_secret` receives a secret's path and contents, and returns the secret's value. `in_place` names the
-    volumes that point directly to the project's paths on a node.
+    Local files are those inside `folder`, and those that the project names by a relative path. `resolve` returns the
+    homes of the bind mounts. `copies` says whether the caller can copy files into volumes. `folder_name` is the stack
+    name that the folder's name gives; without it, the facts have no origins. `open_secret` receives a secret's path and
+    contents, and returns the secret's value.
 
     Raises:
         ComposeError: a file cannot be read or is too large, or a variable is missing.
@@ -57,8 +62,13 @@ def embed_local_files(
     try:
         project = _expand_project_volumes_from(project)
         allowance = ExpansionBudget(EXPANSION_CAUSES)
-        layout = MountLayout(project, folder, volumes, allowance, copies=copies)
-        embedded = _FileEmbedder(project, folder, layout, allowance, get_access, open_secret, in_place).embed_project()
+        paths = MountedPaths(project, folder, allowance)
+        facts = paths.describe(can_copy=copies, folder_name=folder_name)
+        homes = resolve(facts) if facts.mounts else {}
+        project = _rename_volumes_with_keys_of_homes(project, {home.volume for home in homes.values()})
+        embedded = _FileEmbedder(project, folder, paths, homes, allowance, get_access, open_secret).embed_project()
+        resolved = [replace(mount, home=homes.get(mount.source)) for mount in facts.mounts]
+        embedded = replace(embedded, mounts=replace(facts, mounts=resolved))
         ExpansionBudget(EXPANSION_CAUSES).spend_tree(embedded.document)
     except TooLarge as error:
         raise ComposeError(f"the project has {error}") from None
@@ -74,25 +84,52 @@ def _expand_project_volumes_from(project: Project) -> Project:
     return replace(project, document={**project.document, "services": services}, warnings=warnings)
 
 
+def _rename_volumes_with_keys_of_homes(project: Project, homes: Collection[str]) -> Project:
+    """Give another key to each named volume whose key is the name of a source's home. Its `name:` identifies it."""
+    declared = project.document.get("volumes", {})
+    names = {
+        key: (each or {}).get("name") or f"{project.name}_{key}"
+        for key, each in declared.items()
+        if key.lower() in homes and not (each or {}).get("external")
+    }
+    if not names:
+        return project
+    keys = {key: f"{key.lower()}-{hashlib.sha256(name.encode()).hexdigest()[:8]}" for key, name in names.items()}
+
+    def rename(mount: Mapping[str, Any]) -> Mapping[str, Any]:
+        is_renamed = mount["type"] == "volume" and mount.get("source") in keys
+        return {**mount, "source": keys[mount["source"]]} if is_renamed else mount
+
+    services = {
+        name: {**service, "volumes": list(map(rename, service["volumes"]))} if "volumes" in service else service
+        for name, service in project.document["services"].items()
+    }
+    volumes = {
+        keys.get(key, key): {**(each or {}), "name": names[key]} if key in keys else each
+        for key, each in declared.items()
+    }
+    return replace(project, document={**project.document, "services": services, "volumes": volumes})
+
+
 class _FileEmbedder:
     def __init__(
         self,
         project: Project,
         folder: Path,
-        layout: MountLayout,
+        paths: MountedPaths,
+        homes: Mapping[str, SourceHome],
         allowance: ExpansionBudget,
         get_access: Callable[[Path], FileAccess],
         open_secret: Callable[[Path, bytes], bytes],
-        in_place: Collection[str],
     ) -> None:
-        self._in_place = in_place
-        self._embedded_folders: set[Path] = set()
         self._project = project
         self._folder = folder
-        self._layout = layout
+        self._mounted = paths
+        self._homes = homes
         self._allowance = allowance
         self._get_access = get_access
         self._open_secret = open_secret
+        self._declared_configs = set(map(str.lower, project.document.get("configs", {})))
         self._configs: dict[str, Any] = {}
         self._paths: dict[str, Path] = {}
         self._folders: dict[str, FolderBackedVolume] = {}
@@ -114,12 +151,11 @@ class _FileEmbedder:
                 **document,
                 "services": services,
                 "configs": {**document["configs"], **self._configs},
-                "volumes": {**document.get("volumes", {}), **{name: {} for name in self._folders}},
+                "volumes": {**{home.volume: {} for home in self._homes.values()}, **document.get("volumes", {})},
             },
             warnings=(*self._project.warnings, *dict.fromkeys(self._warnings)),
             folders=self._folders,
             embedded=frozenset(self._embedded),
-            embedded_folders=frozenset(self._embedded_folders),
         )
 
     def _embed_secret_or_config(self, place: str, item: Mapping[str, Any]) -> dict[str, Any]:
@@ -143,20 +179,20 @@ class _FileEmbedder:
         targets |= {
             normalize_path(each["target"]) for each in (*configs, *service.get("secrets", ())) if each.get("target")
         }
-        sources = {normalize_path(mount["target"]): Path(mount.get("source") or "/") for mount in given}
         writable = []
         for i, mount in enumerate(given):
+            home = self._homes.get(spell_source(self._project, self._folder, mount) or "")
             if not is_local(self._project, self._folder, mount):
-                mounts.append(mount)
+                mounts.append(mount if home is None else _make_volume_mount(home, mount))
                 continue
             place, source = f"services.{name}.volumes[{i}]", Path(mount["source"])
             if (mount.get("bind") or {}).get("create_host_path") is False and not source.exists():
                 self._warnings.append(
                     f"{place}.bind.create_host_path: ignored: the missing path becomes an empty folder"
                 )
-            self._warn_about_nested_volumes(source, normalize_path(mount["target"]), sources)
-            if (found := self._layout.find_volume_location(source)) is not None:
-                mounts.append(self._convert_bind_to_volume(found, source, mount))
+            if home is not None:
+                self._add_folder_to_upload(home, source, read_only=bool(mount.get("read_only")))
+                mounts.append(_make_volume_mount(home, mount))
             elif source.is_file():
                 is_writable = not mount.get("read_only")
                 configs.append(
@@ -166,7 +202,6 @@ class _FileEmbedder:
             else:
                 target = normalize_path(mount["target"])
                 files, empty = self._list_files_and_empty_entries(source, target, targets)
-                self._embedded_folders.add(source)
                 configs += [
                     self._embed_file_as_config(place, source / file, f"{target}/{file}", service) for file in files
                 ]
@@ -188,7 +223,7 @@ class _FileEmbedder:
         Both lists hold relative paths. Entries hidden by the service's other mounts, whose paths are `targets`, are
         omitted.
         """
-        contents = self._layout.list_embeddable_contents(folder) or []
+        contents = self._mounted.list_embeddable_contents(folder) or []
         parents = {path.parent for path in contents}
         files: list[str] = []
         empty: list[str] = []
@@ -220,7 +255,8 @@ class _FileEmbedder:
     def _embed_file_as_config(
         self, place: str, file: Path, target: str, service: Mapping[str, Any], *, writable: bool = False
     ) -> dict[str, Any]:
-        name = self._reserve_object_name(self._layout.derive_name_from_path("configs", file), file)
+        plain, hashed = derive_names(self._format_relative_path(file))
+        name = self._reserve_object_name(hashed if plain in self._declared_configs else plain, file)
         self._embedded.add(file)
         self._allowance.spend(size=len(target), values=VALUES_PER_FILE)
         if name not in self._configs:
@@ -248,41 +284,32 @@ class _FileEmbedder:
         self._allowance.spend(size=len(data), values=VALUES_PER_FILE)
         return _encode_content_fields(data)
 
-    def _convert_bind_to_volume(self, place: VolumeLocation, source: Path, mount: Mapping[str, Any]) -> dict[str, Any]:
-        is_alone = place.volume != self._layout.derive_name_from_path("volumes", place.root, ".ro" * place.on_all_nodes)
-        self._reserve_object_name(place.volume, source if is_alone else place.root)
-        read_only = bool(mount.get("read_only"))
-        known = self._folders.get(place.volume, FolderBackedVolume(place.root, frozenset(), True, place.on_all_nodes))
-        self._folders[place.volume] = replace(
-            known, parts=known.parts | {place.sub_path}, read_only=known.read_only and read_only
+    def _add_folder_to_upload(self, home: SourceHome, source: Path, *, read_only: bool) -> None:
+        """Note that the files of `source` are synced to its home. That needs one local folder for the volume's root."""
+        if home.host_path:
+            return
+        root = self._find_local_root(home.volume)
+        if root is None or os.path.realpath(root / home.sub_path) != os.path.realpath(source):
+            self._warnings.append(
+                f"{self._format_relative_path(source)} has another path in its volume, {home.address}, so your edits of"
+                " it are not copied; use `hivemind cp`"
+            )
+            return
+        known = self._folders.get(home.volume, FolderBackedVolume(root, frozenset(), True, home.on_all_nodes))
+        self._folders[home.volume] = replace(
+            known, parts=known.parts | {home.sub_path}, read_only=known.read_only and read_only
         )
-        options = {"subpath": place.sub_path, "nocopy": read_only}
-        return {
-            **{key: value for key, value in mount.items() if key != "bind"},
-            "type": "volume",
-            "source": place.volume,
-            "volume": {key: value for key, value in options.items() if value},
-        }
 
-    def _warn_about_nested_volumes(self, outer: Path, target: str, sources: Mapping[str, Path]) -> None:
-        """Warn about paths inside `outer` that are stored in a separate volume.
-
-        `sources` maps the targets of the service's mounts to their sources.
-        """
-        around = self._layout.find_volume_location(outer)
-        for path in self._layout.list_mounted_paths_below(outer):
-            place = self._layout.find_volume_location(path)
-            is_written = path in self._layout.written or outer in self._layout.written
-            if place is None or not is_written or (around is not None and around.volume == place.volume):
-                continue
-            if outer in self._project.shared_paths or (around and {around.volume, place.volume} <= {*self._in_place}):
-                continue
-            if sources.get(f"{target}/{path.relative_to(outer).as_posix()}") != path:
-                self._warnings.append(
-                    f"{self._format_relative_path(path)} has its own volume {place.volume}, so the mounts of"
-                    f" {self._format_relative_path(outer)} show"
-                    " other files there; see `hivemind help compose-mounts`"
-                )
+    def _find_local_root(self, volume: str) -> Path | None:
+        """Return the local folder that corresponds to a volume's root, according to its outermost source."""
+        if volume in self._folders:
+            return self._folders[volume].path
+        own = (pair for pair in self._homes.items() if pair[1].volume == volume and not pair[0].startswith("/"))
+        for source, home in sorted(own, key=lambda pair: len(pair[1].sub_path)):
+            path, inner = Path(os.path.abspath(self._folder / source)), PurePosixPath(home.sub_path).parts
+            if path.parts[len(path.parts) - len(inner) :] == inner:
+                return path.parents[len(inner) - 1] if inner else path
+        return None
 
     def _reserve_object_name(self, name: str, path: Path) -> str:
         other = self._paths.setdefault(name, path)
@@ -291,8 +318,17 @@ class _FileEmbedder:
         return name
 
     def _format_relative_path(self, path: Path) -> str:
-        relative = make_relative(path, self._folder)
-        return relative if relative.split("/")[0] in (".", "..") else f"./{relative}"
+        return spell_path_source(make_relative(path, self._folder))
+
+
+def _make_volume_mount(home: SourceHome, bind: Mapping[str, Any]) -> dict[str, Any]:
+    options = {"subpath": home.sub_path, "nocopy": bool(bind.get("read_only"))}
+    return {
+        **{key: value for key, value in bind.items() if key != "bind"},
+        "type": "volume",
+        "source": home.volume,
+        "volume": {key: value for key, value in options.items() if value},
+    }
 
 
 def read_size_limited_file(place: str, file: Path) -> bytes:

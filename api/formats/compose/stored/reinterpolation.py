@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 import trio
 from msgspec import Struct
+from msgspec.structs import replace
 
 from api.deploy_engine.desired_state import DesiredObjects
 from api.deploy_engine.render.variables import ParsedStackFiles
@@ -64,8 +65,8 @@ async def read_files(
     from api.formats.compose.server_side_parsing import read_project
 
     state = call.state
-    present = {**list_existing_stack_objects(state, stack), "images": (), "builds": ()}
-    present["secrets"] = {*present["secrets"], *new_secrets}
+    present = list_existing_stack_objects(state, stack)
+    present = replace(present, images=(), builds={}, secrets={*present.secrets, *new_secrets})
     # These values are the same for every read, so fields that the loader fills from them change only at the next
     # deploy.
     known = load_settings_for_next_deploy(call, stack).referenced_secret_values

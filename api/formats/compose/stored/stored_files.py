@@ -109,7 +109,7 @@ async def _load_stored_files(call: Call, stack: str, version: int) -> ComposeFil
         value = call.deps.secret_values.open(call.state, row.name, version or row.version)
     except SecretUnavailable as error:
         raise Unavailable(str(error)) from None
-    return await trio.to_thread.run_sync(_decompress_files, value)
+    return await trio.to_thread.run_sync(decompress_files, value)
 
 
 class FileStoragePlan(msgspec.Struct, frozen=True):
@@ -203,13 +203,14 @@ async def plan_restore_files(
 
 def is_generated_compose_file(value: bytes) -> bool:
     """Return whether the stored files in `value` are a compose file that was generated for a build. Blocks."""
-    return _decompress_files(value).file.startswith(GENERATED_MARKER)
+    return decompress_files(value).file.startswith(GENERATED_MARKER)
 
 
 def _compress_files(files: ComposeFiles) -> bytes:
     return zstandard.compress(msgspec.msgpack.encode(files))
 
 
-def _decompress_files(value: bytes) -> ComposeFiles:
+def decompress_files(value: bytes) -> ComposeFiles:
+    """Return the files in the value of a stack's secret. Blocks."""
     files = msgspec.msgpack.decode(bounded_zstd.decompress(value), type=FilesWithDecryptedValues)
     return files if files.decrypted else _omit_decrypted_values(files)

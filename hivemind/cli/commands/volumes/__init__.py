@@ -6,6 +6,7 @@ database.py         ``hivemind database …``
 files.py            reads and writes volume backups as local files
 losses.py           shows which data a command would discard, and prompts for confirmation
 kept_copies.py      ``hivemind volume kept …``: retained copies of volume data
+sources.py          ``hivemind volume bind`` and ``separate``
 move.py             ``hivemind volume move``
 requests.py         sends the long-running API requests that copy volume data
 volume.py           ``hivemind volume …``

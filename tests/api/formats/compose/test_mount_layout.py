@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from functools import partial
 from itertools import combinations, product
 
 import msgspec
@@ -13,10 +14,13 @@ from api.formats.compose.files import FileAccess
 from api.formats.compose.loader.loading import load
 from api.formats.compose.loader.local_files import embed_local_files
 from api.formats.compose.model import ComposeProject
+from api.formats.compose.mounts.layout import resolve_homes
 from api.formats.compose.project import translate_project
+from api.views.stack import FOLDER_LABEL
 from consensus.commands import DeployApp
 from consensus.log.feature_levels import compute_required_feature_level
 from consensus.model.mounts import DataDirectory
+from consensus.model.volume import Volume
 
 
 def write(folder, files):
@@ -26,14 +30,21 @@ def write(folder, files):
 
 
 def embed(folder, services, volumes=None, *, top=None, **options):
-    """`services` has the keys of each service, or only its mounts."""
+    """`services` has the keys of each service, or only its mounts.
+
+    `volumes` are those of an earlier version, each with whether it began as a copy of project files.
+    """
     given = {
         name: {"image": "x", **(each if isinstance(each, dict) else {"volumes": each})}
         for name, each in services.items()
     }
     text = json.dumps({"services": given, **(top or {})}).encode()
     project = load([folder / "compose.yaml"], read=lambda path: text if path.suffix == ".yaml" else b"", name="shop")
-    return embed_local_files(project, folder, volumes or {}, **options)
+    unrecorded = {
+        name: Volume(name=name, labels={FOLDER_LABEL: "true"} if is_copy else {}, created_at_s=0.0)
+        for name, is_copy in (volumes or {}).items()
+    }
+    return embed_local_files(project, folder, partial(resolve_homes, volumes=unrecorded), **options)
 
 
 def translate(project):
@@ -73,9 +84,7 @@ def test_volumes_of_a_stored_stack_keep_their_use(tmp_path):
     stored = {"data": False, "data.uploads": False}
     project = embed(tmp_path, {"a": ["./data:/data"], "b": ["./data/uploads:/in"]}, stored)
     assert places(project) == {"a": [("data", "")], "b": [("data.uploads", "")]}
-    (warning,) = project.warnings
-    assert "./data/uploads has its own volume data.uploads" in warning
-    assert not embed(tmp_path, {"a": ["./data:/data", "./data/uploads:/data/uploads"]}, stored).warnings
+    assert not project.warnings
 
 
 def test_data_stays_in_its_volume_when_the_outer_mount_goes(tmp_path):

@@ -25,6 +25,7 @@ EXEMPT = {
     "POST /stacks/{stack_name}/inspect": "It reads a git repository, and stores nothing.",
     "DELETE /stacks/{stack_name}/previews/{number}": "A preview is another stack, and histories have no pull requests.",
     "POST /stacks/{stack_name}/prepare-run": "It prepares a one-off container, which needs an attached terminal.",
+    "POST /stacks/{stack_name}/mounts": "It stores nothing, and the project has no folders.",
     "POST /security/secrets/keygen": "It creates a secret for a git server, which no container mounts.",
     "POST /volumes/delete": "It is another form of DELETE /volumes/{volume_name}.",
     "PUT /volumes/{volume_name}/file": "It writes one file for a person, as another client of the volume would.",

@@ -62,3 +62,25 @@ func (c *Client) StackFile(ctx context.Context, name string) (*types.ComposeFile
 func (c *Client) DeleteStack(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/stacks/"+part(name), nil)
 }
+
+// ResolveMounts resolves the bind mounts of a Compose project to the volumes that hold their data. Nothing is changed.
+func (c *Client) ResolveMounts(
+	ctx context.Context, name string, mountHome *types.ProjectFacts,
+) (*types.ResolvedMounts, error) {
+	return one[types.ResolvedMounts](ctx, c, post, "/stacks/"+part(name)+"/mounts", mountHome)
+}
+
+// BindSource gives a source of a stack's files the data in a volume, from the next deploy on. No data is moved.
+func (c *Client) BindSource(ctx context.Context, name string, mountHome *types.BindSource) (*types.Done, error) {
+	return one[types.Done](ctx, c, post, "/stacks/"+part(name)+"/sources", mountHome)
+}
+
+// SeparateSource lets a source go on without a volume's data, although a deploy would otherwise be refused. No data is
+// deleted.
+func (c *Client) SeparateSource(ctx context.Context, name, source, stack string) (*types.Done, error) {
+	body := struct {
+		Source string `json:"source"`
+		Stack  string `json:"stack,omitempty"`
+	}{source, stack}
+	return one[types.Done](ctx, c, post, "/volumes/"+part(name)+"/separations", body)
+}

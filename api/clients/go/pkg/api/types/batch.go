@@ -18,8 +18,9 @@ type OperationResult struct {
 	Error   *ErrorBody     `json:"error"`
 }
 
-// ErrorBody is part of what POST /batch returns.
+// ErrorBody is an error. NextSteps is present only if the request needs a person's decision.
 type ErrorBody struct {
-	Code    string `json:"code"`
-	Message string `json:"message"`
+	Code      string `json:"code"`
+	Message   string `json:"message"`
+	NextSteps *[]any `json:"next_steps"`
 }

@@ -530,6 +530,18 @@ func (f FileAccess) MarshalJSON() ([]byte, error) {
 	return marshal(plain(f), f.rest)
 }
 
+// UnmarshalJSON keeps the fields that SourceHome lacks.
+func (s *SourceHome) UnmarshalJSON(data []byte) error {
+	type plain SourceHome
+	return unmarshal(data, (*plain)(s), &s.rest)
+}
+
+// MarshalJSON adds the fields that SourceHome lacks.
+func (s SourceHome) MarshalJSON() ([]byte, error) {
+	type plain SourceHome
+	return marshal(plain(s), s.rest)
+}
+
 // UnmarshalJSON keeps the fields that BackupTarget lacks.
 func (b *BackupTarget) UnmarshalJSON(data []byte) error {
 	type plain BackupTarget

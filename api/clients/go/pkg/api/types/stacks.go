@@ -69,7 +69,9 @@ type Stack struct {
 	Adopt bool `json:"adopt,omitempty"`
 	// AdoptOptions: options for Adopt.
 	AdoptOptions *AdoptionRequest `json:"adopt_options,omitempty"`
-	Objects      []DeployedObject `json:"objects,omitempty"`
+	// MountFacts: the facts about the mounted paths, as sent to POST /stacks/NAME/mounts.
+	MountFacts *ProjectFacts    `json:"mount_facts,omitempty"`
+	Objects    []DeployedObject `json:"objects,omitempty"`
 	// Warnings: ways in which the stack may behave differently than its author expects.
 	Warnings []string `json:"warnings,omitempty"`
 	// Deferred: the changes that the first stage postponed to the last stage.
@@ -442,6 +444,79 @@ type AdoptionRequest struct {
 	Folders map[string]string `json:"folders,omitempty"`
 }
 
+// ProjectFacts is the facts from which the cluster resolves a project's bind mounts.
+type ProjectFacts struct {
+	// Folder: the project's folder, to which the sources are relative.
+	Folder string `json:"folder,omitempty"`
+	// Mounts: the bind mounts of all services.
+	Mounts []ProjectMount `json:"mounts,omitempty"`
+	// Sources: the facts about each relative source.
+	Sources map[string]SourceFacts `json:"sources,omitempty"`
+	// Declared: the keys of the project's named volumes, in lower case.
+	Declared []string `json:"declared,omitempty"`
+	// CanCopy: whether the client can upload files to volumes. If not, the available files become config files.
+	CanCopy *bool `json:"can_copy,omitempty"`
+	// Adopts: whether the deploy takes over a running compose project.
+	Adopts bool `json:"adopts,omitempty"`
+	// Origins: null if the files are in a temporary folder, such as the cluster's checkout of a repository.
+	Origins *ProjectOrigins `json:"origins,omitempty"`
+}
+
+// ProjectMount is a bind mount of a compose project.
+type ProjectMount struct {
+	Service string `json:"service"`
+	Target  string `json:"target"`
+	// Source: a path relative to the project's folder, such as ./data, or an absolute path on the nodes.
+	Source   string `json:"source"`
+	ReadOnly bool   `json:"read_only,omitempty"`
+	// Home: null until the mount is resolved, and for config files and host paths.
+	Home *SourceHome `json:"home,omitempty"`
+}
+
+// SourceHome is the volume, and the path within it, that holds a source's data.
+type SourceHome struct {
+	Volume  string `json:"volume"`
+	SubPath string `json:"sub_path,omitempty"`
+	// OnAllNodes: whether the volume is of type folder, which every node can mount.
+	OnAllNodes bool `json:"on_all_nodes,omitempty"`
+	// HostPath: set if the deploy creates the volume as a folder of a node, which others use, too.
+	HostPath string `json:"host_path,omitempty"`
+	// NodeID: set if the deploy creates the volume as a folder of a node, which others use, too.
+	NodeID string `json:"node_id,omitempty"`
+
+	rest string // of a newer server
+}
+
+// SourceFacts is the facts about a mounted path on the client's machine.
+type SourceFacts struct {
+	Kind string `json:"kind,omitempty"`
+	// Fits: whether it has files, and they are few and small enough to become config files.
+	Fits bool `json:"fits,omitempty"`
+	// HasFiles: whether it is a file, or a folder that is not empty.
+	HasFiles bool `json:"has_files,omitempty"`
+	// LooksLikeData: whether it is a file in which an application seems to store data.
+	LooksLikeData bool `json:"looks_like_data,omitempty"`
+	// IsShared: in an adoption, whether other containers use it, too.
+	IsShared bool `json:"is_shared,omitempty"`
+	// Link: the deepest symbolic link on the way to it, as a source.
+	Link string `json:"link,omitempty"`
+}
+
+// ProjectOrigins is part of what PUT /stacks/{stack_name} takes. Where a project's files are. All paths are without
+// symbolic links.
+type ProjectOrigins struct {
+	// Machine: identifies the client's machine.
+	Machine string `json:"machine"`
+	// Project: the project's folder.
+	Project string `json:"project"`
+	// Name: the stack name that the folder's name gives.
+	Name string `json:"name,omitempty"`
+	// Paths: the path of each source.
+	Paths map[string]string `json:"paths,omitempty"`
+	// Identities: for each of these paths and their parents that exists, its inode and birth time, or "".
+	Identities map[string]string `json:"identities,omitempty"`
+}
+
 // DeployedObject is part of what PUT /stacks/{stack_name} returns. One object of a deploy, and its change: create,
 // update, start, restart, run, delete or none.
 type DeployedObject struct {
@@ -500,4 +575,22 @@ type Compose struct {
 type WebPort struct {
 	Service string `json:"service"`
 	Port    int    `json:"port"`
+}
+
+// ResolvedMounts is the home of each source that has one. Other relative sources become config files.
+type ResolvedMounts struct {
+	Homes map[string]SourceHome `json:"homes"`
+	// IsRecorded: whether a deploy records the homes. That needs version 0.9.0 on all nodes.
+	IsRecorded bool `json:"is_recorded"`
+}
+
+// BindSource is a request to give a source of a stack's files the data in one of the stack's volumes.
+type BindSource struct {
+	// Source: the source as in the compose file: a path such as ./data, or the key of a named volume.
+	Source string `json:"source"`
+	Volume string `json:"volume"`
+	// SubPath: the path within the volume.
+	SubPath string `json:"sub_path,omitempty"`
+	// Create: whether to create the volume if it is missing. The next deploy fills it.
+	Create bool `json:"create,omitempty"`
 }

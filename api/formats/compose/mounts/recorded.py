@@ -1,0 +1,120 @@
+"""Finds the recorded home of a source: by its path in the stack's files, or by its origin on a machine."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+
+from msgspec import Struct
+
+from api.formats.compose.mounts.facts import MovedPaths, ProjectFacts, SourceHome
+from consensus.model.mount_source import (
+    MountSource,
+    Separation,
+    find_relative_path,
+    is_path_source,
+    join_sub_paths,
+    paths_overlap,
+)
+from consensus.model.volume import Volume
+
+
+class HomeRecord(Struct, frozen=True):
+    """A recorded source, with its volume and that volume's unqualified name."""
+
+    name: str
+    volume: Volume
+    source: MountSource
+
+    def make_home(self, inner: str = "") -> SourceHome:
+        """Return the home of the source, or of the path `inner` within it."""
+        return SourceHome(self.name, join_sub_paths(self.source.sub_path, inner), self.volume.type == "folder")
+
+
+class RecordedHomes:
+    """The recorded homes of one stack, as they apply to a project. `volumes` is keyed by unqualified name."""
+
+    def __init__(self, volumes: Mapping[str, Volume], facts: ProjectFacts) -> None:
+        self._facts = facts
+        self._mounted = {mount.source for mount in facts.mounts}
+        records = [
+            HomeRecord(name, volume, source)
+            for name, volume in sorted(volumes.items())
+            for source in volume.sources or ()
+            if is_path_source(source.path)
+        ]
+        self.records = [each for each in records if each.volume.type != "folder"]
+        """The records of data. Volumes of type `folder` only hold copies of the project's files."""
+        self._copies = {each.source.path: each for each in records if each.volume.type == "folder"}
+        self._current = {each.source.path: each for each in self.records if not each.source.is_former}
+        self._former = {each.source.path: each for each in self.records if each.source.is_former}
+        moved = None if facts.origins is None else MovedPaths(facts.origins)
+        self._located = [(path, each) for each in self.records if moved and (path := moved.find_source(each.source))]
+
+    def find_record(self, source: str) -> HomeRecord | None:
+        """Return the record of exactly this source."""
+        found = self._current.get(source) or self._find_usable_former_record(source)
+        # A missing file was taken for a folder, as Docker does. A volume's root cannot be mounted as the real file.
+        is_misread = found is not None and not found.source.sub_path and self._facts.get_source(source).kind == "file"
+        return None if is_misread else found
+
+    def find_read_only_copy(self, source: str) -> SourceHome | None:
+        found = self._copies.get(source)
+        return None if found is None else found.make_home()
+
+    def find_by_parent(self, source: str, *, is_data: bool) -> SourceHome | None:
+        """Return the source's place in the home of its nearest parent that was written to, or any if it `is_data`."""
+        return _choose_nearest(
+            (self._facts.find_inner_path(source, path) or None, each)
+            for path, each in self._current.items()
+            if is_data or each.source.is_written
+        )
+
+    def find_by_origin(self, source: str) -> SourceHome | None:
+        """Return the home that this folder, or a parent, had under any path when it was deployed from this machine."""
+        if self._facts.origins is None or (path := self._facts.origins.paths.get(source)) is None:
+            return None
+        found = ((find_relative_path(path, top), each) for top, each in self._located if not _is_separate(each, source))
+        return _choose_nearest((inner, each) for inner, each in found if not inner or each.source.is_written)
+
+    def find_by_node_path(self, path: str, node_machines: Collection[str]) -> SourceHome | None:
+        """Return the home of the project folder that a host path leads into, whose own files are only an old copy."""
+        return _choose_nearest(
+            (find_relative_path(path, origin.place.path), each)
+            for each in self._current.values()
+            if each.source.is_written and each.volume.type == "local" and not _is_separate(each, path)
+            for origin in each.source.origins
+            if origin.machine in node_machines
+        )
+
+    def has_moved(self, record: HomeRecord) -> bool:
+        """Return whether the record's folder is now mounted under another path."""
+        paths = {} if self._facts.origins is None else self._facts.origins.paths
+        now = next((path for path, each in self._located if each is record), None)
+        return now in paths.values() and paths.get(record.source.path) != now
+
+    def _find_usable_former_record(self, source: str) -> HomeRecord | None:
+        """Return the record of a source before its rename, if the project seems to be a version from that time."""
+        if (found := self._former.get(source)) is None:
+            return None
+        address, origins = found.make_home().address, self._facts.origins
+        is_replaced = any(
+            paths_overlap(each.make_home().address, address)
+            for path, each in self._current.items()
+            if path in self._mounted
+        )
+        # On the machine where it was moved, the origin says whether it was moved back.
+        is_seen = origins is not None and found.source.find_origin(origins.machine) is not None
+        return None if is_replaced or is_seen or _is_separate(found, source) else found
+
+
+def _is_separate(record: HomeRecord, source: str) -> bool:
+    return Separation(record.volume.namespace, source) in record.volume.separations
+
+
+def _choose_nearest(found: Iterable[tuple[str | None, HomeRecord]]) -> SourceHome | None:
+    """Return the home in the record with the shortest inner path. Records whose inner path is None do not apply."""
+    usable = [(inner, each) for inner, each in found if inner is not None]
+    if not usable:
+        return None
+    inner, record = min(usable, key=lambda pair: (len(pair[0]), pair[1].source.is_former))
+    return record.make_home(inner)

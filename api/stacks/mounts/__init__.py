@@ -1,0 +1,12 @@
+"""Keeps a stack's deploys from stranding or splitting the data of its mounts, and records where that data lives.
+
+`api/formats/compose/mounts` chooses the homes.
+
+resolving.py    resolves a project's mounts, for a client that is about to upload its files
+checking.py     checks the mounts of a deploy, and plans their record
+refusals.py     the changes of mounts that need a person's decision, each with its ways forward
+steps.py        the wording and the commands of those ways forward
+container_paths.py  what each path of a stack's containers has now, and what a deploy would give it
+neighbours.py   the other stacks that use a project's folders
+derivation.py   derives the records of a stack that an earlier version has deployed
+"""

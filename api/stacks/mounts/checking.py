@@ -1,0 +1,100 @@
+"""Checks the mounts of a deploy against the recorded homes, and plans the record of the new ones."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import msgspec
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.deploy_engine.desired_state import DesiredObjects
+from api.dispatch.call import Call
+from api.formats.compose.mounts.facts import MOUNTS_KEY, ProjectFacts, ProjectMount
+from api.resources.name_resolution import get_read_permission
+from api.stacks.mounts.container_paths import map_spec_mounts
+from api.stacks.mounts.neighbours import MayRead
+from api.stacks.mounts.refusals import MountReview
+from consensus.apply.mount_sources import changes_records
+from consensus.commands import AnyCommand, RecordSources
+from consensus.log.feature_levels import SOURCE_HOMES
+from consensus.model.mount_source import MountSource
+from consensus.queries.volumes.source_homes import map_stack_volumes
+from consensus.store.state import State
+
+_DEEP_FOLDER = "/_" * 64
+"""Stands for an unknown project folder, so that sources with ``..`` stay apart."""
+
+
+class CheckedMounts(Struct, frozen=True):
+    """The warnings about a deploy's mounts, and the commands to commit with it."""
+
+    warnings: Sequence[str] = ()
+    records: Sequence[AnyCommand] = ()
+
+
+def make_volume_reader_check(call: Call) -> MayRead:
+    return call.identity.get_allowed_namespaces(get_read_permission("volumes")).holds
+
+
+def is_never_refused(call: Call, stack: str) -> bool:
+    """Return whether the deploy returns to an earlier commit, or is for a preview, whose data is disposable."""
+    run = None if call.identity.run is None else call.state.pipeline_runs.get(call.identity.run.id)
+    return stack in call.state.previews or (run is not None and run.reason == "rollback")
+
+
+async def check_deployed_mounts(
+    call: Call,
+    stack: str,
+    compose: Mapping[str, Any],
+    wanted: DesiredObjects,
+    facts: ProjectFacts | None,
+    *,
+    is_exempt: bool = False,
+) -> CheckedMounts:
+    """Check the project `compose`, which was translated to `wanted`. Raises Conflict, unless it `is_exempt`."""
+    state, may_read = call.state, make_volume_reader_check(call)
+    is_exempt = is_exempt or is_never_refused(call, stack)
+
+    def check() -> CheckedMounts:
+        mounts = msgspec.convert(compose.get(MOUNTS_KEY), list[ProjectMount] | None, strict=False)
+        known = None if mounts is None else replace(facts or ProjectFacts(folder=_DEEP_FOLDER), mounts=mounts)
+        specs = map_spec_mounts(wanted.workloads, {**wanted.volumes, **map_stack_volumes(state, stack)})
+        review = MountReview(state, stack, known, may_read, specs, wanted.volumes)
+        if not is_exempt and (refusal := next(review.list_refusals(), None)) is not None:
+            raise refusal
+        records = [] if known is None else _plan_record(state, stack, known, wanted)
+        return CheckedMounts([*_describe_shared_folders(mounts or ()), *dict.fromkeys(review.warnings)], records)
+
+    return CheckedMounts() if wanted.refusals else await trio.to_thread.run_sync(check)
+
+
+def _describe_shared_folders(mounts: Sequence[ProjectMount]) -> list[str]:
+    homes = {mount.source: mount.home for mount in mounts if mount.home is not None and mount.home.host_path}
+    return [
+        f"{source}: other services use this folder, so the stack uses it in place, on node {home.node_id}. Deploys do"
+        " not upload to it, and it is neither replicated nor backed up by default"
+        for source, home in homes.items()
+    ]
+
+
+def _plan_record(state: State, stack: str, facts: ProjectFacts, wanted: DesiredObjects) -> list[AnyCommand]:
+    if state.feature_level < SOURCE_HOMES:
+        return []
+    existing, origins = map_stack_volumes(state, stack), facts.origins
+    sources: dict[str, tuple[MountSource, ...]] = {}
+    embedded, written = [], {mount.source for mount in facts.mounts if not mount.read_only}
+    for source, home in sorted({mount.source: mount.home for mount in facts.mounts}.items(), key=lambda pair: pair[0]):
+        known = (origins.make_origin(source, stack),) if origins is not None and source in origins.paths else ()
+        if home is not None:
+            record = MountSource(path=source, sub_path=home.sub_path, is_written=source in written, origins=known)
+            sources[home.volume] = (*sources.get(home.volume, ()), record)
+        elif source.startswith(".."):
+            embedded.append(MountSource(path=source, origins=known))
+    for name in wanted.volumes.keys() - sources.keys():
+        if name not in existing or existing[name].sources is None:
+            sources[name] = ()
+    command = RecordSources(stack, dict(sorted(sources.items())), embedded=tuple(embedded))
+    return [command] if changes_records(state, command) else []

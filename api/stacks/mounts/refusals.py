@@ -1,0 +1,346 @@
+"""The changes of a stack's mounts that would strand or split written data, and so need a person's decision."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Iterator, Mapping
+
+from api.formats.compose.mounts.facts import ProjectFacts, ProjectMount, SourceHome
+from api.formats.compose.mounts.recorded import HomeRecord, RecordedHomes
+from api.formats.compose.translation import list_stack_specs
+from api.formats.compose.volume_names import to_named_source
+from api.http.errors import ApiError, Conflict
+from api.stacks.mounts import steps
+from api.stacks.mounts.container_paths import (
+    ContainerPath,
+    MountedData,
+    make_container_path,
+    map_project_mounts,
+    map_spec_mounts,
+)
+from api.stacks.mounts.neighbours import MayRead, Neighbour, is_second_stack_of_project, map_neighbours
+from api.views.next_step import NextStep
+from api.views.stack import FOLDER_LABEL
+from consensus.model.mount_source import Separation, find_relative_path, is_path_source, join_sub_paths, paths_overlap
+from consensus.model.mounts import BindMount
+from consensus.model.namespace import strip_namespace
+from consensus.model.volume import COMPOSE_NAME_LABEL, Volume
+from consensus.queries.volumes.source_homes import find_machine_node, map_stack_volumes
+from consensus.store import secondary_indexes
+from consensus.store.state import State
+
+
+class MountReview:
+    """Compares the mounts of a deploy with the recorded homes.
+
+    Args:
+        facts: the facts with the resolved mounts, or None if the client has only sent volume names.
+        wanted: what the deploy's specs mount, if they are known yet.
+        declared: the volumes that the deploy defines.
+
+    Attributes:
+        warnings: filled by `list_refusals`.
+    """
+
+    def __init__(
+        self,
+        state: State,
+        stack: str,
+        facts: ProjectFacts | None,
+        may_read: MayRead,
+        wanted: Mapping[ContainerPath, MountedData] = {},
+        declared: Mapping[str, Volume] = {},
+    ) -> None:
+        self._state, self._stack, self._may_read, self._declared = state, stack, may_read, declared
+        self._knows_sources, self._facts = facts is not None, facts or ProjectFacts()
+        self._volumes = map_stack_volumes(state, stack)
+        self._recorded = RecordedHomes(self._volumes, self._facts)
+        self._running = map_spec_mounts(list_stack_specs(state, stack), self._volumes)
+        self._wanted = {**wanted, **map_project_mounts(self._facts.mounts, self._volumes)}
+        self._homes = {mount.source: mount.home for mount in self._facts.mounts}
+        self.warnings: list[str] = []
+
+    def list_refusals(self) -> Iterator[ApiError]:
+        """Yield the refusals. Only the first matters, because its decision may settle the others."""
+        yield from self._check_moved_folders()
+        yield from self._check_replaced_homes()
+        yield from self._check_hidden_homes()
+        yield from self._check_other_projects()
+        yield from self._check_new_host_paths()
+
+    def _is_running(self, mount: ProjectMount) -> bool:
+        path = make_container_path(mount.service, mount.target)
+        old, new = self._running.get(path), self._wanted[path]
+        return old is not None and (old.address, old.host_path) == (new.address, new.host_path)
+
+    def _is_separate(self, source: str, volume: Volume) -> bool:
+        return Separation(self._stack, source) in volume.separations
+
+    def _check_moved_folders(self) -> Iterator[ApiError]:
+        """Refuse a folder whose origin has a home that its path, or the other mounts, contradict."""
+        origins = self._facts.origins
+        for source, home in self._homes.items():
+            record = self._recorded.find_record(source)
+            if record is not None and (home is None or home.address != record.make_home().address):
+                yield Conflict(f"the home of {source} has changed since the mounts were resolved: deploy again")
+            if origins is None or home is None or (moved := self._recorded.find_by_origin(source)) is None:
+                continue
+            if record is not None and self._is_confirmed(record):
+                continue
+            volume, bind = self._volumes[moved.volume], steps.bind_source(self._stack, source, moved)
+            if moved.address != home.address and self._was_moved(source, moved) and _is_written_home(volume):
+                problem = (
+                    f"{source} is the folder whose data is in {moved.address}, but its path leads to {home.address}"
+                )
+                is_known = home.volume in self._volumes
+                keep = (
+                    steps.bind_source(self._stack, source, home)
+                    if is_known
+                    else steps.separate_source(self._stack, source, volume)
+                )
+                yield steps.make_refusal(problem, [bind, keep])
+            elif record is None and moved.address == home.address and (other := self._find_other_user(source, home)):
+                problem = f"{source} is the folder whose data is in {home.address}, which {other} has, too"
+                yield steps.make_refusal(problem, [bind, steps.separate_source(self._stack, source, volume)])
+
+    def _was_moved(self, source: str, home: SourceHome) -> bool:
+        """Return whether `home` belongs to another path, and not just to a parent that still contains `source`."""
+        own = (each for each in self._recorded.records if each.name == home.volume and not each.source.is_former)
+        between = ((each, self._facts.find_inner_path(source, each.source.path)) for each in own)
+        return not any(inner is not None and each.make_home(inner).address == home.address for each, inner in between)
+
+    def _is_confirmed(self, record: HomeRecord) -> bool:
+        """Return whether a user or an earlier deploy has given this home to the very folder that is there now."""
+        origins = self._facts.origins
+        assert origins is not None
+        origin, now = (
+            record.source.find_origin(origins.machine),
+            origins.describe_place(origins.paths[record.source.path]),
+        )
+        return record.source.is_chosen or (
+            origin is not None and (origin.place.identity, origin.place.rest) == (now.identity, now.rest)
+        )
+
+    def _find_other_user(self, source: str, home: SourceHome) -> str | None:
+        """Return a source whose home overlaps with `home`, although its folder does not overlap with `source`."""
+        paths = {} if self._facts.origins is None else self._facts.origins.paths
+        others = (other for other, its in self._homes.items() if its and paths_overlap(its.address, home.address))
+        return next((each for each in others if each in paths and not paths_overlap(paths[each], paths[source])), None)
+
+    def _check_replaced_homes(self) -> Iterator[ApiError]:
+        """Refuse to change a container path from a written home to a new one."""
+        for path, new in self._wanted.items():
+            old = self._running.get(path)
+            if old is None and new.source and new.volume not in self._volumes:
+                self._note_home_left_by_other_service(path, new)
+            if old is None or _shows_same_data(old, new) or self._has_existing_home(old, new):
+                continue
+            place, volume = f"{path[0]}: {path[1]}", self._volumes.get(old.volume)
+            gets_new_home = bool(new.source and new.volume and not new.host_path)
+            if volume is None:
+                is_data = BindMount(host_path=old.host_path or "/", mount_path="/").may_hold_corruptible_data
+                if old.host_path and not old.read_only and is_data and gets_new_home:
+                    problem = (
+                        f"{place} has the host path {old.host_path}, and {new.source} would replace it with a copy"
+                    )
+                    create = steps.create_home(self._stack, new.source, SourceHome(new.volume, new.sub_path))
+                    keep = steps.ask_person(f"Keep the absolute path {old.host_path} in the mount.")
+                    yield steps.make_refusal(problem, [keep, create])
+                continue
+            is_named = not volume.sources and FOLDER_LABEL not in volume.labels
+            is_written = _is_written_home(volume) if volume.sources else not old.read_only
+            source = new.source or self._name_source(new) or path[1]
+            if (
+                is_written
+                and volume.is_bound
+                and (gets_new_home or not is_named)
+                and not self._is_separate(source, volume)
+            ):
+                problem = (
+                    f"{place} has written data in volume {old.address}, and {source} would replace it with other files"
+                )
+                yield steps.make_refusal(problem, list(self._list_steps_for_replacement(old, new, source)))
+
+    def _note_home_left_by_other_service(self, path: ContainerPath, new: MountedData) -> None:
+        """Name the data that is left behind if a service was renamed with its folder, which looks like any other."""
+        kept = [each.address for each in self._wanted.values() if each.volume]
+        for (service, target), old in self._running.items():
+            volume = self._volumes.get(old.volume)
+            is_left = target == path[1] and not any(find_relative_path(old.address, each) is not None for each in kept)
+            if is_left and new.volume and volume is not None and _is_written_home(volume):
+                self.warnings.append(
+                    f"{path[0]}: {new.source} starts with your local files. What {service} has written to {target}"
+                    f" stays in volume {old.address}; see `hivemind help compose-mounts`"
+                )
+
+    def _name_source(self, data: MountedData) -> str:
+        """Return the source of a named volume or a host path."""
+        name = self._declared[data.volume].labels.get(COMPOSE_NAME_LABEL) if data.volume in self._declared else None
+        return to_named_source(self._stack, name) if name and self._knows_sources else data.volume or data.host_path
+
+    def _has_existing_home(self, old: MountedData, new: MountedData) -> bool:
+        """Return whether the new mount has a home of its own already, or the project cannot use the old one."""
+        if not new.source:
+            volume = self._volumes.get(new.volume)
+            return volume is not None and (volume.type != "local" or volume.node_id is not None)
+        if self._recorded.find_record(new.source) is not None:
+            return True
+        moved = self._recorded.find_by_origin(new.source)
+        is_followed = moved is not None and moved.address == new.address and self._was_moved(new.source, moved)
+        # The old home was made for a missing path, which is a file now.
+        own = (each for each in self._recorded.records if each.source.path == new.source and not each.source.is_former)
+        return is_followed or any(each.make_home().address == old.address for each in own)
+
+    def _list_steps_for_replacement(self, old: MountedData, new: MountedData, source: str) -> Iterator[NextStep]:
+        is_needed = any(each.address == old.address and each.source != source for each in self._wanted.values())
+        is_named = not is_path_source(source) and new.volume in self._declared
+        if not self._knows_sources:
+            yield steps.ask_person("Restore the mount, or deploy with version 0.9.0 or later of the command line.")
+        elif is_needed or not (new.source or (is_named and not old.sub_path)):
+            yield steps.ask_person("Restore the mount as it was.")
+        else:
+            yield steps.bind_source(self._stack, source, SourceHome(old.volume, old.sub_path))
+        yield steps.separate_source(self._stack, source, self._volumes[old.volume])
+
+    def _check_hidden_homes(self) -> Iterator[ApiError]:
+        """Refuse a mount that would show old files where a path inside it has its own home."""
+        written = {mount.source for mount in self._facts.mounts if not mount.read_only}
+        inner = {
+            each.source.path: (each.make_home(), each.source.is_written)
+            for each in self._recorded.records
+            if not each.source.is_former and not self._recorded.has_moved(each)
+        }
+        inner |= {
+            source: (home, source in written or inner.get(source, (home, False))[1])
+            for source, home in self._homes.items()
+            if home is not None and not home.on_all_nodes
+        }
+        for mount in self._facts.mounts:
+            outer = self._wanted[make_container_path(mount.service, mount.target)]
+            for source, (home, is_written) in inner.items():
+                between = self._facts.find_inner_path(source, mount.source)
+                if between and (is_written or mount.source in written) and home.volume in self._volumes:
+                    yield from self._check_hidden_home(mount, outer, source, home, between)
+
+    def _check_hidden_home(
+        self, mount: ProjectMount, outer: MountedData, source: str, home: SourceHome, between: str
+    ) -> Iterator[ApiError]:
+        volume, target = self._volumes[home.volume], posixpath.join(mount.target, between)
+        if self._is_separate(mount.source, volume) or self._is_shown(mount, outer, target, home):
+            return
+        record = self._recorded.find_record(source)
+        if self._is_running(mount) and not (record is not None and record.source.is_chosen):
+            return  # The split exists already, and has an alert.
+        problem = (
+            f"{mount.service}: {mount.source} contains {source}, whose data is in volume {home.address}, so {target}"
+            " would show other files"
+        )
+        add = steps.add_mount(mount.service, f"{source}:{target}{':ro' * mount.read_only}")
+        yield steps.make_refusal(problem, [add, steps.separate_source(self._stack, mount.source, volume)])
+
+    def _is_shown(self, mount: ProjectMount, outer: MountedData, target: str, home: SourceHome) -> bool:
+        """Return whether `target` has the data of `home`, or belongs to another mount, which is checked by itself."""
+        service, top = make_container_path(mount.service, mount.target)
+        _, path = make_container_path(service, target)
+        deeper = (other for name, other in self._wanted if name == service and find_relative_path(other, top))
+        if any(find_relative_path(path, other) is not None for other in deeper):
+            return True
+        between, volume = find_relative_path(path, top) or "", self._volumes[home.volume]
+        if volume.type == "hostpath" and outer.host_path:
+            return join_sub_paths(outer.host_path, between) == join_sub_paths(volume.path or "", home.sub_path)
+        return bool(outer.volume) and join_sub_paths(outer.address, between) == home.address
+
+    def _check_other_projects(self) -> Iterator[ApiError]:
+        """Refuse a new home for a folder whose data lives in another project's stack."""
+        for source, neighbours in map_neighbours(self._state, self._stack, self._facts, self._may_read).items():
+            home = self._homes.get(source)
+            if home is not None and not home.on_all_nodes and self._has_data(source, home):
+                continue
+            is_running = all(self._is_running(each) for each in self._facts.mounts if each.source == source)
+            if is_second_stack_of_project(neighbours):
+                first = next(each for each in neighbours if each.relation == "same")
+                if home is not None and not is_running and first.volume is not None and first.record.is_written:
+                    self.warnings.append(
+                        f"{source}: stack {self._stack} gets its own data, and not that of {_describe(first)}"
+                    )
+                continue
+            for neighbour in sorted(neighbours, key=lambda each: each.relation != "renamed"):
+                yield from self._check_neighbour(source, home, neighbour, is_running=is_running)
+
+    def _has_data(self, source: str, home: SourceHome) -> bool:
+        volume = self._volumes.get(home.volume)
+        return volume is not None and (volume.is_bound or self._recorded.find_record(source) is not None)
+
+    def _check_neighbour(
+        self, source: str, home: SourceHome | None, neighbour: Neighbour, *, is_running: bool
+    ) -> Iterator[ApiError]:
+        volume, is_in_place = neighbour.volume, home is not None and bool(home.host_path)
+        if volume is None or volume.type == "folder":
+            advice = "deploy that stack again to share the folder" if is_in_place else "it will not see what is written"
+            self.warnings.append(f"{source}: stack {neighbour.stack} has a copy of {neighbour.record.path}: {advice}")
+            return
+        if is_in_place and not neighbour.has_own_data:
+            return
+        problem = f"the data of {source} belongs to {_describe(neighbour)}"
+        ways = [steps.separate_source(self._stack, source, volume)]
+        assert self._facts.origins is not None
+        if neighbour.relation == "renamed":
+            problem += ", which was named after this project's folder"
+            ways.insert(0, steps.keep_stack_name(neighbour.stack))
+        elif not neighbour.has_own_data:
+            ways.insert(0, steps.ask_person("To share the folder, deploy as a user who may mount host paths."))
+        elif find_machine_node(self._state, self._facts.origins.machine) is not None:
+            ways.insert(0, steps.share_volume(volume))
+        else:
+            ways.insert(0, steps.ask_person("To share the folder, deploy both projects as one stack, with `include:`."))
+        if is_running:
+            self.warnings.append(
+                f"{problem}, and this stack has only a copy of the folder; see `hivemind help compose-mounts`"
+            )
+        else:
+            yield steps.make_refusal(f"{problem}, and stack {self._stack} would get a separate copy", ways)
+
+    def _check_new_host_paths(self) -> Iterator[ApiError]:
+        """Refuse a host path that is only the old copy of a project folder, whose data lives in a volume."""
+        old = {each.host_path for each in self._running.values()}
+        paths = sorted({each.host_path for each in self._wanted.values() if each.host_path and not each.volume} - old)
+        for volume, top in self._list_copied_node_folders() if paths else ():
+            owner = f"volume {strip_namespace(volume.name)} of stack {volume.namespace}"
+            for path in (each for each in paths if not self._is_separate(each, volume)):
+                if find_relative_path(path, top) is not None:
+                    ways = [steps.share_volume(volume), steps.separate_source(self._stack, path, volume)]
+                    yield steps.make_refusal(
+                        f"the host path {path} has only old files, since its data is in {owner}", ways
+                    )
+                elif find_relative_path(top, path) is not None and path != "/":
+                    self.warnings.append(
+                        f"the host path {path} has only an old copy of {top}, whose data is in {owner}"
+                    )
+
+    def _list_copied_node_folders(self) -> Iterator[tuple[Volume, str]]:
+        """Yield each volume with written data of a folder on a node, and that folder."""
+        for machine in sorted({node.machine for node in self._state.nodes.values() if node.machine}):
+            for volume in map(
+                self._state.volumes.__getitem__, self._state.find(secondary_indexes.VOLUMES_BY_ORIGIN_MACHINE, machine)
+            ):
+                records = (each for each in volume.sources or () if each.is_written and not each.is_former)
+                origins = filter(None, (each.find_origin(machine) for each in records))
+                if volume.type == "local" and self._may_read(volume.namespace):
+                    yield from ((volume, each.place.path) for each in origins)
+
+
+def _is_written_home(volume: Volume) -> bool:
+    """Return whether containers could write to a home. Those of other stacks can, if it is a folder of a node."""
+    return any(each.is_written or volume.type == "hostpath" for each in volume.sources or ())
+
+
+def _shows_same_data(old: MountedData, new: MountedData) -> bool:
+    """Return whether a container path keeps its data, or a folder inside or around it."""
+    if old.host_path and new.host_path:
+        return paths_overlap(old.host_path, new.host_path)
+    return bool(old.volume and new.volume) and paths_overlap(old.address, new.address)
+
+
+def _describe(neighbour: Neighbour) -> str:
+    assert neighbour.volume is not None
+    return f"volume {strip_namespace(neighbour.volume.name)} of stack {neighbour.stack}"

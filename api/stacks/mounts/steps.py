@@ -1,0 +1,70 @@
+"""The ways forward after a deploy was refused because of a mount."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from api.formats.compose.mounts.facts import SourceHome
+from api.http.errors import DecisionNeeded
+from api.views.next_step import NextStep
+from consensus.model.namespace import strip_namespace
+from consensus.model.volume import Volume
+
+
+def make_refusal(problem: str, steps: Sequence[NextStep]) -> DecisionNeeded:
+    """Return the error for a refused deploy. `steps` are alternatives.
+
+    The message lists them, too, for older clients and for the logs of git deploys.
+    """
+    steps = [replace(step, is_alternative=number > 0) for number, step in enumerate(steps)]
+    lines = [f"{problem}. Nothing was changed. Choose one step, and then deploy again."]
+    for number, step in enumerate(steps, 1):
+        lines.append(
+            f"Step {number}: {step.text}" + (f" Run `hivemind {shlex.join(step.command)}`" if step.command else "")
+        )
+    return DecisionNeeded("\n".join(lines), steps)
+
+
+def bind_source(stack: str, source: str, home: SourceHome) -> NextStep:
+    inner = ("--subpath", home.sub_path) if home.sub_path else ()
+    command = ("volume", "bind", home.volume, source, "-n", stack, *inner)
+    return NextStep(action="choose_data", text=f"Give {source} the data in {home.address}.", command=command)
+
+
+def create_home(stack: str, source: str, home: SourceHome) -> NextStep:
+    step = bind_source(stack, source, home)
+    text = f"Give {source} a new volume, which starts with your local files."
+    return replace(step, text=text, command=(*(step.command or ()), "--create"))
+
+
+def separate_source(stack: str, source: str, volume: Volume) -> NextStep:
+    name, other = strip_namespace(volume.name), () if volume.namespace == stack else ("--stack", stack)
+    text = f"Go on without that data, which stays in volume {name}."
+    return NextStep(
+        action="choose_data", text=text, command=("volume", "separate", name, source, "-n", volume.namespace, *other)
+    )
+
+
+def share_volume(volume: Volume) -> NextStep:
+    text = "Move the live files back to the folder on the node, so that both stacks use it."
+    command = ("volume", "share", strip_namespace(volume.name), "-n", volume.namespace)
+    return NextStep(action="choose_data", text=text, command=command)
+
+
+def keep_stack_name(stack: str) -> NextStep:
+    text = (
+        f"Keep the stack's name, with the options that you gave. `name: {stack}` in the compose file makes that last."
+    )
+    return NextStep(action="deploy", text=text, command=("stack", "deploy", stack))
+
+
+def add_mount(service: str, mount: str) -> NextStep:
+    text = f"Add the mount `{mount}` to the service {service}."
+    return NextStep(action="edit_source", text=text, person="correct_code", service=service)
+
+
+def ask_person(text: str) -> NextStep:
+    return NextStep(action="edit_source", text=text, person="correct_code")
