@@ -7,6 +7,7 @@ A source is spelled as in a compose file, relative to the project's folder and n
 from __future__ import annotations
 
 import posixpath
+from collections.abc import Iterator
 from pathlib import PurePosixPath
 from typing import Annotated
 
@@ -102,6 +103,16 @@ def find_relative_path(inner: str, outer: str) -> str | None:
 def paths_overlap(one: str, other: str) -> bool:
     """Return whether two normalised paths are equal, or one is inside the other."""
     return find_relative_path(one, other) is not None or find_relative_path(other, one) is not None
+
+
+def list_parents(path: str) -> Iterator[tuple[str, str]]:
+    """Yield a normalised absolute path and then its parents, each with the rest of the path below it."""
+    end = len(path)
+    while end > 0:
+        yield path[:end], path[end + 1 :]
+        end = path.rfind("/", 0, end)
+    if path != "/":
+        yield "/", path[1:]
 
 
 def join_sub_paths(outer: str, inner: str) -> str:

@@ -21,7 +21,14 @@ from api.stacks.mounts.container_paths import (
 from api.stacks.mounts.neighbours import MayRead, Neighbour, is_second_stack_of_project, map_neighbours
 from api.views.next_step import NextStep
 from api.views.stack import FOLDER_LABEL
-from consensus.model.mount_source import Separation, find_relative_path, is_path_source, join_sub_paths, paths_overlap
+from consensus.model.mount_source import (
+    Separation,
+    find_relative_path,
+    is_path_source,
+    join_sub_paths,
+    list_parents,
+    paths_overlap,
+)
 from consensus.model.mounts import BindMount
 from consensus.model.namespace import strip_namespace
 from consensus.model.volume import COMPOSE_NAME_LABEL, Volume
@@ -215,18 +222,21 @@ class MountReview:
             for source, home in self._homes.items()
             if home is not None and not home.on_all_nodes
         }
+        by_path: dict[str, list[ProjectMount]] = {}
         for mount in self._facts.mounts:
-            outer = self._wanted[make_container_path(mount.service, mount.target)]
-            for source, (home, is_written) in inner.items():
+            by_path.setdefault(self._facts.make_absolute(mount.source), []).append(mount)
+        for source, (home, is_written) in inner.items():
+            parents = list_parents(self._facts.make_absolute(source)) if home.volume in self._volumes else ()
+            for mount in (each for path, _ in parents for each in by_path.get(path, ())):
                 between = self._facts.find_inner_path(source, mount.source)
-                if between and (is_written or mount.source in written) and home.volume in self._volumes:
-                    yield from self._check_hidden_home(mount, outer, source, home, between)
+                if between and (is_written or mount.source in written):
+                    yield from self._check_hidden_home(mount, source, home, between)
 
     def _check_hidden_home(
-        self, mount: ProjectMount, outer: MountedData, source: str, home: SourceHome, between: str
+        self, mount: ProjectMount, source: str, home: SourceHome, between: str
     ) -> Iterator[ApiError]:
         volume, target = self._volumes[home.volume], posixpath.join(mount.target, between)
-        if self._is_separate(mount.source, volume) or self._is_shown(mount, outer, target, home):
+        if self._is_separate(mount.source, volume) or self._is_shown(mount, target, home):
             return
         record = self._recorded.find_record(source)
         if self._is_running(mount) and not (record is not None and record.source.is_chosen):
@@ -238,13 +248,14 @@ class MountReview:
         add = steps.add_mount(mount.service, f"{source}:{target}{':ro' * mount.read_only}")
         yield steps.make_refusal(problem, [add, steps.separate_source(self._stack, mount.source, volume)])
 
-    def _is_shown(self, mount: ProjectMount, outer: MountedData, target: str, home: SourceHome) -> bool:
+    def _is_shown(self, mount: ProjectMount, target: str, home: SourceHome) -> bool:
         """Return whether `target` has the data of `home`, or belongs to another mount, which is checked by itself."""
         service, top = make_container_path(mount.service, mount.target)
         _, path = make_container_path(service, target)
-        deeper = (other for name, other in self._wanted if name == service and find_relative_path(other, top))
-        if any(find_relative_path(path, other) is not None for other in deeper):
+        deeper = (other for other, _ in list_parents(path) if find_relative_path(other, top))
+        if any((service, other) in self._wanted for other in deeper):
             return True
+        outer = self._wanted[service, top]
         between, volume = find_relative_path(path, top) or "", self._volumes[home.volume]
         if volume.type == "hostpath" and outer.host_path:
             return join_sub_paths(outer.host_path, between) == join_sub_paths(volume.path or "", home.sub_path)

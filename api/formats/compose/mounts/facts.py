@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import posixpath
-from pathlib import PurePosixPath
 from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
@@ -17,6 +16,7 @@ from consensus.model.mount_source import (
     SourcePath,
     find_relative_path,
     join_sub_paths,
+    list_parents,
 )
 from consensus.model.namespace import Name
 
@@ -99,9 +99,8 @@ class ProjectOrigins(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     identities: dict[AbsolutePath, Identifier] = {}
 
     def describe_place(self, path: str) -> Place:
-        own = PurePosixPath(path)
-        nearest = next((str(each) for each in (own, *own.parents) if str(each) in self.identities), path)
-        return Place(path=path, identity=self.identities.get(nearest, ""), rest=find_relative_path(path, nearest) or "")
+        nearest, rest = next((each for each in list_parents(path) if each[0] in self.identities), (path, ""))
+        return Place(path=path, identity=self.identities.get(nearest, ""), rest=rest)
 
     def make_origin(self, source: str, stack: str) -> SourceOrigin:
         place, project = self.describe_place(self.paths[source]), self.describe_place(self.project)

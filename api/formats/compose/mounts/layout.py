@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from api.formats.compose.mounts.facts import ProjectFacts, SourceHome
 from api.formats.compose.mounts.recorded import RecordedHomes
 from api.views.stack import FOLDER_LABEL
-from consensus.model.mount_source import find_relative_path, join_sub_paths, spell_path_source
+from consensus.model.mount_source import join_sub_paths, list_parents, spell_path_source
 from consensus.model.namespace import make_valid_name
 from consensus.model.volume import Volume
 
@@ -141,13 +141,12 @@ class _Layout:
 
     def _list_mounted_parents(self, source: str) -> Iterator[tuple[str, str]]:
         """Yield each other mounted source that contains the files of `source`, nearest first, with the path between."""
-        real = PurePosixPath(self._get_real_path(source))
-        for path in (real, *real.parents):
-            outer = self._by_real_path.get(str(path), source)
+        for path, inner in list_parents(self._get_real_path(source)):
+            if (outer := self._by_real_path.get(path, source)) == source:
+                continue
             # With origins, the paths are free of links.
-            is_inside = self._facts.origins is not None or self._facts.find_inner_path(source, outer) is not None
-            if outer != source and is_inside:
-                yield outer, find_relative_path(str(real), str(path)) or ""
+            if self._facts.origins is not None or self._facts.find_inner_path(source, outer) is not None:
+                yield outer, inner
 
     def _find_enclosing_home(self, source: str, parents: list[tuple[str, str]]) -> SourceHome | None:
         for outer, inner in parents:

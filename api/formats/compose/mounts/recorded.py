@@ -13,6 +13,7 @@ from consensus.model.mount_source import (
     find_relative_path,
     is_path_source,
     join_sub_paths,
+    list_parents,
     paths_overlap,
 )
 from consensus.model.volume import Volume
@@ -48,7 +49,13 @@ class RecordedHomes:
         self._current = {each.source.path: each for each in self.records if not each.source.is_former}
         self._former = {each.source.path: each for each in self.records if each.source.is_former}
         moved = None if facts.origins is None else MovedPaths(facts.origins)
-        self._located = [(path, each) for each in self.records if moved and (path := moved.find_source(each.source))]
+        self._by_path = {(path[0], facts.make_absolute(path)): each for path, each in self._current.items()}
+        self._by_origin: dict[str, list[HomeRecord]] = {}
+        self._moved = moved
+        self._real_paths = set(() if facts.origins is None else facts.origins.paths.values())
+        for each in self.records:
+            if moved is not None and (path := moved.find_source(each.source)) is not None:
+                self._by_origin.setdefault(path, []).append(each)
 
     def find_record(self, source: str) -> HomeRecord | None:
         """Return the record of exactly this source."""
@@ -63,18 +70,23 @@ class RecordedHomes:
 
     def find_by_parent(self, source: str, *, is_data: bool) -> SourceHome | None:
         """Return the source's place in the home of its nearest parent that was written to, or any if it `is_data`."""
+        parents = (self._by_path.get((source[0], top)) for top, _ in list_parents(self._facts.make_absolute(source)))
         return _choose_nearest(
-            (self._facts.find_inner_path(source, path) or None, each)
-            for path, each in self._current.items()
-            if is_data or each.source.is_written
+            (self._facts.find_inner_path(source, each.source.path) or None, each)
+            for each in parents
+            if each is not None and (is_data or each.source.is_written)
         )
 
     def find_by_origin(self, source: str) -> SourceHome | None:
         """Return the home that this folder, or a parent, had under any path when it was deployed from this machine."""
         if self._facts.origins is None or (path := self._facts.origins.paths.get(source)) is None:
             return None
-        found = ((find_relative_path(path, top), each) for top, each in self._located if not _is_separate(each, source))
-        return _choose_nearest((inner, each) for inner, each in found if not inner or each.source.is_written)
+        return _choose_nearest(
+            (inner, each)
+            for top, inner in list_parents(path)
+            for each in self._by_origin.get(top, ())
+            if (not inner or each.source.is_written) and not _is_separate(each, source)
+        )
 
     def find_by_node_path(self, path: str, node_machines: Collection[str]) -> SourceHome | None:
         """Return the home of the project folder that a host path leads into, whose own files are only an old copy."""
@@ -88,9 +100,10 @@ class RecordedHomes:
 
     def has_moved(self, record: HomeRecord) -> bool:
         """Return whether the record's folder is now mounted under another path."""
-        paths = {} if self._facts.origins is None else self._facts.origins.paths
-        now = next((path for path, each in self._located if each is record), None)
-        return now in paths.values() and paths.get(record.source.path) != now
+        if self._facts.origins is None or self._moved is None:
+            return False
+        now = self._moved.find_source(record.source)
+        return now in self._real_paths and self._facts.origins.paths.get(record.source.path) != now
 
     def _find_usable_former_record(self, source: str) -> HomeRecord | None:
         """Return the record of a source before its rename, if the project seems to be a version from that time."""
