@@ -25,7 +25,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.config_file import ConfigFile
 from consensus.model.job import JobSpec
 from consensus.model.mount_passwords import hide_passwords
-from consensus.model.mounts import DataMount
+from consensus.model.mounts import DataMount, normalize_path
 from consensus.model.namespace import strip_namespace
 from consensus.model.secret_and_config_versions import encode_as_text, make_version_row_key
 from consensus.model.spec_merge import sort_keyed_lists
@@ -437,6 +437,30 @@ def describe_volume_differences(state: State, namespace: str, wanted: DesiredObj
         kept = [f"{field} {old}" for field, old, new in settings if None not in (old, new) and old != new]
         if kept:
             yield DeployNote(f"volume {name}", f"keeps its {', '.join(kept)}: it already exists")
+
+
+def refuse_changed_volume_locations(state: State, namespace: str, wanted: DesiredObjects) -> Iterator[DeployNote]:
+    """Yield a refusal for each existing volume whose directory or server differs from the one in `wanted`."""
+    if namespace in state.clones or namespace in state.previews:
+        return  # Their volumes are local, whatever the files say.
+    for name, volume in wanted.volumes.items():
+        present = state.volumes.get(_find_or_make_row_key(state, "volumes", namespace, name))
+        if present is None or volume.path is None:
+            continue
+        old, new = _describe_location(present), _describe_location(volume)
+        if old != new:
+            message = (
+                f"the volume exists as {old}, and cannot become {new}. To use the new location, rename the volume in"
+                " the file; its files are not copied. Otherwise, change driver_opts back"
+            )
+            yield DeployNote(f"volumes.{name}.driver_opts", message, refused=True)
+
+
+def _describe_location(volume: Volume) -> str:
+    if volume.path is None:
+        return f"a volume of type {volume.type}"
+    path = hide_passwords(normalize_path(volume.path))
+    return f"the directory {path}" + (f" of server {hide_passwords(volume.server)}" if volume.server else "")
 
 
 def _mounts_updated_content(spec: AppSpec, renewed: Collection[tuple[str, str]]) -> bool:

@@ -17,22 +17,22 @@ from msgspec import Struct, field
 from api.admission.data_placement import may_store_namespace_data, require_allowed_node
 from api.dispatch.call import Call
 from api.dispatch.operation_lock import lock_volume
-from api.http.errors import Conflict, InvalidRequest, translate_refusal
+from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response, StreamedResponse
 from api.http.streamed_bodies import VolumeArchiveBody
 from api.resources.listing import ListEndpointSpec
 from api.resources.route import Route
 from api.resources.subject import RouteTargetRow
-from api.restores.host_paths import authorise_host_path_restore
 from api.routes.dump_restore import choose_newest_backup, is_dump, require_dump_loader_app, restore_dump
+from api.routes.host_path_moves import move_host_path_volume, require_ready_node
 from api.routes.volume_moves import needs_live_move, run_live_move, suggest_live_move
 from api.routes.wal_archive_hint import describe_newer_wal_archive
 from api.views.volume import VolumeItem, make_volume_item, map_tasks_by_volume
 from consensus.authorization.access import Access
 from consensus.commands import BindVolume, CreateVolume, ResetVolume
 from consensus.encoding.timestamp import format_utc
-from consensus.log.feature_levels import HOST_PATH_MOVES, INITIAL_SYNCS, MIGRATION_RECORDS
+from consensus.log.feature_levels import HOST_PATH_HOMES, INITIAL_SYNCS, MIGRATION_RECORDS
 from consensus.model.backup import BackupSchedule
 from consensus.model.migration_record import MigrationRecords
 from consensus.model.namespace import Name, strip_namespace
@@ -46,13 +46,13 @@ from consensus.queries.namespace_authorization import make_namespace_lookup
 from consensus.queries.volumes.architecture_warnings import warn_of_cross_architecture_move
 from consensus.queries.volumes.copy_records import (
     describe_unreachable_data,
-    explain_immovable_host_path,
     find_live_copy,
-    is_node_lost_or_removed,
     list_kept_copies,
     list_tasks_blocking_data_replacement,
     tracks_volume_copies,
 )
+from consensus.queries.volumes.host_path_homes import list_volume_users
+from consensus.queries.volumes.host_path_moves import warn_of_paths_elsewhere
 from consensus.queries.volumes.volume_groups import can_have_pool
 from consensus.store import secondary_indexes
 from consensus.store.name_resolution import find_or_make_row_key
@@ -67,7 +67,6 @@ from runtime.volumes.gateway import (
     FetchVolumeRequest,
     RestoreStoredBackupRequest,
 )
-from runtime.volumes.mounting.host_paths import FIND_PATHS
 from runtime.volumes.results import (
     ArrivedData,
     Compression,
@@ -533,21 +532,24 @@ async def move(call: Call) -> Response:
     A volume in the storage pool moves while its apps run, together with the volumes that are mounted with it, and the
     move continues if the request ends. Any other volume must not be mounted by a container.
 
-    A hostpath volume can move only if its node is lost or removed. Nothing is copied, so its directory must exist.
+    A hostpath volume with a node can move only if that node is lost or removed. Nothing is copied, so its directory
+    must exist. The users of that directory in all stacks follow, and `warnings` name those that stay.
     """
     volume = call.require_row_named_in_path(call.state.volumes, "volume_name", "volume")
-    if volume.type != "hostpath" or volume.node_id is None:
+    if volume.type != "hostpath" or (volume.is_per_node and call.state.feature_level < HOST_PATH_HOMES):
         require_local_volume(call)
     body = await call.decode_body(MoveBody)
-    source = require_volume_node_id(volume)
-    node = call.state.nodes.get(body.node)
-    if node is None or node.status is not NodeStatus.READY:
-        raise InvalidRequest(f"node: expected a node that is ready, got {body.node!r}")
+    source = "" if volume.is_per_node else require_volume_node_id(volume)
+    require_ready_node(call.state, body.node)
+    node = call.state.nodes[body.node]
     if node.id == source:
         raise Conflict(f"volume {volume.name!r} is already on node {source}")
     require_allowed_node(call.state, volume.namespace, node.id)
     if volume.type == "hostpath":
-        return await _reassign_host_path(call, volume, source, node.id)
+        message, warnings = await move_host_path_volume(call, volume, node.id)
+        return _audit_and_make_data_response(
+            call, volume.name, node.id, VolumeContents(0, 0), message, warnings=warnings
+        )
     if needs_live_move(call.state, volume, node.id):
         return await _move_volume_live(call, volume, node.id)
     _require_volume_unused(call, volume, node.id, other_way=suggest_live_move(call.state, volume))
@@ -565,26 +567,15 @@ async def move(call: Call) -> Response:
         node.id,
         done,
         f"Volume moved from {source}",
-        warnings=warn_of_cross_architecture_move(call.state, [volume.name], source, node.id),
+        warnings=[
+            *warn_of_cross_architecture_move(call.state, [volume.name], source, node.id),
+            *(
+                text
+                for spec in list_volume_users(call.state, [volume.name])
+                for text in warn_of_paths_elsewhere(call.state, spec, node.id)
+            ),
+        ],
     )
-
-
-async def _reassign_host_path(call: Call, volume: Volume, source: str, node_id: str) -> Response:
-    """Let a hostpath volume use the directory of the same path on another node."""
-    state, path = call.state, str(volume.path)
-    authorise_host_path_restore(call, "node")
-    if state.feature_level < HOST_PATH_MOVES:
-        raise translate_refusal(refuse_feature_level(state.feature_level, HOST_PATH_MOVES))
-    if not is_node_lost_or_removed(state, source):
-        raise Conflict(explain_immovable_host_path(volume))
-    if not await call.deps.nodes.call(node_id, FIND_PATHS, [path]):
-        raise Conflict(
-            f"node: {path} does not exist on node {node_id}: put the files there first. If a stack backs them up,"
-            f" `hivemind backup restore STACK --host-path {node_id}:{path}` restores them with that stack"
-        )
-    await call.propose(BindVolume(volume.name, source, node_id))
-    message = f"Volume now uses {path} on {node_id}; nothing was copied from {source}"
-    return _audit_and_make_data_response(call, volume.name, node_id, VolumeContents(0, 0), message)
 
 
 async def _move_volume_live(call: Call, volume: Volume, node_id: str) -> Response:

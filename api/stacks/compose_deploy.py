@@ -13,6 +13,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
+from api.deploy_engine.changes import refuse_changed_volume_locations
 from api.deploy_engine.decrypted import DecryptedValues
 from api.deploy_engine.deploying import deploy
 from api.deploy_engine.desired_state import DesiredObjects, Owner
@@ -194,6 +195,7 @@ async def _attempt_deploy(
     notes = (
         *warn_if_isolation_unenforced(call.state, objects.workloads),
         *namesakes,
+        *refuse_changed_volume_locations(call.state, name, objects),
         *warn_if_client_ignored_settings(body.source, settings),
     )
     objects = replace(objects, notes=(*objects.notes, *notes))

@@ -58,7 +58,7 @@ from consensus.queries.apps.first_start import choose_monitor_period_s
 from consensus.queries.apps.secret_and_config_rollouts import find_versions_to_roll_out
 from consensus.queries.backups.restores import is_held
 from consensus.queries.namespace_authorization import make_namespace_lookup
-from consensus.queries.nodes.stranded_tasks import list_stranded_volumes
+from consensus.queries.nodes.stranded_tasks import is_stranded
 from consensus.store.anonymous_volumes import describe_node_loss_data_risk
 from consensus.store.name_resolution import make_shortest_reference
 from consensus.store.state import State
@@ -358,7 +358,7 @@ def _compute_app_status(state: State, app: App, tasks: Sequence[Task]) -> str:
     if wanted and working >= wanted:
         return "running"
     failed = [task for task in replicas if _has_replica_failed(task) or is_state_unknown(state, task)]
-    failed += [task for task in replicas if task.is_unschedulable and list_stranded_volumes(state, task)]
+    failed += [task for task in replicas if task.is_unschedulable and is_stranded(state, task)]
     # A replica of an earlier version keeps receiving requests even though a port is closed.
     if failed and (working or any(task.serving and task.status.listens_on_wrong_port for task in failed)):
         return "degraded"

@@ -77,7 +77,7 @@ second_factor.py            two-factor authentication
 user.py                     users, API keys and revoked tokens
 volume.py                   volumes; anonymous_volume.py: anonymous volumes
 mount_sources.py            the mounted sources whose home a volume is
-host_path_home.py           the nodes that have the files of written host paths
+host_path_home.py           the nodes that have the files of written host paths; host_path_move.py: their moves
 container_file_transfer.py  copies files from a replica's container into new volumes
 volume_data_replacement.py  replaces a volume's data; volume_copy_tracking.py: tracks the copies of that data
 volume_group.py             replicated volumes; volume_writer_change.py: their handovers and failovers
@@ -119,6 +119,7 @@ from consensus.apply import (
     generic_rows,
     global_app,
     host_path_home,
+    host_path_move,
     idempotent_response,
     image_scan,
     image_update,
@@ -316,6 +317,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.EndVolumeAdoption: anonymous_volume.end_volume_adoption,
     commands.FinishDataTransfer: container_file_transfer.finish,
     commands.AllowHostPathFailover: host_path_home.allow_failover,
+    commands.MoveHostPath: host_path_move.move,
     commands.CreateBackupSchedule: volume_backup.create,
     commands.UpdateBackupSchedule: volume_backup.update_schedule,
     commands.DeleteBackupSchedule: volume_backup.delete,

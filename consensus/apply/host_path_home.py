@@ -7,7 +7,7 @@ further node, the alert `host-path-split` says so. It stays until it is acknowle
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Collection
 from shlex import quote
 
 from msgspec.structs import replace
@@ -31,6 +31,7 @@ from consensus.queries.volumes.host_path_homes import (
     list_overlapping_homes,
     list_overlapping_mounts,
     list_placed_tasks,
+    list_volume_users,
     map_data_paths,
     map_path_users,
 )
@@ -70,7 +71,7 @@ def _create(draft: Draft, path: str, writer: str, node_id: str) -> None:
     home = HostPathHome(path=path, node_id=home_id, users=users, other_nodes=tuple(sorted(nodes - {home_id})))
     draft.put(home)
     if len(nodes) > 1:
-        _report_split(draft, home)
+        report_split(draft, home)
 
 
 def _add_user(draft: Draft, home: HostPathHome, owner: str, node_id: str) -> None:
@@ -83,7 +84,7 @@ def _add_user(draft: Draft, home: HostPathHome, owner: str, node_id: str) -> Non
     if changed != home:
         draft.put(changed)
         if node_id not in home.node_ids or (former_id is not None and node_id != home.node_id):
-            _report_split(draft, changed)
+            report_split(draft, changed)
 
 
 def _select_existing_users(state: State, home: HostPathHome) -> dict[str, str]:
@@ -110,18 +111,12 @@ def _fail_over(draft: Draft, home: HostPathHome, writers: list[str], node_id: st
     _raise_alert(draft, home.path, str(home.node_id), f"{cause} behind on node {home.node_id}")
 
 
-def follow_volumes(draft: Draft, volumes: Iterable[str], former_id: str, node_id: str) -> None:
+def follow_volumes(draft: Draft, volumes: Collection[str], former_id: str, node_id: str) -> None:
     """Let the users of replicated volumes that have a new writer use their host paths on that node."""
     state = draft.state
     if not state.host_path_homes:
         return
-    volumes = frozenset(volumes)
-    rows = (
-        getattr(state, table)[key] for table in ("apps", "jobs") for key in state.find_rows_mounting(table, volumes)
-    )
-    for spec in (row.spec for row in rows):
-        if volumes.isdisjoint(each.name for each in list_bound_volumes(state, spec)):
-            continue
+    for spec in list_volume_users(state, volumes):
         for path, writes in map_data_paths(state, spec).items():
             for home in list_overlapping_homes(draft.state, path):
                 if has_several_replicas(state, spec.name) or home.users.get(spec.name, home.node_id) != former_id:
@@ -188,7 +183,7 @@ def derive_homes(draft: Draft) -> None:
                 _create(draft, path, owner, str(tasks[-1].node_id))
 
 
-def _report_split(draft: Draft, home: HostPathHome) -> None:
+def report_split(draft: Draft, home: HostPathHome) -> None:
     places = []
     for node_id in sorted(home.node_ids)[:10]:
         names = format_workloads(draft.state, (owner for owner, each in home.users.items() if each == node_id))

@@ -10,8 +10,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from consensus.apply import host_path_move, legacy_conflicts, pipeline_run, volume_copy_tracking
 from consensus.apply import job_run as runs
-from consensus.apply import legacy_conflicts, pipeline_run, volume_copy_tracking
 from consensus.apply.draft import Draft
 from consensus.apply.stack_migrations import mark_one_shots_completed
 from consensus.commands import (
@@ -333,6 +333,8 @@ def record_host_path_progress(draft: Draft, command: ReportHostPath) -> AnyOutco
         _fail_and_undo_if_loading(draft, row, command.problem)
         return Done()
     done = replace(path, is_fetched=True, is_applied=command.is_applied)
+    if command.is_applied:
+        done = replace(done, former_home=host_path_move.record_restore(draft, row.stack, path))
     paths = tuple(done if each is path else each for each in row.paths)
     row = replace(row, paths=paths, warnings=tuple(dict.fromkeys((*row.warnings, *command.warnings))))
     if command.is_applied:

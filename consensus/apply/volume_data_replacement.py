@@ -9,13 +9,13 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from consensus.apply import legacy_conflicts, volume_copy_tracking, volume_group
+from consensus.apply import host_path_move, legacy_conflicts, volume_copy_tracking, volume_group
 from consensus.apply.draft import Draft
 from consensus.apply.migration_records import set_volume_records
 from consensus.apply.task import delete_task_record, mark_for_removal
 from consensus.apply.volume import bind_unbound_volumes, create_missing_volumes, used_by
 from consensus.commands import BindVolume, ClaimCopy, EndDumpLoad, ResetVolume, RestoreKeptCopy, UndoVolume
-from consensus.log.feature_levels import HOST_PATH_MOVES, RESTORED_LINES
+from consensus.log.feature_levels import HOST_PATH_HOMES, HOST_PATH_MOVES, RESTORED_LINES
 from consensus.model.event import EventType
 from consensus.model.migration_record import MigrationRecords
 from consensus.model.namespace import format_for_command, strip_namespace
@@ -85,7 +85,10 @@ def bind_to_node(draft: Draft, command: BindVolume) -> AnyOutcome:
 
 
 def _bind_host_path(draft: Draft, volume: Volume, node_id: str) -> AnyOutcome:
-    if volume.node_id is None or not is_node_lost_or_removed(draft.state, volume.node_id):
+    is_stranded = volume.node_id is not None and is_node_lost_or_removed(draft.state, volume.node_id)
+    if draft.state.feature_level >= HOST_PATH_HOMES and (is_stranded or volume.is_per_node):
+        return host_path_move.move_volume(draft, volume, node_id)
+    if not is_stranded:
         return conflict(explain_immovable_host_path(volume))
     draft.put(replace(volume, node_id=node_id))
     return Done()

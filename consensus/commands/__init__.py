@@ -174,7 +174,7 @@ from consensus.commands.deployment import (
     RollbackDeployment,
 )
 from consensus.commands.domain import ReportDomains, SetDomainPage
-from consensus.commands.host_path_home import AllowHostPathFailover
+from consensus.commands.host_path_home import AllowHostPathFailover, MoveHostPath
 from consensus.commands.image_scan import RecordImageScan
 from consensus.commands.image_update import DeployNewImages, RecordImageCheck
 from consensus.commands.job import (
@@ -419,6 +419,7 @@ AnyCommand = (
     | EndVolumeAdoption
     | FinishDataTransfer
     | AllowHostPathFailover
+    | MoveHostPath
     | ResetVolume
     | SealMountOptions
     | RestoreKeptCopy

@@ -10,3 +10,10 @@ class AllowHostPathFailover(Command, frozen=True):
 
     node_id: str
     task_ids: list[str]
+
+
+class MoveHostPath(Command, frozen=True):
+    """Record that the files of a host path are now on `node_id`. Rejected while it is in use on another node."""
+
+    path: str
+    node_id: str

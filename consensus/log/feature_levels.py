@@ -110,7 +110,7 @@ from consensus.commands.database import (
 )
 from consensus.commands.deployment import AdvanceDeployment, CreateDeployment, DismissDeployment
 from consensus.commands.domain import ReportDomains, SetDomainPage
-from consensus.commands.host_path_home import AllowHostPathFailover
+from consensus.commands.host_path_home import AllowHostPathFailover, MoveHostPath
 from consensus.commands.image_scan import RecordImageScan
 from consensus.commands.image_update import DeployNewImages, RecordImageCheck
 from consensus.commands.job import ReleaseJob
@@ -662,6 +662,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     EndVolumeAdoption: 4,
     FinishDataTransfer: DATA_TRANSFERS,
     AllowHostPathFailover: HOST_PATH_HOMES,
+    MoveHostPath: HOST_PATH_HOMES,
     ResetVolume: 4,
     RestoreKeptCopy: 4,
     DeleteKeptCopy: 4,
@@ -821,6 +822,7 @@ _REPLICA = (
 FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Placement, "migrates"): MIGRATION_RECORDS,
     (ReportPaths, "kinds"): HOST_PATH_HOMES,
+    (PathRestore, "former_home"): HOST_PATH_HOMES,
     (Volume, "migrations"): MIGRATION_RECORDS,
     (Volume, "sources"): SOURCE_HOMES,
     (Volume, "separations"): SOURCE_HOMES,

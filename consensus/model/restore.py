@@ -153,6 +153,8 @@ class PathRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         keeps: lists of exclude patterns. Live files that any list excludes from backups are carried over into the
             restored contents.
         lost_node: the lost node that had the path, if this restore moves the path away from it.
+        former_home: the node on which the stack used the path until the restore moved its home, or "". An undo moves
+            the home back.
     """
 
     path: str
@@ -166,6 +168,7 @@ class PathRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_applied: bool = False
     backup: BackupReference | None = None
     lost_node: str = ""
+    former_home: str = ""
 
 
 class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):

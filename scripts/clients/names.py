@@ -182,6 +182,7 @@ def name_of(kind: type[Struct], names: Names) -> str:
 FILES: Mapping[str, str] = {
     "volume_copies": "volumes",
     "volume_moves": "volumes",
+    "host_path_moves": "volumes",
     "volume_undo": "volumes",
     "mount_homes": "stacks",
     "kept_copies": "volumes",
@@ -213,6 +214,7 @@ GROUPS: Mapping[str, str] = {
     "priority_classes": "apps",
     "volume_copies": "volumes",
     "volume_moves": "volumes",
+    "host_path_moves": "volumes",
     "volume_undo": "volumes",
     "mount_homes": "stacks",
     "kept_copies": "volumes",

@@ -360,15 +360,48 @@ async def test_the_files_of_the_last_deploy_are_kept(admin: Any, world: Any, mak
     assert (await olga.get("/security/secrets"))["secrets"] == []
 
 
-async def test_a_volume_keeps_its_settings_and_says_so(admin: Any) -> None:
-    def project(path: str) -> dict[str, Any]:
-        options = {"type": "nfs", "o": "addr=10.0.0.1,rw", "device": f":{path}"}
-        return {**PROJECT, "volumes": {"data": {"driver_opts": options}}}
+def _with_volume(options: dict[str, str] | None) -> dict[str, Any]:
+    return {**PROJECT, "volumes": {"data": {"driver_opts": options} if options else {}}}
 
-    for path, expected in (("/a", []), ("/a", []), ("/b", ["volume data: keeps its path /a: it already exists"])):
-        status, answer = await put(admin, project(path))
+
+def _nfs(path: str, server: str = "10.0.0.1", mode: str = "rw") -> dict[str, str]:
+    return {"type": "nfs", "o": f"addr={server},{mode}", "device": f":{path}"}
+
+
+def _bind(path: str) -> dict[str, str]:
+    return {"type": "none", "o": "bind", "device": path}
+
+
+async def test_a_volume_keeps_its_settings_and_says_so(admin: Any) -> None:
+    kept = ["volume data: keeps its mount_options rw: it already exists"]
+    for mode, expected in (("rw", []), ("rw", []), ("soft", kept)):
+        status, answer = await put(admin, _with_volume(_nfs("/a", mode=mode)))
         assert status == 200, answer
         assert [each for each in answer["warnings"] if each.startswith("volume")] == expected
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        (_nfs("/a"), _nfs("/b")),
+        (_nfs("/a"), _nfs("/a", server="10.0.0.2")),
+        (_bind("/a"), _bind("/b")),
+        (_bind("/a"), _nfs("/a")),
+        (None, _bind("/a")),
+    ],
+)
+async def test_a_new_location_of_a_volume_is_refused_until_it_is_renamed(
+    admin: Any, world: Any, old: dict[str, str] | None, new: dict[str, str]
+) -> None:
+    assert (await put(admin, _with_volume(old)))[0] == 200
+    before = world.fsm.state
+    status, error = await put(admin, _with_volume(new))
+    assert status == 400
+    assert "volumes.data.driver_opts: the volume exists as" in error["message"]
+    assert (world.fsm.state.volumes, world.fsm.state.apps) == (before.volumes, before.apps)
+    web = {"image": "nginx", "volumes": [{"type": "volume", "source": "moved", "target": "/data"}]}
+    assert (await put(admin, {"services": {"web": web}, "volumes": {"moved": {"driver_opts": new}}}))[0] == 200
+    assert new["device"].lstrip(":") == world.fsm.state.volumes["shop/moved"].path
 
 
 async def test_options_of_a_tmpfs_are_kept_or_named(admin: Any) -> None:

@@ -29,6 +29,7 @@ from consensus import commands
 from consensus.model.deployment import DeploymentAction
 from consensus.model.volume_copies import Comparison, make_unique_engine_name
 from runtime.ssrf_protection import UserUrlGuard
+from runtime.volumes.mounting.host_paths import FIND_PATHS
 from tests.api.conftest import NOW_S
 from tests.api.populated_world import (
     BACKUP,
@@ -151,6 +152,16 @@ async def _replace_data(world: PopulatedWorld) -> None:
 
 async def _lose_data(world: PopulatedWorld) -> None:
     await world.do(commands.ReportCopies("node-1", absent=(world.choose_copy_name("demo"),)))
+
+
+async def _write_to_host_path(world: PopulatedWorld) -> None:
+    binds = [{"host_path": "/srv/media", "mount_path": "/media"}]
+    await world.send("POST", "/deploy", {"name": "media", "image": "media:1", "replicas": 0, "binds": binds})
+
+    async def find_paths(_node_id: str, paths: list[str]) -> list[str]:
+        return paths
+
+    world.deps.nodes.handlers[FIND_PATHS] = find_paths
 
 
 async def _lose_writer(world: PopulatedWorld) -> None:
@@ -338,6 +349,7 @@ _CASES = {
     "POST /volumes/{volume_name}/snapshots": Case({"name": "new"}),
     "POST /volumes/{volume_name}/rollback": Case({"snapshot": "before"}),
     "POST /volumes/{volume_name}/move": Case({"node": "node-2"}),
+    "POST /host-paths/move": Case({"path": "/srv/media", "node": "node-2"}, before=[_write_to_host_path]),
     "DELETE /volumes/{volume_name}/move": Case(
         name="data", before=[_propose(commands.BeginHandover("data", "node-2", "move"))]
     ),

@@ -11,10 +11,12 @@ from consensus.model.backup_selection import is_within, split_node_and_path
 from consensus.model.mounts import normalize_path
 from consensus.model.node import strip_id_suffix
 from consensus.model.restore import PathRestore
+from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.queries.backups.restores import list_workloads
 from consensus.queries.security.owner_authorization import may_change_nodes
 from consensus.queries.volumes.copy_records import is_member, is_node_lost_or_removed
+from consensus.queries.volumes.host_path_homes import find_home_node, has_several_replicas, is_global
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -24,18 +26,27 @@ class NoHolder(Exception):
 
 
 def map_host_paths_to_nodes(state: State, stack: str) -> dict[str, set[str]]:
-    """Return the host paths of the stack's containers and volumes, with the nodes on which they are in use."""
+    """Return the host paths of the stack's containers and volumes, with the nodes that have the files they use."""
     nodes: dict[str, set[str]] = defaultdict(set)
     for volume in (state.volumes[key] for key in list_keys(state, "volumes", stack)):
         if volume.type == "hostpath" and volume.path:
-            nodes[normalize_path(volume.path)].update(filter(None, [volume.node_id]))
-            nodes[normalize_path(volume.path)].update(
-                each.node_id for each in state.list_tasks_mounting_volume(volume.name) if each.node_id
-            )
+            path, tasks = normalize_path(volume.path), state.list_tasks_mounting_volume(volume.name)
+            if volume.node_id:
+                nodes[path].update(filter(None, (volume.node_id, *(each.node_id for each in tasks))))
+                continue
+            for owner in {each.app for each in tasks} or {""}:
+                nodes[path].update(_collect_nodes(state, path, owner, [each for each in tasks if each.app == owner]))
     for spec in list_workloads(state, stack):
-        for path in spec.host_paths:
-            nodes[normalize_path(path)].update(each.node_id for each in state.list_app_tasks(spec.name) if each.node_id)
+        for path in map(normalize_path, spec.host_paths):
+            nodes[path].update(_collect_nodes(state, path, spec.name, state.list_app_tasks(spec.name)))
     return dict(nodes)
+
+
+def _collect_nodes(state: State, path: str, owner: str, tasks: Sequence[Task]) -> set[str]:
+    """Return the home of the path for an app or job, or without one the nodes of its `tasks`."""
+    is_spread = is_global(state, owner) or has_several_replicas(state, owner)
+    home_id = None if is_spread else find_home_node(state, path, owner)
+    return {home_id} if home_id else {each.node_id for each in tasks if each.node_id}
 
 
 def list_stranded_host_volumes(state: State, stack: str, paths: Sequence[PathRestore]) -> list[tuple[Volume, str]]:

@@ -25,6 +25,12 @@ def list_stranded_volumes(state: State, task: Task) -> list[Volume]:
     return [volume for volume in stranded if volume.node_id == stranded[0].node_id]
 
 
+def is_stranded(state: State, task: Task) -> bool:
+    """Return whether the task's volumes or host paths are on a node that cannot accept it now."""
+    homes = map_pinned_paths(state, task).values()
+    return bool(list_stranded_volumes(state, task)) or not all(_accepts_task(state, each, task) for each in homes)
+
+
 def explain_stranded_task(state: State, task: Task) -> str:
     """Explain where the task's data is, why it cannot run there, and which commands help. Return "" if it can run."""
     volumes = list_stranded_volumes(state, task)

@@ -9,6 +9,7 @@ databases.py              queries about managed PostgreSQL databases: WAL stream
 durable_responses.py      routes with `durable_responses`, which delay a response until its writes are on a mirror
 failover_losses.py        describes the writes that a failover left on the former writer, for one alert per stack
 host_path_homes.py        decides on which node an app or job must run because of its host paths
+host_path_moves.py        plans which users of a host path follow it to another node
 mirror_quota.py           computes how much mirrors and mounted automatic snapshots add to a tenant's storage usage
 pool_moves.py             decides which first starts and rollouts wait for a volume to move into the btrfs storage pool
 per_replica_volumes.py    queries about per-replica volumes, such as `data-2` for the second replica of an app

@@ -83,6 +83,13 @@ def list_bound_volumes(state: State, spec: WorkloadSpec) -> list[Volume]:
     return [volume for volume in volumes if volume is not None and volume.node_id is not None]
 
 
+def list_volume_users(state: State, volumes: Collection[str]) -> list[WorkloadSpec]:
+    """Return the current specs of the apps and jobs whose `list_bound_volumes` has one of `volumes`."""
+    apps = [state.apps[key].spec for key in state.find_rows_mounting("apps", volumes)]
+    specs = (*apps, *(state.jobs[key].spec for key in state.find_rows_mounting("jobs", volumes)))
+    return [spec for spec in specs if any(each.name in volumes for each in list_bound_volumes(state, spec))]
+
+
 def may_run_on(state: State, spec: WorkloadSpec, node: Node) -> bool:
     """Return whether the node affinity and the tenant of `spec` allow the node."""
     try:

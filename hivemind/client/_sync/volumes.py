@@ -127,10 +127,17 @@ class SyncVolumeMethods(SyncOperations):
         A volume in the storage pool moves while its apps run, together with the volumes that are mounted with it,
         and the move continues if the request ends. Any other volume must not be mounted by a container.
 
-        A hostpath volume can move only if its node is lost or removed. Nothing is copied, so its directory must
-        exist.
+        A hostpath volume with a node can move only if that node is lost or removed. Nothing is copied, so its
+        directory must exist. The users of that directory in all stacks follow, and `warnings` name those that stay.
         """
         return typed(self.post(f"/volumes/{path_part(name)}/move", {"node": node}), models.VolumeData)
+
+    def move_host_path(self, path: str, node: str) -> models.HostPathMoved:
+        """Let the apps and jobs of all stacks use a host path, and the paths inside it, on another node.
+
+        Nothing is copied, so the path must exist there. Its users on available nodes must be stopped.
+        """
+        return typed(self.post("/host-paths/move", {"path": path, "node": node}), models.HostPathMoved)
 
     def cancel_volume_move(self, name: str) -> models.Done:
         """Cancel the move of a volume in the storage pool.

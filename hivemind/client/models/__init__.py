@@ -438,6 +438,7 @@ from hivemind.client.models.volume_files import (
     VolumeFile,
 )
 from hivemind.client.models.volumes import (
+    HostPathMoved,
     KeptCopy,
     KeptFile,
     KeptFileList,
@@ -541,6 +542,7 @@ __all__ = [
     "HelmRepository",
     "HelmTemplate",
     "History",
+    "HostPathMoved",
     "HostPort",
     "Identity",
     "IgnoredFile",

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from hivemind.client.models.nodes import VolumeCopy
 
@@ -27,6 +27,15 @@ class Promotion(Struct, frozen=True, kw_only=True):
     loss: str
     warnings: list[str]
     message: str
+
+
+class HostPathMoved(Struct, frozen=True, kw_only=True):
+    """The new location of a host path. `warnings` name the apps and jobs that stay, or that cannot start yet."""
+
+    path: str
+    node_id: str
+    message: str
+    warnings: list[str] = field(default_factory=list)
 
 
 class Replacement(Struct, frozen=True, kw_only=True):

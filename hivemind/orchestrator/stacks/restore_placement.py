@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
-from consensus.apply import volume_group
+from consensus.apply import host_path_move, volume_group
 from consensus.apply.draft import Draft
 from consensus.apply.name_resolution import to_user_facing_spec
 from consensus.apply.restore_swap import bind_restored_host_volumes
@@ -227,6 +227,7 @@ def _make_post_restore_draft(
             [p for p in mounted if is_within(normalize_path(p), restored.path)],
         )
         draft.put_node(replace(node, host_paths=node.host_paths | dict.fromkeys([restored.path, *paths], True)))
+        host_path_move.record_restore(draft, stack, restored)
     return draft
 
 

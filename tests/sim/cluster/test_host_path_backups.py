@@ -311,3 +311,25 @@ def test_a_hostpath_volume_of_a_lost_node_moves_to_its_restored_directory(simula
         cluster.wait_ready([1, 2, 3])
         wait_until(lambda: len(cluster.list_running()) == 1, 300, "the end of the old container", poll_s=5)
         assert list_nodes() == [new]
+
+
+def test_a_restore_on_another_node_takes_the_service_along(simulate, tmp_path):
+    shop = Media(cluster := simulate(nodes=3), tmp_path)
+    web = {"image": "busybox:local", "pull_policy": "never", "command": ["sleep", "99999"]}
+    web["volumes"] = [f"{shop.path}:/media", "thumbnails:/thumbnails"]
+    (tmp_path / "project").mkdir()
+    file = tmp_path / "project/compose.yaml"
+    file.write_text(json.dumps({"services": {"web": web}, "volumes": {"thumbnails": {}}}))
+    shop.run("stack", "deploy", "-f", file, "shop")
+    shop.run("backup", "set", "shop", "--include", shop.path)
+    shop.run("backup", "run")
+
+    def list_nodes():
+        return [each["node_id"] for each in shop.read("container", "ls", "-n", "shop") if each["status"] == "running"]
+
+    (old,) = list_nodes()
+    new = next(node.name for node in cluster.nodes if node.name != old)
+    shop.restore("--host-path", f"{new}:{shop.path}")
+    assert list_nodes() == [new]
+    shop.run("backup", "undo", "shop")
+    assert list_nodes() == [old]

@@ -27,19 +27,24 @@ _FIRST_POLL_DELAY_S = 0.3
 @click.option("--cancel", is_flag=True, help="Cancel the move of a pooled volume. Omit NODE.")
 @pass_session
 def move(session: Session, name: str, node: str | None, cancel: bool) -> None:
-    """Move a volume to NODE, and wait for it.
+    """Move a volume or a host path to NODE, and wait for it.
 
     A pooled volume moves while its apps run, together with their other volumes. The apps stop only for the final sync.
-    For other volumes, the apps must be stopped and no job may be using them. A hostpath volume of a lost node moves
-    without its files.
+    For other volumes, the apps must be stopped and no job may be using them.
+
+    NAME can be a host path, such as /media. A host path or hostpath volume moves without its files, for all stacks.
     """
     path = f"/volumes/{path_part(name)}"
     if cancel == (node is not None):
         raise click.UsageError("expected either NODE or --cancel")
+    if node is None and name.startswith("/"):
+        raise click.UsageError("expected NODE: the move of a host path is immediate, and cannot be cancelled")
     if node is None:
         print_in_output_format(session.output, session.ask(lambda client: client.delete(f"{path}/move")))
         return
-    if session.ask(lambda client: _is_in_storage_pool(client, path)):
+    if name.startswith("/"):
+        answer = session.ask(lambda client: client.post("/host-paths/move", {"path": name, "node": node}))
+    elif session.ask(lambda client: _is_in_storage_pool(client, path)):
         answer = session.run(lambda client: _move_with_progress(client, path, node))
     else:
         answer = session.ask(lambda client: post_with_long_timeout(client, f"{path}/move", {"node": node}))

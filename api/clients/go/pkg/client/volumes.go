@@ -100,6 +100,15 @@ func (c *Client) MoveVolume(ctx context.Context, name, node string) (*types.Volu
 	return one[types.VolumeData](ctx, c, post, "/volumes/"+part(name)+"/move", body)
 }
 
+// MoveHostPath lets the apps and jobs of all stacks use a host path, and the paths inside it, on another node.
+func (c *Client) MoveHostPath(ctx context.Context, path, node string) (*types.HostPathMoved, error) {
+	body := struct {
+		Path string `json:"path"`
+		Node string `json:"node"`
+	}{path, node}
+	return one[types.HostPathMoved](ctx, c, post, "/host-paths/move", body)
+}
+
 // CancelVolumeMove cancels the move of a volume in the storage pool.
 func (c *Client) CancelVolumeMove(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/volumes/"+part(name)+"/move", nil)

@@ -299,6 +299,15 @@ type StoredSource struct {
 	RequireUndo *bool `json:"require_undo,omitempty"`
 }
 
+// HostPathMoved is the new location of a host path. Warnings name the apps and jobs that stay, or that cannot start
+// yet.
+type HostPathMoved struct {
+	Path     string   `json:"path"`
+	NodeID   string   `json:"node_id"`
+	Message  string   `json:"message"`
+	Warnings []string `json:"warnings"`
+}
+
 // Replacement is a preview of how a restore, rollback, reset or undo would affect a volume's data.
 type Replacement struct {
 	Name      string `json:"name"`
