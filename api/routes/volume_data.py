@@ -17,7 +17,7 @@ from msgspec import Struct, field
 from api.admission.data_placement import may_store_namespace_data, require_allowed_node
 from api.dispatch.call import Call
 from api.dispatch.operation_lock import lock_volume
-from api.http.errors import Conflict, InvalidRequest
+from api.http.errors import Conflict, InvalidRequest, translate_refusal
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response, StreamedResponse
 from api.http.streamed_bodies import VolumeArchiveBody

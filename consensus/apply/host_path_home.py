@@ -24,6 +24,7 @@ from consensus.model.task import Task
 from consensus.outcomes import AnyOutcome, Done
 from consensus.queries.volumes.host_path_homes import (
     format_workloads,
+    get_owner,
     has_several_replicas,
     is_global,
     is_lost,
@@ -41,7 +42,8 @@ from consensus.store.state import State
 
 def record_placement(draft: Draft, task: Task) -> None:
     """Record that a task which has just been placed uses its host paths on its node."""
-    if draft.state.feature_level < HOST_PATH_HOMES or is_global(draft.state, task.app):
+    owner = get_owner(draft.state, task)
+    if draft.state.feature_level < HOST_PATH_HOMES or is_global(draft.state, owner):
         return
     node = draft.state.nodes[str(task.node_id)]
     for path, writes in map_data_paths(draft.state, draft.state.resolve_task_spec(task)).items():
@@ -49,11 +51,11 @@ def record_placement(draft: Draft, task: Task) -> None:
             continue
         for home in list_overlapping_homes(draft.state, path):
             if writes and home.node_id == task.failover_from != node.id and is_within(home.path, path):
-                _fail_over(draft, home, [task.app], node.id)
+                _fail_over(draft, home, [owner], node.id)
             else:
-                _add_user(draft, home, task.app, node.id)
-        if writes and path not in draft.state.host_path_homes and not has_several_replicas(draft.state, task.app):
-            _create(draft, path, task.app, node.id)
+                _add_user(draft, home, owner, node.id)
+        if writes and path not in draft.state.host_path_homes and not has_several_replicas(draft.state, owner):
+            _create(draft, path, owner, node.id)
 
 
 def _create(draft: Draft, path: str, writer: str, node_id: str) -> None:
@@ -175,10 +177,10 @@ def forget_cluster(draft: Draft) -> None:
 def derive_homes(draft: Draft) -> None:
     """Record the homes of the host paths that placed tasks write to, on the nodes where those tasks are."""
     state = draft.state
-    for owner, row in sorted((*state.apps.items(), *state.jobs.items()), key=lambda item: item[0]):
+    for owner in sorted((*state.apps, *state.jobs)):
         if is_global(state, owner) or has_several_replicas(state, owner):
             continue
-        for path, writes in map_data_paths(state, row.spec).items():
+        for path, writes in map_data_paths(state, (state.apps.get(owner) or state.jobs[owner]).spec).items():
             if writes and path not in draft.state.host_path_homes and (tasks := list_placed_tasks(state, owner, path)):
                 _create(draft, path, owner, str(tasks[-1].node_id))
 

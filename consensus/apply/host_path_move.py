@@ -45,8 +45,8 @@ def move_volume(draft: Draft, volume: Volume, node_id: str) -> AnyOutcome:
 def _move_if_allowed(draft: Draft, plan: PathMove, volume: Volume | None = None) -> AnyOutcome:
     if reason := explain_move_refusal(draft.state, plan, volume):
         return conflict(reason)
-    for each in plan.volumes:
-        draft.put(replace(each, node_id=plan.node_id))
+    for directory in plan.volumes:
+        draft.put(replace(directory, node_id=plan.node_id))
     _record(draft, plan)
     # Otherwise a replica would continue with the old files if its lost node returned.
     for owner in plan.followers:

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from consensus.model.namespace import format_for_command
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
-from consensus.queries.volumes.host_path_homes import map_path_users, suggest_path_move
+from consensus.queries.volumes.host_path_homes import list_paths_used_on, suggest_path_move
 from consensus.queries.volumes.volume_groups import find_volume_group
-from consensus.store import secondary_indexes
 from consensus.store.state import State
 
 _MAX_NAMED = 5
@@ -49,12 +48,7 @@ def describe_left_behind(state: State, node_id: str) -> list[str]:
     ]
     if len(left) > _MAX_NAMED:
         warnings.append(f"so do {len(left) - _MAX_NAMED} more volumes")
-    paths = [
-        path
-        for path in state.find(secondary_indexes.HOMES_BY_NODE, node_id)
-        if any(state.host_path_homes[path].users.get(owner) == node_id for owner in map_path_users(state, path))
-    ]
-    if paths:
+    if paths := list_paths_used_on(state, node_id):
         warnings.append(
             f"the files of host path {', '.join(paths)} stay on this machine, and their apps then start without them:"
             f" {suggest_path_move(*paths[:_MAX_NAMED])}"

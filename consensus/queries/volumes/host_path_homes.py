@@ -69,6 +69,12 @@ def map_data_paths(state: State, spec: WorkloadSpec) -> dict[str, bool]:
     return dict(sorted(paths.items()))
 
 
+def get_owner(state: State, task: Task) -> str:
+    """Return the key of the task's app or job. A deployment's hook counts as a part of its app."""
+    deployment = state.deployments.get(task.app) if task.run else None
+    return task.app if deployment is None else deployment.app
+
+
 def is_global(state: State, owner: str) -> bool:
     return (app := state.apps.get(owner)) is not None and app.spec.is_global
 
@@ -102,7 +108,8 @@ def may_run_on(state: State, spec: WorkloadSpec, node: Node) -> bool:
 
 def map_pinned_paths(state: State, task: Task) -> dict[str, str]:
     """Map each host path that pins the task to the node on which the task must run."""
-    if not state.host_path_homes or is_global(state, task.app) or has_several_replicas(state, task.app):
+    owner = get_owner(state, task)
+    if not state.host_path_homes or is_global(state, owner) or has_several_replicas(state, owner):
         return {}
     spec = state.resolve_task_spec(task)
     paths = map_data_paths(state, spec)
@@ -116,8 +123,9 @@ def _find_pin(state: State, task: Task, spec: WorkloadSpec, path: str, *, writes
     volumes, homes = list_bound_volumes(state, spec), list_overlapping_homes(state, path)
     if any(each.type == "hostpath" and is_within(path, normalize_path(each.path or "")) for each in volumes):
         return None  # The volume names its own node.
+    owner = get_owner(state, task)
     left = task.failover_from if is_lost(state, task.failover_from) else ""
-    recorded = _collect_recorded_nodes((home for home in homes if home.node_id is not None), task.app) - {left}
+    recorded = _collect_recorded_nodes((home for home in homes if home.node_id is not None), owner) - {left}
     home_nodes = _collect_home_nodes([home for home in homes if home.node_id != left], path)
     home_id = next(iter(home_nodes)) if len(home_nodes) == 1 else None
     if home_id is not None and not may_run_on(state, spec, state.nodes[home_id]):
@@ -178,7 +186,8 @@ def list_placed_tasks(state: State, owner: str, path: str) -> list[Task]:
 
 def list_unchecked_paths(state: State, task: Task) -> frozenset[str]:
     """Return the task's host paths, as spelled in its spec, that a schedulable node has yet to check for files."""
-    if state.feature_level < HOST_PATH_HOMES or is_global(state, task.app) or has_several_replicas(state, task.app):
+    owner = get_owner(state, task)
+    if state.feature_level < HOST_PATH_HOMES or is_global(state, owner) or has_several_replicas(state, owner):
         return frozenset()
     spec = state.resolve_task_spec(task)
     nodes = [node for node in state.nodes.values() if node.schedulable and len(node.host_paths) < MAX_HOST_PATHS]
@@ -203,17 +212,18 @@ class NodePreferences:
         of its paths can run.
         """
         state = self._state
-        if state.feature_level < HOST_PATH_HOMES or is_global(state, task.app):
+        owner = get_owner(state, task)
+        if state.feature_level < HOST_PATH_HOMES or is_global(state, owner):
             return ()
         own, written, filled, others = (list[Collection[str | None]]() for _ in range(4))
         for path, writes in map_data_paths(state, state.resolve_task_spec(task)).items():
             homes = list_overlapping_homes(state, path)
-            if has_several_replicas(state, task.app):
+            if has_several_replicas(state, owner):
                 written += [] if writes else [_collect_home_nodes(homes, path)]
                 continue
             kinds = {node.id: node.find_path_kind(path) for node in state.nodes.values()}
-            placed = {each.node_id for each in list_placed_tasks(state, task.app, path)[-1:]}
-            former = _collect_recorded_nodes(homes, task.app) or placed
+            placed = {each.node_id for each in list_placed_tasks(state, owner, path)[-1:]}
+            former = _collect_recorded_nodes(homes, owner) or placed
             own.append([each for each in former if writes or kinds[str(each)] != "empty"])
             written.append({node_id for home in homes for node_id in home.node_ids})
             filled.append([node_id for node_id, kind in kinds.items() if kind == "files"])
@@ -255,6 +265,15 @@ def depends_on_local_files(state: State, task: Task) -> bool:
         and (not has_several_replicas(state, task.app) or (not writes and bool(list_overlapping_homes(state, path))))
         for path, writes in map_data_paths(state, state.resolve_task_spec(task)).items()
     )
+
+
+def list_paths_used_on(state: State, node_id: str) -> list[str]:
+    """Return the written host paths whose files an existing app or job has on the node."""
+    return [
+        path
+        for path in state.find(secondary_indexes.HOMES_BY_NODE, node_id)
+        if any(state.host_path_homes[path].users.get(owner) == node_id for owner in map_path_users(state, path))
+    ]
 
 
 def suggest_path_move(*paths: str) -> str:

@@ -21,6 +21,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.node import NodeStatus
 from consensus.outcomes import Deployed, Refusal, conflict
 from consensus.queries.namespace_authorization import WORKLOADS, make_namespace_lookup
+from consensus.queries.volumes.host_path_homes import map_pinned_paths
 from consensus.store.name_resolution import find_or_make_row_key
 from consensus.store.state import State
 from hivemind.orchestrator.apps import global_apps, replicas
@@ -91,6 +92,10 @@ def simulate_replica_placement(draft: Draft, spec: AppSpec) -> list[Placement]:
     _remove_existing_app(draft, spec)
     if not isinstance(outcome := apply_command(draft, DeployApp(spec)), Deployed):
         return []
+    # As in a failover, host paths on a lost node only delay the replicas.
+    for task_id in outcome.task_ids:
+        for node_id in map_pinned_paths(draft.state, draft.state.tasks[task_id]).values():
+            apply_command(draft, AllowHostPathFailover(node_id, [task_id]))
     state = draft.state
     tasks = [
         replace(each, demand=each.demand.assume_unchecked_paths_exist())

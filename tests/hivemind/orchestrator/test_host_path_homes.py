@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
 from consensus import commands as c
+from consensus.apply.draft import Draft
+from consensus.log.entry import CommandId
 from consensus.log.feature_levels import HOST_PATH_HOMES, LEVEL
 from consensus.model.alert import AlertKind
+from consensus.model.deployment import Change
 from consensus.model.host_path_home import PathKind
 from consensus.model.job import JobSpec
 from consensus.model.mounts import BindMount, VolumeMount
 from consensus.model.scheduler_settings import SchedulerSettings
+from consensus.model.update_strategy import RollingUpdate
 from consensus.model.volume import Volume
 from consensus.queries.nodes.drain import measure_drain_progress
 from consensus.queries.nodes.leave_checks import describe_left_behind
 from consensus.queries.volumes.host_path_homes import find_home_node
+from hivemind.cloud.pools.scale_down import explain_why_node_is_kept
 from hivemind.orchestrator.nodes import rescheduling
+from hivemind.orchestrator.placing.dry_run import simulate_replica_placement
 from hivemind.orchestrator.scheduler.balance import Balancer
 from hivemind.orchestrator.scheduler.capacity import ReservedResourcesCache
 from hivemind.orchestrator.scheduler.node_load_and_distance import NodeLoadAndCoordinates
@@ -232,3 +239,26 @@ def test_the_upgrade_records_homes_and_splits_and_restarts_nothing() -> None:
     assert [site.nodes_of(name) for name in ("web", "one", "two")] == [["n3"], ["n3"], ["n2"]]
     site.run(c.SetMaintenance("n2", enable=True, drain=True))
     assert site.nodes_of("two") == ["n3"], "a path that several nodes use pins nothing"
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+def test_a_hook_counts_as_its_app(replicas: int) -> None:
+    site = Site()
+    site.start_on("n3", deploy("web", "/media", replicas=replicas))
+    homes = site.state.host_path_homes
+    strategy = msgspec.convert({"hooks": {"pre": {"command": "true"}}}, RollingUpdate)
+    site.run(c.CreateDeployment("web", Change(image="new"), strategy, execute=True))
+    (hook,) = (task for task in site.state.tasks.values() if task.run)
+    assert (hook.node_id == "n3") is (replicas == 1)
+    assert site.state.host_path_homes == homes
+
+
+def test_a_restore_does_not_wait_for_the_host_path_of_a_lost_node(site: Site) -> None:
+    site.lose("n3")
+    draft = Draft(site.state, index=site.fsm.index + 1, time_s=2000.0, command_id=CommandId("dry-run", 1))
+    (placed,) = simulate_replica_placement(draft, deploy("web", "/media").spec)
+    assert placed.node_id in ("n1", "n2")
+
+
+def test_a_node_pool_keeps_the_home(site: Site) -> None:
+    assert explain_why_node_is_kept(site.state, site.state.nodes["n3"], ()) == "it has the files of host path /media"
