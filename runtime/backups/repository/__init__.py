@@ -14,7 +14,7 @@ legacy_file_backups    the backup format for volumes below feature level 7
 image_blobs            image blobs, split into parts of bounded size
 wal_base_backups       the WAL archive folder, and which recovery points are its base backups
 object_names           the names of image blobs and base backups
-inventory              lists a stack's objects, including tombstones and orphans
+stack_objects          lists a stack's objects, including tombstones and orphans
 pruning                deletes expired recovery points and their data
 integrity_check        finds damaged recovery points
 integrity_check_cache  limits full walks over all directory trees to one a day

@@ -12,10 +12,10 @@ from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import ImageBlobReader
 from runtime.backups.repository.integrity_check_cache import LastCheck, is_due
 from runtime.backups.repository.integrity_findings import IntegrityFindings
-from runtime.backups.repository.inventory import StackFolders, StackObjectInventory
 from runtime.backups.repository.restic.blobs import open_blobs
 from runtime.backups.repository.restic.lost_blobs import map_lost_packs_by_tree
 from runtime.backups.repository.restic.store import SNAPSHOTS, run_each_concurrently
+from runtime.backups.repository.stack_objects import StackFolders, StackObjects
 from runtime.volumes.backups.retries import ignore_rejected_write
 
 
@@ -29,7 +29,7 @@ class StackIntegrityCheck:
     async def run(self, *, rereads: bool) -> IntegrityFindings:
         """Run the check. With `rereads`, also download each point's manifest, small records and snapshot files."""
         folders, damaged = self._folders, self._damaged
-        found = await folders.take_inventory(reread=rereads)
+        found = await folders.list_stack_objects(reread=rereads)
         points = found.listing.points
         if rereads:
             await self._verify_metadata_objects(found)
@@ -55,7 +55,7 @@ class StackIntegrityCheck:
             orphans={key: names for key, names in self._describe_orphans(found).items() if key not in listed},
         )
 
-    def _describe_orphans(self, found: StackObjectInventory) -> dict[str, tuple[str, ...]]:
+    def _describe_orphans(self, found: StackObjects) -> dict[str, tuple[str, ...]]:
         data, restic = self._folders.data, self._folders.restic
         return {
             key: (
@@ -65,7 +65,7 @@ class StackIntegrityCheck:
             for key, each in found.map_orphans_by_point(self._before_s).items()
         }
 
-    async def _verify_metadata_objects(self, found: StackObjectInventory) -> None:
+    async def _verify_metadata_objects(self, found: StackObjects) -> None:
         """Read the specs and checksums of all recovery points, and the objects marked as damaged.
 
         The damaged objects may have become readable again.

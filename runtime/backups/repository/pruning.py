@@ -1,6 +1,6 @@
 """Prunes a stack's backups: deletes expired recovery points, and then the data that they no longer need.
 
-Data is deleted only if a tombstone, a marker for an expired or failed backup, releases it. See `inventory`.
+Data is deleted only if a tombstone, a marker for an expired or failed backup, releases it. See `stack_objects`.
 """
 
 from __future__ import annotations
@@ -21,22 +21,22 @@ from consensus.model.recovery_point import (
 )
 from runtime.backups.repository.errors import PointPinned, RepositoryDamaged, suggest_point_removal_commands
 from runtime.backups.repository.integrity_check_cache import LastCheck, is_due
-from runtime.backups.repository.inventory import (
-    DAMAGED,
-    EXPIRED,
-    FAILED,
-    OrphanedBackupData,
-    StackFolders,
-    StackObjectInventory,
-    backup_began_before,
-    list_needed_objects,
-    parse_point_id,
-)
 from runtime.backups.repository.legacy_file_backups import require_objects_present
 from runtime.backups.repository.manifests import PointListing
 from runtime.backups.repository.restic.blobs import open_blobs
 from runtime.backups.repository.restic.pruning import PackPruner
 from runtime.backups.repository.restic.store import SNAPSHOTS
+from runtime.backups.repository.stack_objects import (
+    DAMAGED,
+    EXPIRED,
+    FAILED,
+    OrphanedBackupData,
+    StackFolders,
+    StackObjects,
+    backup_began_before,
+    list_needed_objects,
+    parse_point_id,
+)
 from runtime.volumes.backups.retries import ignore_rejected_write
 from runtime.volumes.backups.store import StoreError
 
@@ -99,7 +99,7 @@ async def delete_unpinned_points(folders: StackFolders, points: Sequence[Recover
 
 async def delete_orphan_or_damaged(folders: StackFolders, key: str) -> None:
     """Delete an orphan, or a point with a damaged manifest, at a user's request. Raises PointPinned."""
-    found = await folders.take_inventory(reread=True)
+    found = await folders.list_stack_objects(reread=True)
     if key in found.listing.pinned:
         raise PointPinned(folders.name, key)
     if (orphan := found.map_orphans_by_point(math.inf).get(key)) is None and key not in found.listing.damaged:
@@ -129,7 +129,7 @@ class StackBackupPruner:
         async with self._resources:
             needs_repair = await self._last.invalidate_if_damage_suspected(folders.restic)
             expired = await self._expire_due_points(keep, protect)
-            found = await folders.take_inventory()
+            found = await folders.list_stack_objects()
             # This listing also includes any point that a former leader has completed in the meantime.
             found.listing = await folders.manifests.read_all(folders.name)
             require_intact_manifests(folders.name, found.listing)
@@ -187,7 +187,7 @@ class StackBackupPruner:
         return expired
 
     async def _remove_unused_data_objects(
-        self, found: StackObjectInventory, released: set[str], orphans: Iterable[OrphanedBackupData]
+        self, found: StackObjects, released: set[str], orphans: Iterable[OrphanedBackupData]
     ) -> tuple[int, set[str]]:
         """Delete unused objects from the data folder.
 
@@ -204,7 +204,7 @@ class StackBackupPruner:
         await self._folders.write_tombstones((pending := {name + EXPIRED for name in held}) - found.tombstones)
         return sum(found.objects[name] for name in unused - held), pending
 
-    async def _prune_and_repair_snapshots(self, found: StackObjectInventory, released: set[str]) -> int:
+    async def _prune_and_repair_snapshots(self, found: StackObjects, released: set[str]) -> int:
         """Delete the released restic snapshots, rewrite missing ones, and return the freed bytes."""
         store, listed = self._folders.restic, found.listing.ids
         if problem := await store.describe_held_restic_lock(exclusive_only=False):

@@ -51,7 +51,6 @@ from runtime.backups.repository.image_blobs import ImageBlobReader
 from runtime.backups.repository.integrity_check import StackIntegrityCheck
 from runtime.backups.repository.integrity_check_cache import LastCheck, is_due, is_small
 from runtime.backups.repository.integrity_findings import IntegrityFindings
-from runtime.backups.repository.inventory import DAMAGED, EXPECTED, FAILED, StackFolders
 from runtime.backups.repository.legacy_file_backups import (
     IncrementalDirectoryBackup,
     Progress,
@@ -77,6 +76,7 @@ from runtime.backups.repository.restic.restoring import restore_snapshot
 from runtime.backups.repository.restic.snapshot_metadata import PROJECT_TAG
 from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, SNAPSHOTS
 from runtime.backups.repository.restic_stores import ResticStores, hash_passphrase
+from runtime.backups.repository.stack_objects import DAMAGED, EXPECTED, FAILED, StackFolders
 from runtime.volumes.archives.archive import CHUNK_BYTES, ArchiveError, compress_chunks, unpack_tar
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
 from runtime.volumes.backups.location import Location, open_location
@@ -601,7 +601,7 @@ class Repository:
         unlisted = list[OrphanOrDamagedPoint]()
         for incarnation in await self.list_incarnations():
             for stack in [name] if name else await self._list_stacks(incarnation):
-                found = await self._open_stack_folders(stack, incarnation).take_inventory(reread=True)
+                found = await self._open_stack_folders(stack, incarnation).list_stack_objects(reread=True)
                 keys = (*found.map_orphans_by_point(math.inf), *found.listing.damaged)
                 unlisted += (OrphanOrDamagedPoint(incarnation, stack, key) for key in keys)
         return unlisted
@@ -631,7 +631,7 @@ class Repository:
         """Mark these point IDs as failed backups, unless they have a manifest, so that a prune deletes their data."""
         if failed:
             folders = self._open_stack_folders(name, self._require_incarnation())
-            found = await folders.take_inventory(with_snapshots=False)
+            found = await folders.list_stack_objects(with_snapshots=False)
             await folders.write_tombstones({run + FAILED for run in set(failed) - found.listing.ids} - found.tombstones)
 
     async def mark_missing_point_as_orphan(self, name: str, point_id: str) -> None:
@@ -708,7 +708,7 @@ class Repository:
         """
         absent = list[tuple[str, str]]()
         for stack in [name] if name else await self._list_stacks(self.incarnation):
-            found = await self._open_stack_folders(stack, self.incarnation).take_inventory(with_snapshots=False)
+            found = await self._open_stack_folders(stack, self.incarnation).list_stack_objects(with_snapshots=False)
             require_intact_manifests(stack, found.listing)
             for key, orphan in found.map_orphans_by_point(math.inf).items():
                 if key in found.listing.pinned or orphan.was_completed:

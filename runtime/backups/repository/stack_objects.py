@@ -60,7 +60,7 @@ class OrphanedBackupData:
 
 
 @dataclass
-class StackObjectInventory:
+class StackObjects:
     """The listing of a stack's objects in the repository.
 
     Attributes:
@@ -113,7 +113,7 @@ class StackFolders:
     restic: ResticStore
     scratch: Path | None
 
-    async def take_inventory(self, *, reread: bool = False, with_snapshots: bool = True) -> StackObjectInventory:
+    async def list_stack_objects(self, *, reread: bool = False, with_snapshots: bool = True) -> StackObjects:
         """List the manifests, tombstones and snapshots.
 
         They are listed in this order, so that a concurrent prune causes no false orphans.
@@ -122,7 +122,7 @@ class StackFolders:
         tombstones = {name for name in sizes if name.endswith((EXPIRED, FAILED)) and parse_point_id(name)}
         marked = {name.removesuffix(DAMAGED) for name in sizes if name.endswith(DAMAGED)}
         objects = {name: size for name, size in sizes.items() if not name.endswith((EXPIRED, FAILED, DAMAGED))}
-        found = StackObjectInventory(listing, objects, tombstones, marked)
+        found = StackObjects(listing, objects, tombstones, marked)
 
         async def read_stray(name: str) -> None:
             snapshot = await self.restic.read_snapshot(name)
@@ -137,7 +137,7 @@ class StackFolders:
 
     async def warn_of_absent(self, after: str, until_s: float) -> list[str]:
         """Return a warning if a point newer than the ID `after`, up to `until_s`, has data but no manifest."""
-        orphans = (await self.take_inventory(with_snapshots=False)).map_orphans_by_point(math.inf)
+        orphans = (await self.list_stack_objects(with_snapshots=False)).map_orphans_by_point(math.inf)
         absent = [
             key for key, each in orphans.items() if each.was_completed and parse_time_from_point_id(key) <= until_s
         ]
