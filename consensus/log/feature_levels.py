@@ -300,6 +300,8 @@ RECORDED_RECOVERIES = 9
 """From this level on, a forced recovery records the nodes that have yet to rejoin, and advances the API's index."""
 PARTIAL_RESTORES = 9
 """From this level on, a restore can replace only some of a stack's data, and an undo skips unreachable data."""
+INVENTORIES = 9
+"""From this level on, backups write inventories, which an older node would not update when it deletes a point."""
 REDIRECT_ADVICE = 9
 """From this level on, the alert about an unserved redirect advises a command without a port."""
 UDP_ALERTS = 8
@@ -1106,6 +1108,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.STACK_BACKUP_FAILED: BACKUP_POLICY,
     AlertKind.BACKUP_DAMAGED: RECORDED_CHECKS,
     AlertKind.BACKUP_ORPHANED: RECORDED_CHECKS,
+    AlertKind.BACKUP_INCOMPLETE: INVENTORIES,
     AlertKind.OUT_OF_MEMORY: 6,
     AlertKind.RESTORE_TEST_FAILED: 6,
     AlertKind.TARGET_SHARED: 6,

@@ -83,6 +83,7 @@ class AlertKind(enum.StrEnum):
     STACK_BACKUP_FAILED = "stack-backup-failed"
     BACKUP_DAMAGED = "backup-damaged"
     BACKUP_ORPHANED = "backup-orphaned"
+    BACKUP_INCOMPLETE = "backup-incomplete"
     OUT_OF_MEMORY = "out-of-memory"
     TARGET_SHARED = "target-shared"
     OPERATION_WAITS = "operation-waits"

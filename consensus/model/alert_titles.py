@@ -23,6 +23,7 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.BACKUP_FAILED: "Backup of {resource} failed",
     AlertKind.RESTORE_TEST_FAILED: "Restore test of stack {subject} failed",
     AlertKind.BACKUP_DAMAGED: "Stack {subject} has damaged recovery points",
+    AlertKind.BACKUP_INCOMPLETE: "The backup repository is incomplete",
     AlertKind.BACKUP_ORPHANED: "Stack {subject} has backup data without a manifest",
     AlertKind.STACK_BACKUP_FAILED: "Backup of stack {subject} failed",
     AlertKind.OVERLAY_EXHAUSTED: "The overlay has run out of addresses",

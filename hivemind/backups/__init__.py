@@ -6,6 +6,7 @@ repository.
 backup_scheduler.py         starts due backups, and records their results
 repository_checker.py       rechecks between backups that the repository still has each recovery point
 backup_run.py               runs one backup: waits for deploys, captures the volumes, writes the manifest, prunes
+inventory_recording.py      writes the inventory of what the cluster retains in the repository
 consistent_capture.py       captures a stack's volumes with the most consistent method that works
 images.py                   directs nodes to store a stack's images in the repository
 dump_presets.py             detects which volumes can be backed up as a database dump

@@ -33,6 +33,7 @@ from consensus.store.tables import list_keys
 from hivemind.backups.consistent_capture import StackCapture
 from hivemind.backups.dump_presets import find_dump_preset
 from hivemind.backups.images import StackImageBackup
+from hivemind.backups.inventory_recording import record_inventory
 from hivemind.backups.retention_safeguards import list_points_exempt_from_pruning, warn_of_shrinkage
 from runtime.backups.capture.rpcs import CHECK_PATH
 from runtime.backups.repository.integrity_findings import IntegrityFindings
@@ -202,8 +203,8 @@ class StackBackupRun:
             point, project_warning = await self._deps.add_project(repository, point, encoded)
         point = await repository.write_point(point, encoded)
         self._is_stored = True
-        warnings = [*(text for each in volumes for text in (each.warning, each.data.warning)), await self.prune()]
-        warnings += [*contents.warnings, project_warning]
+        warnings = [*(text for each in volumes for text in (each.warning, each.data.warning))]
+        warnings += [await self._record_inventory(repository), await self.prune(), *contents.warnings, project_warning]
         return PointReport(
             # A missing host path does not make the point incomplete, so that a restore of the volumes still chooses it.
             error="; ".join([*flaws, *(f"host path {path} was not backed up: {why}" for path, why in unread.items())]),
@@ -217,6 +218,14 @@ class StackBackupRun:
             size_bytes=point.size_bytes,
             added_bytes=point.added_bytes,
         )
+
+    async def _record_inventory(self, repository: Repository) -> str:
+        """Add the new recovery point to the inventory. Return a warning, or ""."""
+        try:
+            await record_inventory(repository, self._deps.fsm.state, wal_of=[self._stack])
+        except StoreError as error:
+            return f"the inventory was not written: {error}"
+        return ""
 
     async def _locate_readable_host_paths(self) -> tuple[dict[str, str], dict[str, str]]:
         """Check the included host paths. Return the node of each readable path, and the error for each other path."""

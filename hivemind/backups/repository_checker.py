@@ -2,7 +2,8 @@
 
 This runs on the leader. Every backup already checks its stack's recovery points. A check reads the stack's whole index,
 so between backups the leader only lists the manifests periodically. It checks a stack again if that listing differs
-from the recorded result, a restore or its test has failed, a problem is unresolved, or the result is too old.
+from the recorded result, a restore or its test has failed, a problem is unresolved, or the result is too old. It
+also compares the listings with the newest inventory.
 """
 
 from __future__ import annotations
@@ -16,15 +17,19 @@ from msgspec.structs import replace
 
 from consensus import clock
 from consensus.commands import RecordBackupCheck, RecordPointPresence
-from consensus.log.feature_levels import RECORDED_CHECKS
+from consensus.log.feature_levels import INVENTORIES, RECORDED_CHECKS
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.backup import S3Target
 from consensus.model.backup_policy import CheckReport, StackBackup
 from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.restore import RestoreStatus
+from consensus.queries.alert_reconciliation import ObservedProblem, reconcile_alert
 from consensus.queries.backups.restores import list_restores
 from consensus.queries.backups.stack_backups import apply_existence_check, find_expected_backup, get_stack_backup_state
-from consensus.replica.background_proposals import retry_until_committed
+from consensus.replica.background_proposals import retry_until_committed, try_propose_all
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
+from runtime.backups.completeness.check import ClusterContents, Loss, Scope, format_losses
 from runtime.backups.integrity_checks import (
     REQUEST_WAIT_S,
     CheckProgress,
@@ -41,6 +46,7 @@ from runtime.volumes.backups.store import StoreError
 log = structlog.get_logger()
 
 POLL_S = 300.0
+_WAL_POLL_S = 3600.0
 MAX_AGE_S = 25 * 3600.0
 """The maximum age of a check result. It is just over a day, so daily backups make extra checks unnecessary."""
 _PAUSE_FACTOR = 100
@@ -70,6 +76,7 @@ class BackupChecker:
         self._requests: dict[str, _CheckRequest] = {}
         self._requested = trio.Event()
         self._paused_until_s: dict[str, float] = {}
+        self._wal_due_s, self._lacking_wal = -math.inf, set[str]()
 
     async def handle_check_request(self, stacks: list[str]) -> CheckProgress:
         """Handle CHECK_BACKUPS: queue checks of `stacks`, and wait for them up to `REQUEST_WAIT_S`.
@@ -84,6 +91,7 @@ class BackupChecker:
         return CheckProgress(self._fsm.index, next((each.problem for each in requests if each.problem), ""))
 
     async def run_as_leader(self, _term: int) -> None:
+        self._wal_due_s = -math.inf
         while True:
             requests, self._requests, self._requested = self._requests, {}, trio.Event()
             with limit_retries_to_seconds():
@@ -96,6 +104,7 @@ class BackupChecker:
 
     async def _check_all_due(self, requests: Mapping[str, _CheckRequest]) -> None:
         if (access := self._get_repository_access()) is None:
+            await self._set_incomplete_alert("")
             return
         # Read the rows before listing the repository, so that the listing includes every backup that the rows know of.
         rows = self._fsm.state.stack_backups
@@ -105,6 +114,9 @@ class BackupChecker:
             listed = await list_manifests(self._open())
         except StoreError as error:
             listed = error
+        else:
+            with catch_and_report("check of the backup repository's inventory"):
+                await self._check_inventories(access, requests)
         for stack in dict.fromkeys([*requests, *sorted(rows)]):
             problem = "the check has failed"
             with catch_and_report(f"check of stack {stack}"):
@@ -120,6 +132,44 @@ class BackupChecker:
             if stack in requests:
                 requests[stack].complete(problem)
             await trio.lowlevel.checkpoint()
+
+    async def _check_inventories(self, access: RepositoryAccess, requested: Collection[str]) -> None:
+        """Raise or resolve the alert about what this cluster and its ancestors lack of their newest inventories.
+
+        The check of each stack reports the stack's own recovery points.
+        """
+        if (cluster := self._fsm.state.cluster) is None or self._fsm.state.feature_level < INVENTORIES:
+            return
+        # Listing a WAL archive takes many requests, so only those that have lacked something are listed each time.
+        is_due = trio.current_time() >= self._wal_due_s
+        scope, losses = Scope(wal_of=None if is_due else {*requested, *self._lacking_wal}), list[Loss]()
+        try:
+            repository = self._open()
+            for each in (cluster.id, *cluster.earlier_ids):
+                reported = self._fsm.state.stack_backups if each == cluster.id else ()
+                _, found = await ClusterContents(repository, each, scope).check_newest()
+                losses += (loss for loss in found if loss.kind != "point" or loss.stack not in reported)
+        except StoreError as error:
+            # No alert here: the stacks' checks and the state uploads report a repository that cannot be read.
+            log.info("inventory_not_checked", reason=str(error))
+            return
+        if self._get_repository_access() != access:
+            return
+        if is_due:
+            self._wal_due_s = trio.current_time() + _WAL_POLL_S
+        self._lacking_wal = {each.stack for each in losses if each.kind == "wal"}
+        await self._set_incomplete_alert(
+            f"the backup repository is incomplete: {format_losses(losses)[:_MAX_ERROR_CHARACTERS]}. Put the objects"
+            f" back from a copy, or give them up with `hivemind backup prune {repository.location} --accept-loss"
+            f" --passphrase-file FILE`{' and the options for its S3 key' * isinstance(access.target, S3Target)}"
+            if losses
+            else ""
+        )
+
+    async def _set_incomplete_alert(self, message: str) -> None:
+        problem = ObservedProblem(Severity.WARNING, "cluster", message) if message else None
+        commands = reconcile_alert(self._fsm.state, AlertKind.BACKUP_INCOMPLETE, "", problem, clock.now_s())
+        await try_propose_all(self._proposer, commands)
 
     async def _check_if_due(
         self, access: RepositoryAccess, row: StackBackup, listed: Mapping[str, str], *, is_requested: bool

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import platform
 from collections.abc import Collection, Sequence
-from contextlib import suppress
 
 import msgspec
 from msgspec import Struct
@@ -39,6 +38,7 @@ from runtime.backups.clusters.incarnations import (
     list_cluster_and_ancestors,
 )
 from runtime.backups.clusters.saved_states import Incarnation, SavedState
+from runtime.backups.completeness.check import Completeness, Scope, check_repository
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import ImageBlobReader
 from runtime.backups.repository.repository import Repository
@@ -71,6 +71,7 @@ class ClusterRestorePlan(Struct, frozen=True, kw_only=True):
         saved_at_s: the Unix time at which the state was saved.
         blobs: the digests of the image blobs in the repository.
         damaged: the stacks that are skipped.
+        notes: the time up to which each cluster's backups are complete, unless `warnings` lists what they lack.
     """
 
     saved: SavedState
@@ -80,6 +81,7 @@ class ClusterRestorePlan(Struct, frozen=True, kw_only=True):
     blobs: frozenset[str]
     warnings: list[str]
     damaged: list[DamagedStack] = []
+    notes: Sequence[str] = ()
 
 
 async def plan_cluster_restore(
@@ -114,6 +116,8 @@ async def plan_cluster_restore(
     if cluster is None and (others := sorted({each.lineage.id for each in found} - {history[0][0].lineage.id})):
         warnings.append(f"restoring cluster {history[0][0].lineage.id}; --cluster can select {', '.join(others)}")
     warnings += _warn_of_clusters_without_state(listing.points, with_state, points)
+    checked = await check_repository(repository, Scope())
+    warnings += (each.describe() for each in checked if each.losses)
     saved_at_s, saved, image = await _read_newest_state(repository, *history[0], warnings)
     state, blobs, stacks = image.state, frozenset(await ImageBlobReader(repository).list_digests()), []
 
@@ -128,7 +132,7 @@ async def plan_cluster_restore(
     # A stack was deleted if it is not in the saved state and all its recovery points are older than that state.
     for name in sorted({*list_stacks_covered_by_policy(state), *(each.name for each in points if is_later(each))}):
         try:
-            chosen = nearest.get(name) or await _find_newest_point(repository, name, history)
+            chosen = nearest.get(name) or await _find_newest_point(repository, name, history, checked, warnings)
             for own, end_s in () if name in nearest else history:
                 warnings += await repository.warn_of_absent(name, own.lineage.id, chosen.id if chosen else "", end_s)
             if chosen is None or (not is_later(chosen) and await _is_point_of_deleted_stack(repository, state, chosen)):
@@ -159,8 +163,16 @@ async def plan_cluster_restore(
         raise ValueError(
             f"--host-path: expected a host path of the selected recovery points ({known}), got {min(wanted)!r}"
         )
+    notes = [each.describe() for each in checked if each.cluster in ends_s and not each.losses]
     return ClusterRestorePlan(
-        saved=saved, image=image, saved_at_s=saved_at_s, stacks=stacks, blobs=blobs, warnings=warnings, damaged=damaged
+        saved=saved,
+        image=image,
+        saved_at_s=saved_at_s,
+        stacks=stacks,
+        blobs=blobs,
+        warnings=warnings,
+        damaged=damaged,
+        notes=notes,
     )
 
 
@@ -228,11 +240,48 @@ async def _read_newest_state(
     raise RepositoryDamaged(f"no cluster state is readable; {warnings[0]}")
 
 
-async def _find_newest_point(repository: Repository, name: str, history: History) -> RecoveryPoint | None:
+async def _find_newest_point(
+    repository: Repository, name: str, history: History, checked: Sequence[Completeness], warnings: list[str]
+) -> RecoveryPoint | None:
+    """Return a stack's newest complete point. Raises RepositoryDamaged instead of skipping one of an inventory."""
     for cluster, end_s in history:
-        with suppress(NoSuchPoint):
-            wanted = None if end_s == math.inf else format_utc(end_s)
-            return await repository.find_point(name, wanted, cluster.lineage.id)
+        own = next(each for each in checked if each.cluster == cluster.lineage.id)
+        chosen = await _find_copied_point(repository, name, own, end_s, warnings)
+        lost = {each.key: each.message for each in own.losses}
+        for each in own.inventory.points if own.inventory is not None else ():
+            is_wanted = each.stack == name and each.complete and each.at_s <= end_s
+            if is_wanted and each.key in lost and (chosen is None or each.sequence > chosen.sequence):
+                raise RepositoryDamaged(lost[each.key])
+        if chosen is not None:
+            return chosen
+    return None
+
+
+async def _find_copied_point(
+    repository: Repository, name: str, cluster: Completeness, end_s: float, warnings: list[str]
+) -> RecoveryPoint | None:
+    """Return a cluster's newest complete point of a stack up to `end_s`.
+
+    A copy of a live repository may have only part of a point that is newer than its inventory. That point is skipped.
+    """
+    try:
+        chosen = await repository.find_point(name, None if end_s == math.inf else format_utc(end_s), cluster.cluster)
+    except NoSuchPoint:
+        return None
+    if (inventory := cluster.inventory) is None:
+        return chosen
+    newest_first = (await repository.list_points(name, cluster.cluster)).points
+    for point in (each for each in newest_first[newest_first.index(chosen) :] if each.complete):
+        if inventory.lists_point(name, point.id):
+            return point
+        try:
+            await repository.check_point(point)
+        except RepositoryDamaged as error:
+            warnings.append(
+                f"recovery point {point.id} of stack {name} was skipped: it is not in the newest inventory, and {error}"
+            )
+        else:
+            return point
     return None
 
 

@@ -25,6 +25,7 @@ from consensus.queries.backups.stack_backups import (
 )
 from consensus.queries.volumes.copy_records import list_live_copies
 from consensus.store.state import State
+from hivemind.backups.inventory_recording import accept_losses, record_inventory
 from hivemind.backups.retention_safeguards import list_points_exempt_from_pruning
 from runtime.backups.clusters import saved_states
 from runtime.backups.clusters.incarnations import ALIVE_S, format_time, list_current_clusters
@@ -59,7 +60,7 @@ class PruneResult(Struct, frozen=True, kw_only=True):
 
 
 async def prune_repository(
-    repository: Repository, *, delete: Collection[str] = (), dry_run: bool = False
+    repository: Repository, *, delete: Collection[str] = (), accepts_loss: bool = False, dry_run: bool = False
 ) -> AsyncGenerator[PruneResult, None]:
     """Prune the backups of each cluster that has not been replaced by a restore, yielding a result per stack.
 
@@ -67,6 +68,7 @@ async def prune_repository(
 
     Args:
         delete: the IDs of recovery points to delete even if they have not expired.
+        accepts_loss: whether to first remove what is missing from the inventories of all clusters.
 
     Raises:
         StoreError: the repository is unusable, or the credentials are not allowed to delete.
@@ -82,6 +84,9 @@ async def prune_repository(
         raise ValueError(f"--delete: expected the ID of a recovery point, got {min(unknown)!r:.80}")
     if not dry_run:
         await repository.probe()
+    for name in await repository.list_clusters_with_inventories() if accepts_loss else ():
+        for loss in await accept_losses(repository, name, dry_run=dry_run):
+            yield PruneResult(cluster=name, message=f"{'would give' if dry_run else 'gave'} up: {loss.message}")
     found, errors = await saved_states.read_incarnations(repository)
     if errors:
         # Stop, because a cluster whose state is unreadable might be restoring another cluster's recovery points.
@@ -113,6 +118,7 @@ async def prune_repository(
             yield await prune.prune_stack(stack, in_use)
         if not dry_run:
             yield await prune.prune_states_and_images(listing.points)
+            yield await prune.record_inventory()
     if not dry_run:
         top = repository.location.open()
         await top.remove_many([each.name for each in await top.stored() if each.name.startswith(PROBE_PREFIX)])
@@ -214,6 +220,14 @@ class _ClusterPruner:
             message = f"old cluster states and images were not deleted: {error}"
             return PruneResult(cluster=repository.incarnation, message=message, has_failed=True)
         return PruneResult(cluster=repository.incarnation)
+
+    async def record_inventory(self) -> PruneResult:
+        try:
+            await record_inventory(self.repository, self.state)
+        except StoreError as error:
+            message = f"the inventory was not written: {error}"
+            return PruneResult(cluster=self.repository.incarnation, message=message, has_failed=True)
+        return PruneResult(cluster=self.repository.incarnation)
 
 
 def list_expired_wal(

@@ -23,6 +23,8 @@ from consensus.replica.background_proposals import retry_until_committed, try_pr
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
+from consensus.store.tables import list_keys
+from hivemind.backups.inventory_recording import record_inventory
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.recovery import user_changes
 from runtime.backups.clusters import saved_states
@@ -42,6 +44,7 @@ BATCH_INTERVAL_S = 30.0
 """How long changes are batched, so that a busy cluster does not upload its state continuously."""
 REPOSITORY_CHECK_INTERVAL_S = 300.0
 """How often to check the repository for another running copy of this cluster, and for missing saved states."""
+_BASE_BACKUP_DELAY_S = 10.0
 _STATE, _IMAGES = "cluster.state", "cluster.images"
 _PRUNING = "cluster.retention"
 _RESUMED_FAILURES = 7 * 24
@@ -73,7 +76,7 @@ class StateBackupUploader:
         self._member_keys = member_keys
         self._settings = dict(settings)
         self._failing: set[str] = set()
-        self._due_s = -math.inf
+        self._due_s = self._wal_due_s = -math.inf
 
     async def run_as_leader(self, _term: int) -> None:
         """Run until cancelled, restarting whenever the backup policy's repository or credentials change."""
@@ -87,6 +90,7 @@ class StateBackupUploader:
                 else:
                     nursery.start_soon(run_with_restarts, "state", self._back_up_state_forever)
                     nursery.start_soon(run_with_restarts, "images", self._back_up_images_forever)
+                    nursery.start_soon(run_with_restarts, "base backups", self._record_base_backups_forever)
                     nursery.start_soon(run_with_restarts, "retention", self._prune_forever)
                     nursery.start_soon(run_with_restarts, "other clusters", self._watch_for_duplicate_clusters)
                     nursery.start_soon(run_with_restarts, "saved states", self._watch_for_missing_states)
@@ -147,6 +151,33 @@ class StateBackupUploader:
         compressed = await trio.to_thread.run_sync(lambda: saved_states.compress(encode()))
         saved = SavedState(compressed=compressed, member_keys=keys, settings=self._settings)
         await saved_states.write_state(self._open(), self._get_cluster_lineage(), saved, at_s)
+        # A busy cluster saves its state twice a minute, which is too often for listing all WAL archives.
+        lists_wal = self._find_requested_upload_number() or trio.current_time() >= self._wal_due_s
+        await record_inventory(self._open(), self._fsm.state, wal_of=None if lists_wal else ())
+        if lists_wal:
+            self._wal_due_s = trio.current_time() + SAVE_INTERVAL_S / 2
+
+    async def _record_base_backups_forever(self) -> None:
+        """Write another inventory after each backup of a database, whose node archives the base backup's WAL later."""
+        rows = self._fsm.state.stack_backups
+        while True:
+            await self._fsm.wait_for_change(stack_backups=rows)
+            before, rows = rows, self._fsm.state.stack_backups
+            stacks = [
+                stack
+                for stack in sorted(rows.diff(before))
+                if stack in rows
+                and rows[stack].last_good != (before[stack].last_good if stack in before else None)
+                and any(list_keys(self._fsm.state, "databases", stack))
+            ]
+            if not stacks:
+                continue
+            await trio.sleep(_BASE_BACKUP_DELAY_S)
+            try:
+                await record_inventory(self._open(), self._fsm.state, wal_of=stacks)
+            except StoreError as error:
+                # No alert here: the next state upload writes an inventory too, and raises one.
+                log.info("inventory_not_written", reason=str(error))
 
     async def _back_up_images_forever(self) -> None:
         while True:

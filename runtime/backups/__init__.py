@@ -5,6 +5,7 @@ engine_images.py      backs up images from this node's container engine, and loa
 image_archives.py     converts between an engine's image archives and a repository's blobs
 repository/           the encrypted repository of recovery points
 clusters/             the clusters that have written to a repository, and their saved states
+completeness/         decides whether a repository has everything in its newest inventories
 repository_opener.py  opens repositories with the cluster's keys
 integrity_checks.py   checks the integrity of a stack's recovery points, and summarizes the result
 capture/              captures this node's volumes for a recovery point

@@ -6,7 +6,7 @@ Everything in the backup location is untrusted. To add a kind of recovery point,
 unlocking.py         finds the right passphrase for a location's objects, and translates read errors
 exportable_point.py  the interface that all kinds of recovery point implement
 point_selection.py   lists the recovery points in a location, and chooses one
-cluster_check.py     checks that a repository has the cluster state and all stacks for a disaster recovery
+cluster_check.py     decides whether a repository passes verification
 volumes.py           exports volume archives, incremental backups and database dumps
 wal.py               exports a PostgreSQL base backup with the WAL that follows it
 stacks.py            exports a stack's recovery point as a compose project

@@ -9,6 +9,8 @@ from types import MappingProxyType
 
 from msgspec import Struct
 
+from runtime.databases.wal_catalog import Chunk
+
 Write = Callable[[bytes], object]
 
 
@@ -45,11 +47,12 @@ class FileMetadata(Struct, frozen=True):
 
 
 class ArchiveGap(Struct, frozen=True):
-    """A gap in a database's WAL archive, which ends at the Unix time `until_s`."""
+    """A gap in a database's WAL archive, which ends at the Unix time `until_s`. `marker` is its start."""
 
     message: str
     until_s: float
     fails_verification: bool
+    marker: Chunk | None = None
 
 
 class ExportablePoint(ABC):
@@ -60,6 +63,7 @@ class ExportablePoint(ABC):
     Each method verifies the checksum at the end, so its output is valid only after it has returned.
 
     Attributes:
+        cluster: the ID of the cluster that wrote it to a repository; "" for a volume backup.
         doubt: the reason not to choose this point by default, or "" if there is none.
         is_automatic: whether it may be chosen by default or by time. If not, only its ID or kind selects it.
         describe_alternatives: describes the points of other clusters that a selection by time could also have meant.
@@ -73,6 +77,7 @@ class ExportablePoint(ABC):
     """
 
     summary: PointSummary
+    cluster = ""
     doubt = ""
     is_automatic = True
     describe_alternatives: Callable[[], str] | None = None

@@ -154,6 +154,8 @@ async def _find_stack_wal_points(
         of_volume = _list_wal_gaps(catalog, f"volume {volume} of stack {points[0].name}")
         found += _list_wal_points(store, sizes, catalog, of_volume, backups, passphrase)
         gaps += of_volume
+    for each in found:
+        each.cluster = points[0].incarnation
     return found, gaps
 
 
@@ -215,7 +217,7 @@ def _list_wal_gaps(catalog: Catalog, subject: str) -> list[ArchiveGap]:
         # The WAL of an earlier history outlasts its base backups until the next prune, which is not a loss.
         if (gap.after_ms or fails) and max(gap.after_ms, gap.until_ms) / 1000 <= _MAX_UNIX_TIME_S:
             message = f"the WAL archive of {subject} is incomplete: {gap.describe()}"
-            found.append(ArchiveGap(message, gap.until_ms / 1000, fails))
+            found.append(ArchiveGap(message, gap.until_ms / 1000, fails, gap.marker))
     return found
 
 

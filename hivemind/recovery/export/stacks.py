@@ -81,6 +81,7 @@ class StackRecoveryPoint(ExportablePoint):
     def __init__(self, repository: Repository, point: RecoveryPoint) -> None:
         self._repository, self._point, self._images = repository, point, StoredImageReader(repository)
         self.is_automatic, self.damaged_files = point.complete, {}
+        self.cluster = point.incarnation
         self.summary = PointSummary(
             name=point.name,
             kind="stack" if point.complete else "incomplete stack",

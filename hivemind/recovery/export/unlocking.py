@@ -26,6 +26,7 @@ class PassphraseCandidates:
     def __init__(self, forms: Sequence[bytes]) -> None:
         self._forms = list(forms)
         self._text = forms[0] if forms else None
+        self._unlocked: dict[Location, Repository] = {}
 
     async def unlock_repository(self, location: Location) -> Repository | None:
         """Unlock and return the backup repository at a location, or None if there is none. Raises StoreError."""
@@ -41,7 +42,9 @@ class PassphraseCandidates:
             text = decode_file(self._text)
         except ValueError as error:
             raise WrongPassphrase(f"--passphrase-file: {error}") from error
-        return await Repository.unlock(location, text)
+        if location not in self._unlocked:
+            self._unlocked[location] = await Repository.unlock(location, text)
+        return self._unlocked[location]
 
     async def find_matching_variant(self, store: BackupStore, name: str) -> bytes:
         """Return the passphrase variant that decrypts the start of an object.

@@ -23,14 +23,15 @@ from msgspec import Struct
 from consensus.model.cluster import Cluster
 from consensus.replica import snapshot
 from runtime.backups.clusters.state_order import SavedStatePosition, sort_state_times_by_write_order
+from runtime.backups.repository.encrypted_store import EncryptedStore
 from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.object_names import STATE_TIME_FORMAT, make_state_name
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.store import StoreError
 
 _FOLDER = "state"
 _LINEAGE = "lineage"
 _ORDER = re.compile(r"order(-[0-9]{10})?")
-_TIME_FORMAT = "%Y%m%dT%H%M%S.%fZ"
 _MAX_BYTES = 4 << 30
 _KEPT_LAST = 10
 _KEPT_HOURS = 24
@@ -100,8 +101,8 @@ def _decode(data: bytes) -> tuple[SavedState, snapshot.StateSnapshot]:
     return saved, snapshot.decode(memoryview(plain))
 
 
-def _make_state_name(at_s: float) -> str:
-    return datetime.fromtimestamp(at_s, UTC).strftime(_TIME_FORMAT)
+def open_state_folder(repository: Repository, incarnation: str) -> EncryptedStore:
+    return repository.open_folder(_FOLDER, incarnation=incarnation)
 
 
 async def write_state(repository: Repository, lineage: ClusterLineage, saved: SavedState, at_s: float) -> None:
@@ -109,8 +110,8 @@ async def write_state(repository: Repository, lineage: ClusterLineage, saved: Sa
     folder = repository.open_folder(_FOLDER)
     if _LINEAGE not in (names := await folder.list_sizes()):
         await folder.put(_LINEAGE, msgspec.json.encode(lineage))
-    earlier = map(_make_state_name, await list_state_times_s(repository, repository.incarnation))
-    await folder.put(name := _make_state_name(at_s), msgspec.msgpack.encode(saved))
+    earlier = map(make_state_name, await list_state_times_s(repository, repository.incarnation))
+    await folder.put(name := make_state_name(at_s), msgspec.msgpack.encode(saved))
     order = max(_list_order_objects(names), default="order")
     if repository.is_append_only:
         order = f"order-{int(order.partition('-')[2] or 0) + 1:010}"
@@ -126,8 +127,8 @@ async def read_state(
     repository: Repository, incarnation: str, at_s: float
 ) -> tuple[SavedState, snapshot.StateSnapshot]:
     """Download and decode the state that a cluster saved at `at_s`. Raises StoreError."""
-    name = _make_state_name(at_s)
-    data = await repository.open_folder(_FOLDER, incarnation=incarnation).get(name, most_bytes=_MAX_BYTES)
+    name = make_state_name(at_s)
+    data = await open_state_folder(repository, incarnation).get(name, most_bytes=_MAX_BYTES)
     try:
         saved, image = await trio.to_thread.run_sync(_decode, data)
     except (ValueError, msgspec.MsgspecError) as error:
@@ -143,7 +144,7 @@ async def list_state_times_s(repository: Repository, incarnation: str, *, exact:
 
     Unless `exact` is set, no state is downloaded, and states without a recorded order are sorted by time.
     """
-    folder, times_s, order = repository.open_folder(_FOLDER, incarnation=incarnation), dict[str, float](), list[str]()
+    folder, times_s, order = open_state_folder(repository, incarnation), dict[str, float](), list[str]()
     names = await folder.list_sizes()
     for name in _list_order_objects(names)[-1:]:
         # A damaged order can be reconstructed from the states.
@@ -151,7 +152,7 @@ async def list_state_times_s(repository: Repository, incarnation: str, *, exact:
             order = msgspec.json.decode(await folder.get(name), type=list[str])
     for name in names:
         with suppress(ValueError):
-            times_s[name] = datetime.strptime(name, _TIME_FORMAT).replace(tzinfo=UTC).timestamp()
+            times_s[name] = datetime.strptime(name, STATE_TIME_FORMAT).replace(tzinfo=UTC).timestamp()
     ordered_s = [times_s.pop(name) for name in order if name in times_s]
     later_s = sorted(times_s.values(), reverse=True)
     if exact and len(later_s) > 1:
@@ -178,7 +179,7 @@ async def read_incarnation(repository: Repository, incarnation: str, *, exact: b
     if not (times_s := await list_state_times_s(repository, incarnation, exact=exact)):
         return None
     try:
-        data = await repository.open_folder(_FOLDER, incarnation=incarnation).get(_LINEAGE, most_bytes=1 << 20)
+        data = await open_state_folder(repository, incarnation).get(_LINEAGE, most_bytes=1 << 20)
         return Incarnation(msgspec.json.decode(data, type=ClusterLineage), times_s)
     except (RepositoryDamaged, msgspec.MsgspecError):
         # The lineage object is only a shortcut that avoids this download.
@@ -245,7 +246,9 @@ def is_point_after_state(times_s: Sequence[float], point_s: float, state_s: floa
 
 
 async def prune_states(repository: Repository, points_s: Collection[float]) -> None:
-    """Delete this cluster's expired states. Raises StoreError."""
+    """Delete this cluster's expired states and old inventories. Raises StoreError."""
     expired = select_expired_state_times(await list_state_times_s(repository, repository.incarnation), points_s)
-    folder = repository.open_folder(_FOLDER)
-    await folder.remove_many([*map(_make_state_name, expired), *_list_order_objects(await folder.list_sizes())[:-1]])
+    folder, inventories = repository.open_folder(_FOLDER), repository.open_inventories(repository.incarnation)
+    async with inventories.releasing(names := list(map(make_state_name, expired))):
+        await folder.remove_many([*names, *_list_order_objects(await folder.list_sizes())[:-1]])
+    await inventories.prune()

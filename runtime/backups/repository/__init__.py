@@ -13,7 +13,8 @@ restic_stores          the restic repositories of all stacks, and their key file
 legacy_file_backups    the backup format for volumes below feature level 7
 image_blobs            image blobs, split into parts of bounded size
 wal_base_backups       the WAL archive folder, and which recovery points are its base backups
-object_names           the names of image blobs and base backups
+object_names           the names of image blobs, cluster states and base backups
+inventories            the numbered lists of what each cluster retains
 stack_objects          lists a stack's objects, including tombstones and orphans
 pruning                deletes expired recovery points and their data
 integrity_check        finds damaged recovery points

@@ -49,10 +49,15 @@ class StackIntegrityCheck:
         await self._check_restic_directory_trees([each for each in points if each.snapshots])
         # A point that was deleted in the meantime is not damaged, and one that was completed is not an orphan.
         listed = (await folders.manifests.read_all(folders.name)).ids
+        orphans = {key: names for key, names in self._describe_orphans(found).items() if key not in listed}
+        vanished = set(await folders.list_lost_points()) - orphans.keys()
+        for point_id in vanished:
+            damaged[point_id].add(folders.manifests.describe_location(f"{folders.name}.{point_id}"))
+        checked = (found.listing.ids & listed) | vanished
         return IntegrityFindings(
-            checked=frozenset(found.listing.ids & listed),
-            damaged={key: tuple(sorted(names)) for key, names in sorted(damaged.items()) if names and key in listed},
-            orphans={key: names for key, names in self._describe_orphans(found).items() if key not in listed},
+            checked=frozenset(checked),
+            damaged={key: tuple(sorted(names)) for key, names in sorted(damaged.items()) if names and key in checked},
+            orphans=orphans,
         )
 
     def _describe_orphans(self, found: StackObjects) -> dict[str, tuple[str, ...]]:

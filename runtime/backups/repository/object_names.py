@@ -1,4 +1,4 @@
-"""Object names for image blobs and base backups in a backup repository.
+"""Object names for image blobs, cluster states and base backups in a backup repository.
 
 They are shared by the daemon and the offline export.
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from datetime import UTC, datetime
 
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from runtime.volumes.backups.naming_and_retention import BackupName
@@ -18,6 +19,12 @@ IMAGES, LAYERS = "images", "layers"
 """The folders of image blobs; see `image_blobs`."""
 POINTS = "points"
 """The folder of manifests."""
+STATE_TIME_FORMAT = "%Y%m%dT%H%M%S.%fZ"
+
+
+def make_state_name(at_s: float) -> str:
+    """Return the object name of the cluster state that was saved at a Unix time."""
+    return datetime.fromtimestamp(at_s, UTC).strftime(STATE_TIME_FORMAT)
 
 
 def make_blob_name(digest: str) -> str:

@@ -21,6 +21,7 @@ from consensus.model.recovery_point import (
 )
 from runtime.backups.repository.errors import PointPinned, RepositoryDamaged, suggest_point_removal_commands
 from runtime.backups.repository.integrity_check_cache import LastCheck, is_due
+from runtime.backups.repository.inventories import make_point_key
 from runtime.backups.repository.legacy_file_backups import require_objects_present
 from runtime.backups.repository.manifests import PointListing
 from runtime.backups.repository.restic.blobs import open_blobs
@@ -88,26 +89,29 @@ async def delete_unpinned_points(folders: StackFolders, points: Sequence[Recover
     """Delete the manifests and snapshots of the unpinned `points`, and return those points. Raises StoreError."""
     if not points:
         return []
-    await folders.write_tombstones(_make_tombstone_names(points))
-    expired = await folders.manifests.remove_unpinned(points)
-    await folders.data.remove_many([each.id + EXPIRED for each in points if each not in expired])
-    # Only the manifest records which point a damaged snapshot belongs to.
-    if not await folders.restic.describe_held_restic_lock(exclusive_only=False):
-        await folders.restic.remove_many(SNAPSHOTS, sorted(name for each in expired for name in each.snapshots))
+    async with folders.inventories.releasing(make_point_key(each.name, each.id) for each in points):
+        await folders.write_tombstones(_make_tombstone_names(points))
+        expired = await folders.manifests.remove_unpinned(points)
+        await folders.data.remove_many([each.id + EXPIRED for each in points if each not in expired])
+        # Only the manifest records which point a damaged snapshot belongs to.
+        if not await folders.restic.describe_held_restic_lock(exclusive_only=False):
+            await folders.restic.remove_many(SNAPSHOTS, sorted(name for each in expired for name in each.snapshots))
     return expired
 
 
 async def delete_orphan_or_damaged(folders: StackFolders, key: str) -> None:
-    """Delete an orphan, or a point with a damaged manifest, at a user's request. Raises PointPinned."""
+    """Delete an orphan, or a point with a damaged or lost manifest, at a user's request. Raises PointPinned."""
     found = await folders.list_stack_objects(reread=True)
     if key in found.listing.pinned:
         raise PointPinned(folders.name, key)
-    if (orphan := found.map_orphans_by_point(math.inf).get(key)) is None and key not in found.listing.damaged:
+    orphan = found.map_orphans_by_point(math.inf).get(key)
+    if orphan is None and key not in found.listing.damaged and key not in await folders.list_lost_points():
         raise StoreError(f"{key} of stack {folders.name} has changed meanwhile: try again")
-    # A foreign snapshot has no point ID, but its packs are freed only after a tombstone.
-    await folders.data.create_empty_marker((parse_point_id(key) or make_point_id(0, key)) + EXPIRED)
-    await folders.manifests.remove_damaged(f"{folders.name}.{key}")
-    await folders.restic.remove_many(SNAPSHOTS, [] if orphan is None else orphan.snapshots)
+    async with folders.inventories.releasing([make_point_key(folders.name, key)]):
+        # A foreign snapshot has no point ID, but its packs are freed only after a tombstone.
+        await folders.data.create_empty_marker((parse_point_id(key) or make_point_id(0, key)) + EXPIRED)
+        await folders.manifests.remove_damaged(f"{folders.name}.{key}")
+        await folders.restic.remove_many(SNAPSHOTS, [] if orphan is None else orphan.snapshots)
 
 
 class StackBackupPruner:

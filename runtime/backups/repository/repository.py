@@ -51,6 +51,7 @@ from runtime.backups.repository.image_blobs import ImageBlobReader
 from runtime.backups.repository.integrity_check import StackIntegrityCheck
 from runtime.backups.repository.integrity_check_cache import LastCheck, is_due, is_small
 from runtime.backups.repository.integrity_findings import IntegrityFindings
+from runtime.backups.repository.inventories import INVENTORIES, InventoryStore, ListedPoint
 from runtime.backups.repository.legacy_file_backups import (
     IncrementalDirectoryBackup,
     Progress,
@@ -119,6 +120,7 @@ class Repository:
         self.id = key_file.derive_repository_id(key)
         self.writes_restic, self.is_append_only = True, False
         self._manifests: dict[str, Manifests] = {}
+        self._inventories: dict[str, InventoryStore] = {}
         self._checks: dict[str, LastCheck] = defaultdict(LastCheck)
         self._restic = ResticStores(location, key, self.check, cache)
         self._scratch = None if cache is None else cache.parent
@@ -200,6 +202,26 @@ class Repository:
 
     async def list_incarnations(self) -> list[str]:
         return await EncryptedStore(self.location, self.key, [CLUSTERS]).list_folders()
+
+    async def list_clusters_with_inventories(self) -> list[str]:
+        return await EncryptedStore(self.location, self.key, [INVENTORIES]).list_folders()
+
+    def open_inventories(self, incarnation: str) -> InventoryStore:
+        """Return the inventories of any incarnation. Those of another one are changed only at a user's request."""
+        if incarnation not in self._inventories:
+            store = EncryptedStore(self.location, self.key, [INVENTORIES, incarnation], self.check)
+            self._inventories[incarnation] = InventoryStore(store)
+        return self._inventories[incarnation]
+
+    async def find_lost_points(
+        self, incarnation: str, points: Iterable[ListedPoint], present: Collection[str]
+    ) -> list[ListedPoint]:
+        """Return the `points` of an inventory whose IDs are not `present`, although no prune has deleted them."""
+        absent, lost = [each for each in points if each.id not in present], []
+        for stack in sorted({each.stack for each in absent}):
+            found = await self._open_stack_folders(stack, incarnation).list_stack_objects()
+            lost += found.list_lost_points(each for each in absent if each.stack == stack)
+        return lost
 
     def _require_incarnation(self) -> str:
         if not self.incarnation:
@@ -407,7 +429,9 @@ class Repository:
         """
         data = self.open_folder(_DATA, name, incarnation=incarnation)
         restic = self._restic.open(incarnation, name, is_writable=False)
-        folders = StackFolders(name, self._open_manifests(incarnation), data, restic, self._scratch)
+        folders = StackFolders(
+            name, self._open_manifests(incarnation), data, restic, self._scratch, self.open_inventories(incarnation)
+        )
         try:
             return await folders.warn_of_absent(after, until_s)
         except StoreError as error:
@@ -434,6 +458,7 @@ class Repository:
         if point.snapshots:
             async with self._open_blobs(point, is_cached=False) as blobs:
                 await snapshot_reader.check_restic_compatibility(blobs, point.snapshots)
+            await self._restic.require_key_file(point.incarnation, point.name)
 
     async def list_objects(self, point: RecoveryPoint) -> dict[str, int]:
         """Return the size of each pack and other object that holds a point's data, by the name for `verify_objects`."""
@@ -586,7 +611,9 @@ class Repository:
         is_own, open_writable = incarnation == self.incarnation, partial(self._open_writable_folder, incarnation)
         manifests = self._open_manifests(incarnation) if is_own else Manifests(open_writable(_POINTS), incarnation)
         restic = self._restic.open(incarnation, name, is_writable=True, is_cached=is_own and is_cached)
-        return StackFolders(name, manifests, open_writable(_DATA, name), restic, self._scratch)
+        return StackFolders(
+            name, manifests, open_writable(_DATA, name), restic, self._scratch, self.open_inventories(incarnation)
+        )
 
     async def set_pinned(self, point: RecoveryPoint | OrphanOrDamagedPoint, *, is_pinned: bool) -> None:
         """Pin a recovery point to protect it from all deletion, or unpin it. Can raise NoSuchPoint."""
@@ -597,13 +624,23 @@ class Repository:
             await manifests.set_pinned(point, is_pinned=is_pinned)
 
     async def find_orphans_and_damaged(self, name: str | None = None) -> list[OrphanOrDamagedPoint]:
-        """Return the orphans and damaged manifests of one stack or of all. A running backup looks like an orphan."""
+        """Return the orphans and the damaged or lost manifests of one stack or of all.
+
+        A running backup looks like an orphan.
+        """
         unlisted = list[OrphanOrDamagedPoint]()
-        for incarnation in await self.list_incarnations():
-            for stack in [name] if name else await self._list_stacks(incarnation):
-                found = await self._open_stack_folders(stack, incarnation).list_stack_objects(reread=True)
-                keys = (*found.map_orphans_by_point(math.inf), *found.listing.damaged)
-                unlisted += (OrphanOrDamagedPoint(incarnation, stack, key) for key in keys)
+        for incarnation in sorted({*await self.list_incarnations(), *await self.list_clusters_with_inventories()}):
+            inventory = (await self.open_inventories(incarnation).read_newest()).inventory
+            listed = {each.stack for each in inventory.points} if inventory else set()
+            for stack in [name] if name else sorted({*await self._list_stacks(incarnation), *listed}):
+                folders = self._open_stack_folders(stack, incarnation)
+                found = await folders.list_stack_objects(reread=True)
+                keys = (
+                    *found.map_orphans_by_point(math.inf),
+                    *found.listing.damaged,
+                    *await folders.list_lost_points(),
+                )
+                unlisted += (OrphanOrDamagedPoint(incarnation, stack, key) for key in dict.fromkeys(keys))
         return unlisted
 
     async def _list_stacks(self, incarnation: str) -> list[str]:

@@ -17,8 +17,8 @@ from runtime.backups.repository import key_file
 from runtime.backups.repository.encrypted_store import EncryptedStore, validate_object_name
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.object_names import CLUSTERS
-from runtime.backups.repository.restic.crypto import PassphraseHash, derive_passphrase_hash
-from runtime.backups.repository.restic.store import ResticStore, run_each_concurrently
+from runtime.backups.repository.restic.crypto import PassphraseHash, compute_content_id, derive_passphrase_hash
+from runtime.backups.repository.restic.store import KEYS, ResticStore, run_each_concurrently
 from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.store import StoreError
 
@@ -86,6 +86,15 @@ class ResticStores:
             raise StoreError(
                 f"restic key {min(others)[:8]} may open {store} with another password, so no secrets are stored there."
                 " `hivemind backup passphrase` removes such keys"
+            )
+
+    async def require_key_file(self, incarnation: str, stack: str) -> None:
+        """Raise RepositoryDamaged if a stack's restic repository has no key file, although it was given one."""
+        store = self.open(incarnation, stack, is_writable=False)
+        if not await store.list_sizes(KEYS) and (passkey := await self.read_passphrase_hash()) is not None:
+            name = compute_content_id(store.key.encode_key_file(passkey))
+            raise RepositoryDamaged(
+                f"Hivemind can read all files, but {store.describe_location(KEYS, name)} is missing"
             )
 
     async def rewrite_key_files(self, passkey: PassphraseHash) -> None:

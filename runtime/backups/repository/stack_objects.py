@@ -23,6 +23,7 @@ from pathlib import Path
 
 from consensus.model.recovery_point import POINT_ID, RecoveryPoint, parse_time_from_point_id
 from runtime.backups.repository.encrypted_store import EncryptedStore
+from runtime.backups.repository.inventories import InventoryStore, ListedPoint
 from runtime.backups.repository.manifests import Manifests, PointListing
 from runtime.backups.repository.restic.store import SNAPSHOTS, ResticStore, Snapshot, run_each_concurrently
 from runtime.volumes.backups.retries import ignore_rejected_write
@@ -80,6 +81,14 @@ class StackObjects:
         """Return the point IDs and object names whose tombstones are in effect."""
         return {each.rpartition(".")[0] for each in self.tombstones} - self.listing.ids - self.listing.pinned
 
+    def list_lost_points(self, points: Iterable[ListedPoint]) -> list[ListedPoint]:
+        """Return the stack's `points` from an inventory whose manifests are missing, although no prune deleted them.
+
+        An older version's prune writes no inventory. It leaves a tombstone, or nothing at all of an expired point.
+        """
+        explained, orphans = self.listing.ids | self.list_tombstoned(), self.map_orphans_by_point(math.inf)
+        return [each for each in points if each.id not in explained and (each.id in orphans or not each.is_expired)]
+
     def map_orphans_by_point(self, before_s: float) -> dict[str, OrphanedBackupData]:
         """Return the orphans by point ID, except for backups that began after `before_s` and may still be running.
 
@@ -112,6 +121,7 @@ class StackFolders:
     data: EncryptedStore
     restic: ResticStore
     scratch: Path | None
+    inventories: InventoryStore
 
     async def list_stack_objects(self, *, reread: bool = False, with_snapshots: bool = True) -> StackObjects:
         """List the manifests, tombstones and snapshots.
@@ -135,12 +145,25 @@ class StackFolders:
             await run_each_concurrently(read_stray, sorted(found.snapshots.keys() - named))
         return found
 
+    async def list_lost_points(self) -> list[str]:
+        """Return the IDs of the stack's points that the newest inventory names, but whose manifests are missing."""
+
+        async def read_points() -> list[ListedPoint]:
+            inventory = (await self.inventories.read_newest()).inventory
+            return [each for each in (inventory.points if inventory else ()) if each.stack == self.name]
+
+        points = await read_points()
+        if not points or (await self.manifests.read_all(self.name)).ids.issuperset(each.id for each in points):
+            return []
+        lost = (await self.list_stack_objects()).list_lost_points(points)
+        # A prune that has deleted a point meanwhile has released it first.
+        return sorted({each.id for each in lost} & {each.id for each in await read_points()})
+
     async def warn_of_absent(self, after: str, until_s: float) -> list[str]:
-        """Return a warning if a point newer than the ID `after`, up to `until_s`, has data but no manifest."""
+        """Return a warning if a point newer than the ID `after`, up to `until_s`, has lost its manifest."""
         orphans = (await self.list_stack_objects(with_snapshots=False)).map_orphans_by_point(math.inf)
-        absent = [
-            key for key, each in orphans.items() if each.was_completed and parse_time_from_point_id(key) <= until_s
-        ]
+        lost = (*await self.list_lost_points(), *(key for key, each in orphans.items() if each.was_completed))
+        absent = [key for key in lost if parse_time_from_point_id(key) <= until_s]
         if (newest := max(absent, default="")) <= after:
             return []
         return [

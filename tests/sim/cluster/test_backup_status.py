@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import time
 from contextlib import contextmanager
@@ -14,6 +15,7 @@ from hivemind.backups import backup_scheduler, repository_checker
 from hivemind.backups.repository_checker import POLL_S
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.retries import StoreUnavailable
+from tests.sim.cluster.test_append_only_backups import run_offline
 from tests.sim.cluster.test_backup_policy import SQLITE, Owner
 from tests.support.leaders import leader, wait_all_voting
 from tests.support.restic import run_restic
@@ -114,6 +116,9 @@ def test_the_status_shows_backups_that_have_left_the_repository(shop, monkeypatc
     wait_until(lambda: list(shop.target.glob("*/*/state/2*")), 60, poll_s=10)
     assert "shop: no backup of uploads" in shop.run("status")
     shop.back_up("b")
+    if is_upgraded:
+        # The inventory still names the lost point.
+        shop.run(*re.search(r"`hivemind (backup rm [^`]*)`", shop.map_alerts()[DAMAGED])[1].split())
     assert not shop.map_alerts()
 
     with shop.hide(shop.target / "hivemind-repository.json"):
@@ -121,6 +126,27 @@ def test_the_status_shows_backups_that_have_left_the_repository(shop, monkeypatc
         (unprotected,) = shop.check()["unprotected"]
         assert (unprotected["reason"], unprotected["pending"]) == ("the last backup cannot be restored", True)
         assert "`hivemind backup passphrase`" in shop.run("status")
+
+
+def test_the_periodic_check_reports_what_the_inventory_names_until_its_loss_is_accepted(shop):
+    def list_messages():
+        return [each["message"] for each in shop.read("alert", "ls") if each["kind"] == "backup-incomplete"]
+
+    shop.back_up("a")
+    oldest = min(shop.target.glob("*/*/state/2*"))
+    with shop.hide(oldest):
+        shop.check()
+        assert list_messages()
+    shop.check()
+    assert not list_messages()
+
+    oldest.unlink()
+    shop.back_up("b")
+    (message,) = wait_until(list_messages, POLL_S + 60, poll_s=60)
+    command = re.search(r"`hivemind backup (prune [^`]*)`", message)[1].replace("FILE", str(shop.home / "passphrase"))
+    assert "gave up: the cluster state of" in run_offline(*command.split())
+    shop.check()
+    assert not list_messages()
 
 
 def test_an_outdated_copy_and_snapshots_without_a_manifest(shop, tmp_path):

@@ -226,6 +226,8 @@ def _show_stacks(plan: ClusterRestorePlan) -> None:
         click.echo(f"Stack {stack.point.name} gets its {what} of {format_time(stack.point.at_s)}{wal}.")
         if stack.contents is not None:
             _show_reverted_deploys(plan, stack.point.name, stack.point.at_s)
+    for note in plan.notes:
+        click.echo(f"{note[0].upper()}{note[1:]}.")
     for warning in plan.warnings:
         warn(warning)
 

@@ -18,6 +18,7 @@ from hivemind.terminal.notes_and_exit_codes import ExitCode, print_note, warn
 from hivemind.terminal.printing import print_in_output_format
 
 if TYPE_CHECKING:
+    from hivemind.recovery.export.cluster_check import Findings
     from hivemind.recovery.export.exportable_point import ExportablePoint
     from hivemind.recovery.export.unlocking import PassphraseCandidates
     from runtime.volumes.backups.location import Location
@@ -65,6 +66,7 @@ def export(
     from hivemind.cli.commands.admin.files import exit_on_file_errors
     from hivemind.interruptible import run_interruptible
     from hivemind.recovery.export import point_selection
+    from hivemind.recovery.export.cluster_check import Findings
     from hivemind.recovery.export.exportable_point import ExportError
     from hivemind.recovery.export.unlocking import PassphraseCandidates
     from runtime.backups.repository.errors import SALVAGED
@@ -83,6 +85,8 @@ def export(
         else:
             points, problems = await point_selection.find_points(source, passphrase, name)
         if not points:
+            if verify and point is None and not isinstance(source, Path):
+                await _judge_location(source, passphrase, name, Findings({}, (), problems), is_empty=True)
             raise ExportError(problems[0] if problems else f"{location} has no backups{f' of {name}' if name else ''}")
         for problem in problems:
             warn(f"not listed: {problem}")
@@ -91,15 +95,16 @@ def export(
             for newest in {each.summary.name: each for each in reversed(points)}.values():
                 await _warn_of_missing_recovery_points(newest, math.inf)
             shown = point_selection.filter_points(points, point)
-            is_good = await _show_and_verify_recovery_points(shown, output, verify=verify)
+            failures = await _show_and_verify_recovery_points(shown, output, verify=verify)
             # A backup that --point selects is complete without the WAL.
             with_wal = (each for each in shown if point is None or each.summary.first_s is not None)
             gaps = dict.fromkeys(gap for each in with_wal for gap in each.wal_gaps)
             for gap in gaps:
                 warn(gap.message)
-            if verify and name is None and point is None and not isinstance(source, Path):
-                is_good &= await _verify_cluster_state(source, passphrase)
-            return is_good and not (verify and (problems or any(gap.fails_verification for gap in gaps)))
+            findings = Findings(failures, gaps, problems)
+            if verify and point is None and not isinstance(source, Path):
+                return await _judge_location(source, passphrase, name, findings)
+            return not verify or findings.is_clean
         chosen = point_selection.choose_single_point(points, point)
         for gap in chosen.wal_gaps:
             if gap.until_s > (chosen.summary.first_s or chosen.summary.at_s):
@@ -131,12 +136,33 @@ def export(
             raise click.ClickException(str(error)) from error
 
 
-async def _verify_cluster_state(location: Location, passphrase: PassphraseCandidates) -> bool:
-    from hivemind.recovery.export.cluster_check import check_disaster_recovery
+async def _judge_location(
+    location: Location,
+    passphrase: PassphraseCandidates,
+    name: str | None,
+    findings: Findings,
+    *,
+    is_empty: bool = False,
+) -> bool:
+    """Print whether the location's repository is complete, if it has one. Return whether the verification passes."""
+    from hivemind.recovery.export.cluster_check import judge_repository
+    from runtime.volumes.backups.store import StoreError
 
-    if problem := await check_disaster_recovery(location, passphrase):
+    try:
+        # A name with a slash is a schedule.
+        repository = None if "/" in (name or "") else await passphrase.unlock_repository(location)
+    except StoreError as error:
+        if str(error) not in findings.problems:
+            print_note(f"hivemind: {error}")
+        return False
+    if repository is None:
+        return findings.is_clean
+    verdict = await judge_repository(repository, name, findings)
+    for note in () if is_empty else verdict.notes:
+        print_note(f"{note[0].upper()}{note[1:]}.")
+    for problem in verdict.errors:
         print_note(f"hivemind: {problem}")
-    return not problem
+    return verdict.has_passed
 
 
 async def _warn_of_missing_recovery_points(point: ExportablePoint, limit_s: float) -> None:
@@ -157,12 +183,15 @@ def _parse_location_or_backup_file(text: str, options: dict[str, Any]) -> Locati
     return path.resolve()
 
 
-async def _show_and_verify_recovery_points(points: Sequence[ExportablePoint], output: str, *, verify: bool) -> bool:
-    """Print a row for each recovery point. Return False if any fails its verification."""
+async def _show_and_verify_recovery_points(
+    points: Sequence[ExportablePoint], output: str, *, verify: bool
+) -> dict[ExportablePoint, str]:
+    """Print a row for each recovery point. Return the errors of those that fail their verification."""
     from consensus.encoding.timestamp import format_utc
     from hivemind.recovery.export.exportable_point import ExportError
 
     rows: list[dict[str, Any]] = []
+    failures: dict[ExportablePoint, str] = {}
     for point in points:
         summary = point.summary
         row = {
@@ -182,12 +211,13 @@ async def _show_and_verify_recovery_points(points: Sequence[ExportablePoint], ou
                 _print_damaged_files(point)
                 print_note(f"hivemind: {error}")
                 row |= {"status": "failed", "error": str(error)}
+                failures[point] = str(error)
         rows.append(row)
     columns = _COLUMNS | ({"SINCE": "since"} if any(row["since"] for row in rows) else {})
     print_in_output_format(
         output, rows, columns | ({"STATUS": "status"} if verify else {}) | {"POINT": "point"}, wide=True
     )
-    return not any(row.get("error") for row in rows)
+    return failures
 
 
 def _escape_file_name(path: str) -> str:

@@ -22,11 +22,14 @@ if TYPE_CHECKING:
 @click.argument("location")
 @passphrase_option(required=True)
 @click.option("--delete", multiple=True, metavar="POINT", help="Also delete the recovery point with this ID.")
+@click.option("--accept-loss", is_flag=True, help="Stop reporting the objects that the repository has lost.")
 @click.option("--dry-run", is_flag=True, help="Only show which recovery points would be deleted.")
 @add_ignored_yes_option
 @location_options
 @click.option("--output", "-o", type=click.Choice(["table", "json", "yaml"]), default="table", show_default=True)
-def prune(location: str, passphrase: str, delete: Sequence[str], dry_run: bool, output: str, **s3: Any) -> None:
+def prune(
+    location: str, passphrase: str, delete: Sequence[str], accept_loss: bool, dry_run: bool, output: str, **s3: Any
+) -> None:
     """Delete expired backups in LOCATION, without a daemon, for a cluster whose S3 key cannot delete.
 
     It applies the cluster's retention, and may run during backups. Exits 1 if a stack cannot be pruned.
@@ -44,7 +47,9 @@ def prune(location: str, passphrase: str, delete: Sequence[str], dry_run: bool, 
 
     async def work() -> None:
         repository = await Repository.unlock(given.open(), passphrase)
-        async with aclosing(prune_repository(repository, delete=delete, dry_run=dry_run)) as pruned:
+        async with aclosing(
+            prune_repository(repository, delete=delete, accepts_loss=accept_loss, dry_run=dry_run)
+        ) as pruned:
             async for each in pruned:
                 results.append(each)
 

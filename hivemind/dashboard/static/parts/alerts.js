@@ -77,6 +77,7 @@ export const REMEDIES = {
   "operation-waits": ["Let the other operation finish, or end it with the command in the message.", "stacks"],
   "stack-backup-failed": ["Correct the cause, then run the backup again. Earlier recovery points are kept.", "backups"],
   "backup-damaged": ["Put the missing objects back from a copy, or delete the damaged recovery points.", "backups"],
+  "backup-incomplete": ["Put the objects back from a copy, or accept their loss with the command in the message.", "backups"],
   "backup-orphaned": ["Put the manifests back from a copy, or delete the data with the command in the message.", "backups"],
   "restore-test-failed": ["Correct the cause, back the stack up again, and verify the new recovery point.", "backups"],
   "backup-failed": ["Check the target of its schedule, and the secret.", "backups"],

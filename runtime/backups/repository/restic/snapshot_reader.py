@@ -225,9 +225,12 @@ async def check_restic_compatibility(blobs: BlobStore, snapshots: Mapping[str, B
         except (Corrupt, ObjectMissing):
             await blobs.record_damage(DATA, pack.id)
 
-    await run_each_concurrently(check_header, (await run_index_call_in_thread(blobs.index.survey)).weights)
+    await run_each_concurrently(check_header, packs := (await run_index_call_in_thread(blobs.index.survey)).weights)
     if blobs.damaged:
         raise RepositoryDamaged(f"Hivemind can read all files, but {_describe_damage_causes(blobs)}")
+    if unindexed := [each.id for each in packs if not each.index_files]:
+        pack = blobs.store.describe_location(DATA, min(unindexed))
+        raise RepositoryDamaged(f"Hivemind can read all files, but the index file of {pack} is missing")
 
 
 async def map_needed_pack_sizes(blobs: BlobStore, snapshots: Iterable[BackupDataReference]) -> dict[str, int]:

@@ -43,7 +43,7 @@ log = structlog.get_logger()
 T = TypeVar("T")
 DATA, INDEX, SNAPSHOTS, MARKS = "data", "index", "snapshots", "marks"
 PARALLEL_REQUESTS = 16
-_KEYS, _LOCKS, _CONFIG = "keys", "locks", "config"
+KEYS, _LOCKS, _CONFIG = "keys", "locks", "config"
 _ID = re.compile(r"[0-9a-f]{64}")
 _MAX_SMALL_BYTES = 1 << 16
 _SALVAGE_BYTES, _MAX_FAILED_READS = 64 << 10, 4
@@ -209,7 +209,7 @@ class ResticStore:
         await self._write_unless_intact("", _CONFIG, self.key.encode_repository_config())
         if passkey is not None:
             key_file = self.key.encode_key_file(passkey)
-            await self._write_unless_intact(_KEYS, compute_content_id(key_file), key_file)
+            await self._write_unless_intact(KEYS, compute_content_id(key_file), key_file)
 
     async def _write_unless_intact(self, folder: str, name: str, data: bytes) -> None:
         try:
@@ -223,7 +223,7 @@ class ResticStore:
     async def check_config_keys_and_snapshots(self, snapshots: Iterable[str]) -> None:
         """Raise RepositoryDamaged unless the config, the key files and these snapshots are intact."""
         wanted = [(SNAPSHOTS, name, name) for name in snapshots] + [
-            (_KEYS, name, name) for name in await self.list_sizes(_KEYS)
+            (KEYS, name, name) for name in await self.list_sizes(KEYS)
         ]
         for folder, name, checksum in [("", _CONFIG, compute_content_id(self.key.encode_repository_config())), *wanted]:
             with suppress(ObjectMissing):
@@ -235,12 +235,12 @@ class ResticStore:
 
     async def replace_key_files(self, passkey: PassphraseHash) -> None:
         await self.initialize(passkey)
-        await self.remove_many(_KEYS, await self.list_foreign_key_files(passkey))
+        await self.remove_many(KEYS, await self.list_foreign_key_files(passkey))
 
     async def list_foreign_key_files(self, passkey: PassphraseHash | None) -> list[str]:
         """Return the key files that are not known to belong to the repository's passphrase."""
         current = None if passkey is None else compute_content_id(self.key.encode_key_file(passkey))
-        return [name for name in await self.list_sizes(_KEYS) if name != current]
+        return [name for name in await self.list_sizes(KEYS) if name != current]
 
     def encode_snapshot(
         self, stack: str, point_id: str, volume: str, tree: str, *, is_dump: bool, is_incomplete: bool = False
