@@ -42,7 +42,7 @@ PART_BYTES = 8 << 20
 _MAX_OBJECT_BYTES = 16 << 20
 _PARALLEL_UPLOADS = 3
 _PARTS = ".parts"
-_MARKER = re.compile(r"(?P<name>.+)\.(?P<kind>damaged|replaced|size)-(?P<number>[0-9]{1,9})")
+_MARKER = re.compile(r"(?P<name>.+)\.(?P<kind>damaged|replaced|size)-(?P<number>[0-9]{1,15})")
 
 
 class Repository(Protocol):
@@ -62,7 +62,7 @@ class BlobFolder:
 
     def __init__(self, repository: Repository, incarnation: str | None) -> None:
         self._repository = repository
-        self._is_own = incarnation in (None, repository.incarnation)
+        self.is_own = incarnation in (None, repository.incarnation)
         self._layers = repository.open_folder(LAYERS, incarnation=incarnation)
         self._whole = repository.open_folder(IMAGES, incarnation=incarnation)
         self._sizes: dict[str, int] = {}
@@ -109,6 +109,29 @@ class BlobFolder:
             if self._is_damaged(_make_unsplit_marker_name(digest))
             else self._whole_sizes.get(make_blob_name(digest))
         )
+
+    async def record_missing_sizes(self, digest: str) -> None:
+        """Read the objects of a blob that an earlier version stored without sizes, and record their sizes or damage."""
+        name, unsplit = make_blob_name(digest), _make_unsplit_marker_name(digest)
+        with suppress(RepositoryDamaged):
+            parts = await self._list_blob_part_digests(digest)
+            # A list of parts needs no size, because each check reads it.
+            for part in (each for each in parts if make_blob_name(each) not in self._written_sizes):
+                if self._is_intact(part_name := make_blob_name(part)):
+                    with suppress(RepositoryDamaged):
+                        await self._read_part(part)
+                        await self._record_size(part_name, self._sizes[part_name])
+        size = self._whole_sizes.get(name)
+        if size is not None and size not in self._written_sizes.get(unsplit, ()) and not self._is_damaged(unsplit):
+            with suppress(RepositoryDamaged):
+                async for _ in self._read_unsplit_blob(digest):
+                    continue
+                await self._record_size(unsplit, size)
+
+    async def _record_size(self, name: str, size: int) -> None:
+        if size not in (written := self._written_sizes.setdefault(name, set())):
+            written.add(size)
+            await self._layers.create_empty_marker(f"{name}.size-{size}")
 
     async def recheck_damaged_objects(self, digest: str) -> None:
         """Reread a blob's objects that are marked as damaged, in case they were put back, and unmark the intact ones.
@@ -162,7 +185,7 @@ class BlobFolder:
         return self._parts[digest]
 
     async def _mark_damaged(self, name: str) -> None:
-        if self._is_own and not self._is_damaged(name):
+        if self.is_own and not self._is_damaged(name):
             number = self._marks[name, "damaged"] = self._marks.get((name, "replaced"), 0) + 1
             try:
                 await self._layers.put(f"{name}.damaged-{number}", b"")
@@ -199,7 +222,7 @@ class BlobFolder:
 
         A normal reader stops at the first damaged part, but a single backup should replace them all.
         """
-        for part in self._parts.get(digest, ()) if self._is_own else ():
+        for part in self._parts.get(digest, ()) if self.is_own else ():
             if self._is_intact(make_blob_name(part)):
                 with suppress(RepositoryDamaged):
                     await self._read_part(part)
@@ -256,10 +279,8 @@ class BlobFolder:
                 await self._clear_damage_marker(_make_unsplit_marker_name(digest))
 
     async def _put(self, name: str, data: bytes) -> None:
-        size = self._sizes[name] = await self._layers.put(name, data)
-        if size not in (written := self._written_sizes.setdefault(name, set())):
-            written.add(size)
-            await self._layers.create_empty_marker(f"{name}.size-{size}")
+        self._sizes[name] = await self._layers.put(name, data)
+        await self._record_size(name, self._sizes[name])
         await self._clear_damage_marker(name)
 
     async def _clear_damage_marker(self, name: str) -> None:
@@ -330,6 +351,10 @@ class ImageBlobReader:
 
     async def list_damaged_objects(self, digest: str) -> list[str]:
         """Return the locations of a blob's missing or damaged objects. Empty if an intact copy exists."""
+        for folder in await self._list_folders():
+            if folder.is_own:
+                with ignore_rejected_write(digest):
+                    await folder.record_missing_sizes(digest)
         try:
             await self.measure(digest)
         except RepositoryDamaged:

@@ -4,6 +4,7 @@ import gzip
 import io
 import json
 import random
+import shutil
 import tarfile
 
 import msgspec
@@ -67,6 +68,35 @@ async def test_blobs_of_any_size_are_stored_once_in_bounded_objects(repository, 
         assert await read(repository, await write(repository, data)) == data
     assert len(uploads) == len(set(uploads))
     assert max(each.stat().st_size for each in list_objects(tmp_path)) < PART + 200
+
+
+@pytest.mark.parametrize("is_split", [True, False])
+async def test_a_check_reads_the_objects_of_earlier_versions_once_and_finds_truncation(
+    repository, tmp_path, monkeypatch, is_split
+):
+    async def check():
+        return "".join(await ImageBlobReader(repository).list_damaged_objects(compute_digest(LAYER)))
+
+    async def store_without_sizes():
+        for folder in tmp_path.glob("repository/clusters/first/*"):
+            shutil.rmtree(folder)
+        await (await BlobFolder.open(repository)).write_with_digest(stream(LAYER), compute_digest(LAYER), len(LAYER))
+        for marker in tmp_path.rglob("*.size-*"):
+            marker.unlink()
+        return sorted(tmp_path.glob("repository/clusters/first/*/*"))
+
+    repository.writes_restic = is_split
+    for path in await store_without_sizes():
+        for is_checked_before in (False, True):
+            await store_without_sizes()
+            assert not (is_checked_before and await check())
+            path.write_bytes(path.read_bytes()[:-1])
+            assert path.name in await check()
+    await store_without_sizes()
+    assert not await check()
+    for reader in ("_read_part", "_read_unsplit_blob"):
+        monkeypatch.delattr(BlobFolder, reader)
+    assert not await check()
 
 
 async def test_an_interrupted_upload_resumes(repository, tmp_path, uploads):
