@@ -62,6 +62,7 @@ class _ExportPlan(Struct):
     files: dict[str, ProjectFile] = {}
     images: dict[str, list[str]] = {}
     sub_paths: list[tuple[str, str]] = []
+    source: str = ""
 
 
 class _QuotingYamlDumper(yaml.SafeDumper):
@@ -208,6 +209,7 @@ class StackRecoveryPoint(ExportablePoint):
         notes = [f"restic does not have the image {tag}: build it again with this tag." for tag in plan.images]
         folders = sorted(plan.parts.keys() - entries.keys())
         notes += (f"restic does not have the folder {path}: copy it from the stack's source." for path in folders)
+        notes += [plan.source] if notes else []
         steps = [*[f"./{_LOAD_SCRIPT}"] * (_LOAD_SCRIPT in plan.files), "docker compose up -d"]
         notes.append(f"To start the project, run this in its directory: {' && '.join(steps)}")
         script = build_restic_restore_script(self._point, entries, plan.files, plan.sub_paths, [*plan.notes, *notes])
@@ -266,7 +268,7 @@ class StackRecoveryPoint(ExportablePoint):
         text = "".join(f"# {line}\n" for line in (f"Stack {point.name}, recovery point {point.id}.", *plan.notes))
         text += await trio.to_thread.run_sync(_format_yaml, project.document)
         plan.files = {"compose.yaml": ProjectFile(text.encode()), CONTENTS_FILE: ProjectFile(data), **project.files}
-        plan.sub_paths = project.sub_paths
+        plan.sub_paths, plan.source = project.sub_paths, _describe_source(contents)
         steps = [f"tar -C {_IMAGES} -cf - . | docker load"] if plan.images and loads_images else []
         if steps := [*steps, *self._plan_dump_load_commands(plan, contents)]:
             plan.files[_LOAD_SCRIPT] = ProjectFile(
@@ -314,6 +316,16 @@ class StackRecoveryPoint(ExportablePoint):
             flags = shlex.join(["-T", *(f"--env={key}={value}" for key, value in variables.items())])
             yield f"docker compose up -d {app}"
             yield f'docker compose exec {flags} {app} sh -c "$(cat {script})" <{shlex.quote(path)}'
+
+
+def _describe_source(contents: StackContents) -> str:
+    """Return a sentence that says where the stack's code came from."""
+    commit, git = "" if contents.deploy is None else contents.deploy.source.commit, contents.git
+    if not commit:
+        return "The stack's source is the folder from which it was deployed."
+    text = f"The stack's source is commit {commit} of {'its git repository' if git is None else git.repository_url}"
+    text += f", folder {git.path}." if git is not None and git.path else "."
+    return text if text.isprintable() else ascii(text)
 
 
 def _format_yaml(document: object) -> str:

@@ -22,6 +22,7 @@ from click.testing import CliRunner
 from consensus.model.stack_backup_contents import StackContents, encode_contents
 from hivemind.cli.main import cli
 from hivemind.recovery.cluster_restore_plan import _plan_volumes
+from hivemind.recovery.export.stacks import StackRecoveryPoint
 from runtime.backups.repository.object_names import IMAGES, make_blob_name, make_wal_owner_prefix
 from runtime.backups.repository.repository import Repository
 from runtime.databases.recovery_point_replay import plan_replay
@@ -177,7 +178,12 @@ def test_images_and_folders_are_exported_and_any_damage_is_found(repository):
         {"id": name, "namespace": "shop", "name": name, "digest": digests[-1], "versions": [version]}
         for name in ("web:1", msgspec.convert(contents, StackContents).volumes["cache"].image)
     ]
-    store(repository, 1, contents, images=tuple(digests))
+    point = store(repository, 1, contents, images=tuple(digests))
+    git = {"deploy": {"source": {"commit": "abc123"}}, "git": {"repository_url": "https://example.com/a", "path": "b"}}
+    for origin, source in (({}, "the folder from which"), (git, "commit abc123 of https://example.com/a, folder b.")):
+        encoded = encode_contents(msgspec.convert(contents | origin, StackContents))
+        script = trio.run(StackRecoveryPoint(repository, point).build_restic_project, encoded)["restore.sh"].decode()
+        assert f"source is {source}" in script.partition("build it again")[2]
     export("shop", "--verify")
     assert "./load.sh" in export("--to", "out").stderr
     (image,) = json.loads(Path("out/images/manifest.json").read_text())
