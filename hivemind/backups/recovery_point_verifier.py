@@ -104,6 +104,10 @@ class RecoveryPointVerifier:
                 archive = RepositoryArchive(repository, point.name, volume.name, [point.incarnation])
                 is_running = any(each.serving for each in state.list_app_tasks(qualify_name(point.name, volume.app)))
                 chunks = await _wait_for_wal(archive, volume.name) if is_running else await _list_wal_chunks(archive)
+                # A database can also be restored from the WAL of the clusters from which this one was restored.
+                if state.cluster is not None and (earlier := state.cluster.earlier_ids):
+                    archive = RepositoryArchive(repository, point.name, volume.name, [*earlier, point.incarnation])
+                    chunks = await _list_wal_chunks(archive)
                 sizes = await archive.measure_object_sizes()
                 self._wal.append((volume, archive, [*sizes]))
                 self.sizes |= {each.name: sizes[each] for each in chunks if each in sizes}

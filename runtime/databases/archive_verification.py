@@ -50,7 +50,7 @@ async def verify_archive(
         catalog = await reader.verify_required_objects()
         for history in await reader.list_own_histories(catalog):
             for gap in await trio.to_thread.run_sync(catalog.list_gaps, history):
-                if gap.fails_verification(is_present=history.line == line):
+                if gap.fails_verification(is_present=(history.owner, history.line) == (archive.owner, line)):
                     problems.append(gap.describe())
                     await archive.mark_damaged(gap.marker)
     finally:
@@ -82,7 +82,11 @@ class _ArchiveVerifier:
 
     async def list_own_histories(self, catalog: Catalog) -> list[History]:
         histories = sorted({*catalog.histories, *(each.history for each in catalog.damaged)})
-        return [each for each in histories if each.owner == self._archive.owner and await self._archive.can_read(each)]
+        return [
+            each
+            for each in histories
+            if self._archive.is_verified_owner(each.owner) and await self._archive.can_read(each)
+        ]
 
     async def verify_required_objects(self) -> Catalog:
         """Read every object that the restorable ranges depend on, and return the final catalog."""

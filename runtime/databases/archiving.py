@@ -193,11 +193,17 @@ class ArchiverManager:
                     deps = self._make_archiver_deps(name, server.facts, data)
                     self.archivers[name] = WalArchiver(name, server, deps)
                     nursery.start_soon(self.archivers[name].run)
-                while wanted == self._select_active_schedules() and data == describe_data():  # noqa: ASYNC110
+                tested_s = self._find_restore_test_end_s()
+                while wanted == self._select_active_schedules() and data == describe_data():
                     await trio.sleep(1.0)
+                    if tested_s != (tested_s := self._find_restore_test_end_s()) and POLICY_ARCHIVE in wanted:
+                        self.archivers[POLICY_ARCHIVE].request_review()
                 nursery.cancel_scope.cancel()
         finally:
             self.archivers = {}
+
+    def _find_restore_test_end_s(self) -> float | None:
+        return get_stack_backup_state(self._fsm.state, self._spec.namespace).tests.ended_at_s
 
     def _make_archiver_deps(self, name: str, facts: ServerFacts, data: DataFacts) -> ArchiverDeps:
         size_bytes = self._fsm.state.volumes[data.volume].size_bytes

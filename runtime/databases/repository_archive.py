@@ -55,6 +55,10 @@ class RepositoryArchive(WalArchive):
             self._incarnations = await self._repository.list_incarnations()
         return self._incarnations
 
+    def is_verified_owner(self, owner: str) -> bool:
+        """Include the earlier clusters. Their folders are read-only, so their damage is marked in this cluster's."""
+        return True
+
     def _open_store(self, owner: str) -> BackupStore:
         incarnation = next((each for each in self._incarnations or () if make_wal_owner_prefix(each) == owner), None)
         return self._repository.open_folder(WAL, self._stack, self._volume, incarnation=incarnation)

@@ -113,6 +113,10 @@ class WalArchive:
             return history
         return History(history.owner, line, system, hashlib.sha256(b"name" + key.secret).hexdigest()[:8])
 
+    def is_verified_owner(self, owner: str) -> bool:
+        """Return whether a verification of this archive reads the histories of `owner`."""
+        return owner == self.owner
+
     async def can_read(self, history: History) -> bool:
         return not history.key or history == await self.name_history(history.line, history.system, history.owner)
 

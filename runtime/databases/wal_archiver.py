@@ -133,7 +133,7 @@ class WalArchiver:
         """The last view of the target. It is kept across failures, to detect objects that were lost meanwhile."""
         self._wanted = trio.Event()
         self._flushed = trio.Event()
-        self._has_new_base = trio.Event()
+        self._is_prune_due = trio.Event()
         self._reviewing = trio.Lock()
         self._looked_s = -math.inf
         self._needs_base = False
@@ -165,15 +165,13 @@ class WalArchiver:
     async def _prune_loop(self) -> None:
         while True:
             with trio.move_on_after(_RELIST_INTERVAL_S):
-                await self._has_new_base.wait()
-            has_new_base, self._has_new_base = self._has_new_base.is_set(), trio.Event()
+                await self._is_prune_due.wait()
+            prunes, self._is_prune_due = self._is_prune_due.is_set(), trio.Event()
             try:
-                await (self.prune() if has_new_base else self.review())
+                await (self.prune() if prunes else self.review())
             except StoreError as error:
                 # As with backups, the access key may lack delete permission. That must not stop archiving.
-                log.warning(
-                    "old_wal_not_deleted" if has_new_base else "wal_not_listed", slot=self._slot, reason=str(error)
-                )
+                log.warning("old_wal_not_deleted" if prunes else "wal_not_listed", slot=self._slot, reason=str(error))
 
     async def _upload_loop(self) -> None:
         pauses = Backoff(first_s=2.0, last_s=ARCHIVE_PERIOD_S)
@@ -234,6 +232,10 @@ class WalArchiver:
         """
         self._new_bases.append((before, after, number, size_bytes))
         self._wanted.set()
+
+    def request_review(self) -> None:
+        """Review and prune the target soon, because a verification on another node may have marked damage."""
+        self._is_prune_due.set()
 
     async def review(self) -> str:
         """List the target again while uploads continue, and report any lost objects as a gap.
@@ -298,7 +300,7 @@ class WalArchiver:
         self._run = run
         self._update_status(run, now)
         if has_new_base:
-            self._has_new_base.set()
+            self._is_prune_due.set()
         if self._needs_base or not run.has_base:
             await self._deps.order_base()
 

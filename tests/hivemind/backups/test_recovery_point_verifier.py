@@ -21,6 +21,7 @@ from hivemind.recovery.repository_pruning import list_expired_wal
 from runtime.backups.repository import image_blobs
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.object_names import make_base_backup_name, make_wal_owner_prefix
+from runtime.backups.repository.repository import Repository
 from runtime.databases.repository_archive import RepositoryArchive
 from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Chunk, History
 from runtime.engine.errors import EngineError
@@ -95,6 +96,43 @@ async def test_the_wal_after_a_point_is_read(tmp_path, monkeypatch, fault):
     else:
         with pytest.raises(RepositoryDamaged, match="volume pg: the WAL archive is incomplete"):
             await reader.verify_images_and_wal(reader.sizes)
+
+
+async def test_a_lost_clusters_damaged_wal_leaves_the_ranges_once_it_is_read(tmp_path, monkeypatch):
+    async def back_up_database(repository, line):
+        first = await back_up(repository, "shop", {"pg": tmp_path / "pg"}, at_s=NOW_S)
+        volume = replace(first.volumes[0], consistency="snapshot", app="db", line=line)
+        point = replace(first, id=f"{first.id[:-6]}0000{line}", number=2, volumes=(volume,))
+        archive = RepositoryArchive(repository, "shop", "pg")
+        history = await archive.name_history(line, "7")
+        facts = BaseFacts(major=15, image="postgres", directory="", preloaded="", segment_bytes=1 << 24)
+        await archive.write(BaseBackupEntry(history, 1, 0, 50, at_ms, 2), msgspec.json.encode(facts))
+        for start in (0, 100, 200):
+            await archive.write(Chunk(history, 1, start, start + 100, at_ms + start), bytes(100))
+        return await repository.write_point(point, b"")
+
+    async def verify():
+        state = State(cluster=replace(CLUSTER, earlier_ids=("first",)))
+        await (reader := RecoveryPointVerifier(restored, point)).list_and_check_objects(state)
+        await reader.verify_images_and_wal(reader.sizes)
+
+    monkeypatch.setattr(encryption, "MEMORY_BYTES", 8192)
+    monkeypatch.setattr(recovery_point_verifier, "archives_wal", lambda *_: True)
+    lost, at_ms = await make_repository(tmp_path / "repository"), int(NOW_S * 1000)
+    (tmp_path / "pg").mkdir()
+    await back_up_database(lost, "a1")
+    point = await back_up_database(restored := Repository(lost.location, lost.key, "second"), "b2")
+    await verify()
+    folder = tmp_path / "repository/clusters/first"
+    path, before = sorted(folder.glob("wal/*/*/*.wal.*"))[1], set(folder.rglob("*"))
+    path.write_bytes(path.read_bytes()[:-1])
+    with pytest.raises(RepositoryDamaged, match=path.name):
+        await verify()
+    catalog = await RepositoryArchive(restored, "shop", "pg").read_catalog()
+    ends_ms = {each.line: catalog.list_chains(each)[0].until_ms - at_ms for each in catalog.histories}
+    assert (ends_ms, set(folder.rglob("*"))) == ({"a1": 0, "b2": 200}, before)
+    # The damage is reported once, because nothing can repair it.
+    await verify()
 
 
 async def test_a_damaged_image_is_found_and_the_offline_removal_spares_other_blobs(tmp_path, monkeypatch):

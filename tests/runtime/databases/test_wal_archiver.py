@@ -11,7 +11,7 @@ from runtime.databases import wal_archiver as archiver_module
 from runtime.databases.server import WalClockReading
 from runtime.databases.wal_archive import MAX_CHUNK_BYTES, WalArchive
 from runtime.databases.wal_archiver import ArchiverDeps, WalArchiver
-from runtime.databases.wal_catalog import BaseFacts, Chunk
+from runtime.databases.wal_catalog import BaseFacts, Chunk, parse_entry
 from runtime.databases.wal_positions import Timeline, floor_to_segment, parse_segment_start
 from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.naming_and_retention import make_backup_name
@@ -225,6 +225,20 @@ async def test_a_deleted_object_is_reported_once(scene):
         await scene.back_up()
     assert scene.gaps == ["WAL was deleted from the target, so the recovery window may have gaps"]
     assert not await scene.can_restore(lost_s)
+
+
+async def test_damage_that_another_node_has_marked_leaves_the_cached_listing_on_request(scene):
+    async with scene.archiving() as archiver:
+        await scene.back_up()
+        await scene.send(2 * SEGMENT)
+        damaged = parse_entry(scene.list_chunks()[-1].name)
+        await scene.send(2 * SEGMENT)
+        await open_archive(scene.root).mark_damaged(damaged)
+        archiver.request_review()
+        with trio.fail_after(60):
+            while not scene.gaps:  # noqa: ASYNC110
+                await trio.sleep(0.01)
+        assert damaged not in archiver.history_and_catalog[1]
 
 
 async def test_a_new_base_is_ordered_when_all_are_deleted(scene):
