@@ -62,7 +62,11 @@ _FILE_BYTES, _ROW_BYTES = 20_000, 210
 _STEP = """
 import os, sys, trio
 from pathlib import Path
+from consensus.log.feature_levels import LEVEL
 from consensus.model.backup import S3Target
+from consensus.model.cluster import Cluster
+from consensus.store.state import State
+from hivemind.backups.inventory_recording import record_inventory
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.location import S3Location
 from tests.support.repositories import back_up
@@ -74,7 +78,10 @@ async def main(url, bucket, prefix, key_file, action, path=""):
         return Path(key_file).write_bytes((await Repository.create(location, "x", "bench")).key)
     repository = Repository(location, Path(key_file).read_bytes(), "bench", Path(f"{key_file}-cache"))
     if action == "backup":
-        return await back_up(repository, "shop", {"data": Path(path)})
+        await back_up(repository, "shop", {"data": Path(path)})
+        keys = dict.fromkeys(("ca_certificate_pem", "ca_key_sealed", "token_key_sealed", "join_secret_sealed"), b"")
+        cluster = Cluster(id="bench", epoch="", created_at_s=0, **keys, join_secret_hash="", feature_level=LEVEL)
+        return await record_inventory(repository, State(cluster=cluster), wal_of=["shop"])
     point = await repository.find_point("shop")
     # As in a daemon, the size of the tree is determined first.
     await repository.restore_files(point, point.volumes[0], Path(path), reserve=lambda size: trio.sleep(0))
