@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.apply import host_path_move, legacy_conflicts, pipeline_run, volume_copy_tracking
+from consensus.apply import alert, host_path_move, legacy_conflicts, pipeline_run, volume_copy_tracking
 from consensus.apply import job_run as runs
 from consensus.apply.draft import Draft
 from consensus.apply.stack_migrations import mark_one_shots_completed
@@ -24,6 +24,7 @@ from consensus.commands import (
     ReportHostPath,
 )
 from consensus.log.feature_levels import OPERATIONS, RESTIC_FORMAT, STACK_STATES, STARTABLE_SUCCESSORS
+from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup_selection import paths_overlap
 from consensus.model.job_run import JobRunStatus
 from consensus.model.namespace import strip_namespace
@@ -130,7 +131,22 @@ def store_restore_changes(draft: Draft, row: Restore, **changes: Any) -> Restore
         _mark_stack_workloads_changed(draft, row.stack)
     if row.lacks_data and changed.status.is_final:
         _update_incomplete_data_alert(draft, changed)
+    if changed.is_swapped and changed.status.is_final and not row.status.is_final:
+        _raise_lost_commit_alerts(draft, changed)
     return changed
+
+
+def _raise_lost_commit_alerts(draft: Draft, row: Restore) -> None:
+    """Raise an alert for each database that was restored without some archived commits, until it is acknowledged."""
+    for volume in (each for each in row.volumes if each.wal_gap):
+        if (app := find_row_by_name(draft.state, "apps", row.stack, volume.app)) is not None:
+            message = (
+                f"the disaster recovery has lost commits of database {volume.app}: {volume.wal_gap}."
+                f" `hivemind alert ack {AlertKind.ARCHIVE_GAP.get_lifecycle_id(app.name)}` resolves this alert"
+            )
+            alert.raise_alert_of_kind(
+                draft, AlertKind.ARCHIVE_GAP, app.name, Severity.WARNING, f"app/{app.name}", message
+            )
 
 
 def _update_incomplete_data_alert(draft: Draft, row: Restore) -> None:
@@ -318,7 +334,7 @@ def record_fetch_progress(draft: Draft, command: ReportFetch) -> AnyOutcome:
     elif not volume.is_fetched:
         done = replace(volume, fetched_bytes=command.fetched_bytes, is_fetched=command.is_fetched)
         done = replace(done, until_s=command.until_s, migrations=command.migrations or done.migrations)
-        draft.put(row.with_volume(done))
+        draft.put(row.with_volume(replace(done, wal_gap=command.wal_gap or done.wal_gap)))
     return Done()
 
 

@@ -95,6 +95,7 @@ class ReportFetch(Command, frozen=True):
     warnings: tuple[str, ...] = ()
     problem: str = ""
     migrations: MigrationRecords = ()
+    wal_gap: str = ""
 
 
 class ReportHostPath(Command, frozen=True):

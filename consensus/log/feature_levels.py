@@ -302,6 +302,8 @@ PARTIAL_RESTORES = 9
 """From this level on, a restore can replace only some of a stack's data, and an undo skips unreachable data."""
 INVENTORIES = 9
 """From this level on, backups write inventories, which an older node would not update when it deletes a point."""
+RECOVERY_GAP_ALERTS = 9
+"""From this level on, a disaster recovery that loses archived commits raises an alert."""
 REDIRECT_ADVICE = 9
 """From this level on, the alert about an unserved redirect advises a command without a port."""
 UDP_ALERTS = 8
@@ -849,6 +851,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (EndStackBackup, "check"): RECORDED_CHECKS,
     (PointReport, "host_paths"): SELECTED_FILES,
     (ReportFetch, "has_kept"): SELECTED_FILES,
+    **{(owner, "wal_gap"): RECOVERY_GAP_ALERTS for owner in (ReportFetch, VolumeRestore)},
     **{(VolumeRestore, name): SELECTED_FILES for name in ("keeps", "has_kept")},
     **{(Restore, name): SELECTED_FILES for name in ("paths", "has_only_paths")},
     **{(PointReport, name): RESTIC_FORMAT for name in ("uncovered", "images")},

@@ -102,6 +102,7 @@ class VolumeRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         engine_name: the container engine's name for the new copy. An attempt that cannot resume gets a new name, so
             that a stale node cannot overwrite anything.
         until_s: the time up to which the WAL was replayed; 0 if none was.
+        wal_gap: in a disaster recovery, which archived commits are lost; "" if none are known to be.
         kept_copy: the id of the copy that the swap replaced; "" if the volume had no data.
         keeps: lists of exclude patterns. Live files that any list excludes from backups are carried over into the new
             copy.
@@ -132,6 +133,7 @@ class VolumeRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     required_node: str = ""
     line: str = ""
     migrations: MigrationRecords = ()
+    wal_gap: str = ""
 
     @property
     def awaits_excluded_files(self) -> bool:

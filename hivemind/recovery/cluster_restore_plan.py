@@ -206,10 +206,11 @@ async def _plan_volumes(
     """Plan the restore of a point's volumes, and add a warning for each database whose WAL archive is absent."""
     planned = []
     for volume in make_volume_restores_from_point(point, replays_wal=replays_wal):
-        is_absent = volume.replays_wal and not await has_wal_archive(repository, point, volume.name)
-        if is_absent:
-            warnings.append(f"stack {point.name}: {describe_missing_archive(point, volume.name)}")
-        planned.append(replace(volume, replays_wal=False) if is_absent else volume)
+        if volume.replays_wal and not await has_wal_archive(repository, point, volume.name):
+            planned.append(replace(volume, replays_wal=False, wal_gap=describe_missing_archive(point, volume.name)))
+            warnings.append(f"stack {point.name}: {planned[-1].wal_gap}")
+        else:
+            planned.append(volume)
     return tuple(planned)
 
 

@@ -46,6 +46,7 @@ async def plan_replay(
     The plan is None if the archive has nothing newer than the recovery point. With `salvages`, the WAL is read first,
     and the plan ends before any damaged object.
     """
+    listed_s = await _find_listed_until_s(repository, point, entry)
     archive = RepositoryArchive(repository, point.name, entry.name, [point.incarnation])
     source = ScheduleArchive(POLICY_ARCHIVE, archive, await archive.read_catalog())
     chain, newest_s = await trio.to_thread.run_sync(_find_chain, source.catalog, entry.line)
@@ -56,6 +57,11 @@ async def plan_replay(
         damage.append(f"volume {entry.name}: {found[1]}")
         chain, _ = await trio.to_thread.run_sync(_find_chain, source.catalog, entry.line)
     until_s = max(point.at_s, 0.0 if chain is None else chain.until_ms / 1000)
+    if listed_s > max(newest_s, until_s):
+        damage.append(
+            f"volume {entry.name}: commits were archived up to {format_utc_second(listed_s)}, but the repository lacks"
+            f" those after {format_utc_second(max(newest_s, until_s))}"
+        )
     gap = (
         f"volume {entry.name}: the archive has commits up to {format_utc_second(newest_s)}, but only those up to"
         f" {format_utc_second(until_s)} follow this recovery point without a gap"
@@ -67,6 +73,14 @@ async def plan_replay(
     if is_cut or newest_s > until_s + TIME_TOLERANCE_S:
         return replay, [*damage, gap]
     return replay, damage + ([] if source.catalog.histories else [describe_missing_archive(point, entry.name)])
+
+
+async def _find_listed_until_s(repository: Repository, point: RecoveryPoint, entry: VolumeEntry) -> float:
+    """Return the time of the data's last archived commit in the inventory, which shows the loss of the newest WAL."""
+    inventory = (await repository.open_inventories(point.incarnation).read_newest()).inventory
+    wal, wanted = () if inventory is None else inventory.wal, (point.name, entry.name, entry.line)
+    listed = (each for each in wal if (each.stack, each.volume, each.history.line) == wanted)
+    return max((each.until_ms for each in listed), default=0) / 1000
 
 
 async def has_wal_archive(repository: Repository, point: RecoveryPoint, volume: str) -> bool:

@@ -19,8 +19,9 @@ from runtime.volumes.backups.naming_and_retention import BackupName
 def summarize_wal(stack: str, volume: str, names: Iterable[str]) -> list[ListedWal]:
     """Return a summary of each history among the object names of a volume's archive."""
     histories: dict[History, list[Entry]] = defaultdict(list)
-    for entry in filter(None, map(parse_entry, sorted(names))):
-        histories[entry.history].append(entry)
+    for name in sorted(names):
+        if (entry := parse_entry(name)) is not None:
+            histories[entry.history].append(entry)
     return [
         ListedWal(
             stack=stack,

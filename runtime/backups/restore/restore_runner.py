@@ -189,7 +189,13 @@ class RestoreStepRunner:
             if failure is not None:
                 raise failure
         warnings = tuple(tally.warnings)
-        return report(is_fetched=True, until_s=tally.until_s, warnings=warnings, migrations=tally.migrations)
+        return report(
+            is_fetched=True,
+            until_s=tally.until_s,
+            warnings=warnings,
+            migrations=tally.migrations,
+            wal_gap=tally.wal_gap,
+        )
 
     async def _replay_wal(self, row: Restore, volume: VolumeRestore) -> ReportFetch:
         """Restore a database from its WAL archive. Each attempt makes a new copy, which is recorded afterwards."""

@@ -14,6 +14,7 @@ from typing import IO, cast
 import msgspec
 import trio
 
+from consensus.log.feature_levels import RECOVERY_GAP_ALERTS
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import Dump
 from consensus.model.backup_selection import make_exclusion_filter
@@ -60,6 +61,7 @@ class FetchProgress:
     fetched_bytes: int = 0
     until_s: float = 0.0
     migrations: MigrationRecords = ()
+    wal_gap: str = ""
     warnings: list[str] = field(default_factory=list)
 
     def add(self, size_bytes: int) -> None:
@@ -147,6 +149,9 @@ class VolumeFetcher:
         replay, server = None, self._find_database_spec(row, volume) if volume.replays_wal else None
         if server is not None:
             replay, tally.warnings = await plan_replay(repository, point, entry, salvages=row.source.salvages)
+            # Nobody may be watching a disaster recovery, whereas a user has asked for any other restore.
+            if row.kind == "cluster" and self._provider.state().feature_level >= RECOVERY_GAP_ALERTS:
+                tally.wal_gap = "; ".join(tally.warnings)
         if replay is not None and server is not None:
             # Pull the image first, because the download would be useless without it.
             await self._workbench.ensure_image(server)

@@ -30,6 +30,7 @@ from runtime.backups.completeness.check import Scope, check_repository
 from runtime.backups.repository.encrypted_store import EncryptedStore
 from runtime.backups.repository.inventories import INVENTORIES, KEPT, InventoryStore
 from runtime.backups.repository.repository import Repository
+from runtime.databases.recovery_point_replay import plan_replay
 from runtime.databases.repository_archive import RepositoryArchive
 from runtime.databases.wal_catalog import BaseBackupEntry, BaseFacts, Chunk
 from runtime.volumes.archives import encryption
@@ -249,6 +250,14 @@ def test_lost_wal_leaves_the_inventory_with_the_next_base_backup(copy):
     copy.verify(passes=False)
     run(copy.back_up, "db", with_wal=True)
     copy.verify()
+
+
+def test_a_replay_reports_the_loss_of_the_newest_wal(copy):
+    point = run(copy.back_up, "db", with_wal=True)
+    assert run(plan_replay, copy.open(), point, point.volumes[0])[1] == []
+    max(copy.root.glob("clusters/*/wal/*/*/*.wal.*")).unlink()
+    (warning,) = run(plan_replay, copy.open(), point, point.volumes[0])[1]
+    assert "but the repository lacks those after" in warning
 
 
 def test_wal_is_required_before_its_first_base_backup_entry_is_archived(copy):

@@ -14,10 +14,15 @@ import yaml
 from msgspec.structs import replace
 
 from hivemind.alerting.senders import NotificationSender
+from hivemind.backups import backup_run
 from hivemind.node.components.wiring import NodeComponents
 from hivemind.recovery import state_backups
 from hivemind.terminal.notes_and_exit_codes import ExitCode
 from runtime.backups.clusters import incarnations
+from runtime.backups.repository.repository import Repository
+from runtime.databases.repository_archive import RepositoryArchive
+from runtime.databases.wal_catalog import Chunk
+from runtime.volumes.backups.location import DirectoryLocation
 from tests.sim.cluster.test_append_only_backups import run_offline
 from tests.support.simulated.cluster import SimulatedCluster, current_node
 from tests.support.waiting import wait_until
@@ -355,6 +360,34 @@ def test_a_copy_that_lacks_any_folder_of_the_newest_cluster_fails_verification(s
         if folder.name == "points":
             assert "its manifest is missing" in run_offline("export", *site.kept, "shop", "--list")
         (site.folder / "away").rename(folder)
+
+
+@pytest.mark.parametrize("has_later_wal", [False, True])
+def test_an_alert_remains_after_a_recovery_that_has_lost_commits(site, monkeypatch, has_later_wal):
+    """The app stands in for a database, whose archive lacks either all WAL or its base backup."""
+
+    async def archive_later_wal():
+        unlocked = await Repository.unlock(DirectoryLocation(site.folder / "repository"), "correct horse battery")
+        point = await unlocked.find_point("shop")
+        archive = RepositoryArchive(Repository(unlocked.location, unlocked.key, point.incarnation), "shop", "data")
+        history = await archive.name_history(point.volumes[0].line, "1")
+        await archive.write(Chunk(history, 1, 5, 6, int(point.at_s + 60) * 1000), b"x")
+
+    monkeypatch.setattr(
+        backup_run, "_tag_entries_with_database_app", lambda _, found: tuple(replace(each, app="web") for each in found)
+    )
+    time.sleep(1)  # Simulated time, by which points are ordered.
+    site.run("backup", "run")
+    site.lose()
+    if has_later_wal:
+        site.cluster.loop.run(archive_later_wal)
+    site.restore()
+    site.run("backup", "run")
+    (alert,) = site.get("alerts")
+    assert (alert["kind"], "has lost commits of database web" in alert["message"]) == ("archive-gap", True)
+    assert ("without a gap" in alert["message"]) == has_later_wal
+    site.run(*re.search(r"`hivemind (alert ack \S+)`", alert["message"])[1].split())
+    assert site.list_alerts() == []
 
 
 def test_a_damaged_newest_point_is_recorded_and_the_advice_restores_an_older_one(site):
