@@ -7,14 +7,21 @@ The functions raise StoreError.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Sequence
 from itertools import groupby
 
+import trio
 from msgspec.structs import replace
 
 from consensus import clock
 from consensus.log.feature_levels import INVENTORIES
-from consensus.model.recovery_point import RecoveryPoint, list_expired_points, sort_points_newest_first
+from consensus.model.recovery_point import (
+    RecoveryPoint,
+    list_expired_points,
+    parse_time_from_point_id,
+    sort_points_newest_first,
+)
 from consensus.queries.backups.stack_backups import is_covered_by_policy
 from consensus.store.state import State
 from hivemind.backups.retention_safeguards import list_points_exempt_from_pruning, list_recent_points
@@ -22,7 +29,7 @@ from runtime.backups.completeness.check import ClusterContents, Loss, Scope, sel
 from runtime.backups.completeness.listed_wal import has_later_base_backup
 from runtime.backups.repository.inventories import Inventory, ListedPoint, ListedWal, Predecessor, make_point_key
 from runtime.backups.repository.manifests import PointListing
-from runtime.backups.repository.object_names import make_state_name
+from runtime.backups.repository.object_names import POINTS, make_state_name
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.wal_base_backups import WAL
 from runtime.waiting import open_first_error_nursery
@@ -77,15 +84,17 @@ class _Recorder:
             nursery.start_soon(self._list_archives)
             listing = await self._repository.list_points(incarnation=self._cluster)
         listed_s = await self._contents.list_states()
-        # A pin overrides a release, and a state that a user has given up may never become readable.
+        # A pin overrides a release. A state or manifest that a user has given up may never become readable.
         pinned = {make_point_key(each.name, each.id) for each in listing.points if each.id in listing.pinned}
-        states = set(map(make_state_name, listed_s))
+        damaged = await self._list_damaged_manifests(listing)
+        lasting = {*map(make_state_name, listed_s), *(each.key for each in damaged)}
         released = {
             key: at_s
             for key, at_s in previous.released.items()
-            if key not in pinned and (key in states or abs(now_s - at_s) < RELEASE_KEPT_S)
+            if key not in pinned and (key in lasting or abs(now_s - at_s) < RELEASE_KEPT_S)
         }
         points = await self._list_points(previous, listing, released, now_s)
+        points += (each for each in damaged if not previous.lists_point(each.stack, each.id))
         return Inventory(
             at_s=now_s,
             points=tuple(points),
@@ -102,6 +111,15 @@ class _Recorder:
             newest = (await self._repository.open_inventories(cluster).read_newest()).inventory
             return Predecessor(cluster, 0 if newest is None else newest.number)
         return None
+
+    async def _list_damaged_manifests(self, listing: PointListing) -> list[ListedPoint]:
+        """Return what their names say about the points whose manifests cannot be read."""
+        names = await self._repository.open_folder(POINTS).list_sizes() if listing.damaged else ()
+        return [
+            ListedPoint(stack=stack, id=point_id, at_s=parse_time_from_point_id(point_id), complete=False)
+            for stack, _, point_id in (name.rpartition(".") for name in sorted(names))
+            if point_id in listing.damaged and parse_time_from_point_id(point_id) < math.inf
+        ]
 
     async def _list_points(
         self, previous: Inventory, listing: PointListing, released: Collection[str], now_s: float
@@ -125,6 +143,7 @@ class _Recorder:
         known = sorted(sort_points_newest_first((*present, *absent)), key=lambda each: each.name)
         for stack, own in groupby(known, key=lambda each: each.name):
             expired |= self._list_expired(stack, list(own), ids, now_s) - listing.pinned
+            await trio.lowlevel.checkpoint()
         points = [
             ListedPoint(
                 stack=each.name,

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import shutil
 import time
+from functools import partial
 
 import pytest
 import trio
@@ -106,7 +108,7 @@ def test_a_database_that_does_not_fit_the_freeze_is_dumped(site):
     assert (refused.returncode, "app.sqlite" in refused.stderr) == (1, True), refused.stderr
 
 
-def test_a_managed_database_is_restored_to_any_second(site):
+def test_a_managed_database_is_restored_to_any_second(site, target, tmp_path):
     database, load = start_postgres(site, 15)
     database.wait_archived(0)
     for _ in range(2):
@@ -117,6 +119,17 @@ def test_a_managed_database_is_restored_to_any_second(site):
         database.check_restored(at_s, load.writers.acks)
     assert [each["schedule"] for each in database.read()["archives"]] == ["@policy"]
     assert not {"archive-gap", "archive-late", "stack-backup-failed"} & database.list_alerts().keys()
+
+    # A copy of the live repository is complete if it takes the folders in order, but not without its WAL.
+    for path in sorted(target.iterdir()):
+        copy = partial(shutil.copytree, ignore=shutil.ignore_patterns(".*")) if path.is_dir() else shutil.copy
+        copy(path, tmp_path / "copy" / path.name)
+    (tmp_path / "passphrase").write_text(PASSPHRASE)
+    export = ["backup", "export", tmp_path / "copy", database.namespace, "--passphrase-file", tmp_path / "passphrase"]
+    verify = partial(site.cluster.cli, 1, *map(str, export), "--verify")
+    assert ((done := verify()).returncode, "complete as of" in done.stderr) == (0, True), done.stderr
+    shutil.rmtree(*tmp_path.glob("copy/clusters/*/wal"))
+    assert ((done := verify()).returncode, "the WAL archive of volume data" in done.stderr) == (1, True), done.stderr
 
 
 def test_a_directory_that_one_node_does_not_share_is_refused(site, target, tmp_path):

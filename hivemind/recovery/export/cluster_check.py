@@ -75,11 +75,11 @@ async def _judge(repository: Repository, stack: str | None, findings: Findings) 
         [gap for gap in findings.gaps if not _is_after_inventory(gap, inventories)],
         [each for each in findings.problems if each not in covered],
     )
-    errors = [each.describe() for each in results if each.losses]
+    errors = [each.describe(stack) for each in results if each.losses]
     if stack is None and not errors and (problem := await _find_missing_part(repository, inventories)):
         errors.append(f"a disaster recovery would be incomplete: {problem}")
     has_passed = not errors and uncovered.is_clean
-    notes = [each.describe() for each in results if not each.losses and (has_passed or each.inventory is None)]
+    notes = [each.describe(stack) for each in results if not each.losses and (has_passed or each.inventory is None)]
     if has_passed and not findings.is_clean:
         notes.append("what cannot be read is not in the newest inventory, as in a copy of a live repository")
     return Verdict(has_passed, notes, errors)

@@ -73,8 +73,9 @@ class Completeness(Struct, frozen=True):
     losses: Sequence[Loss] = ()
     last_complete: Inventory | None = None
 
-    def describe(self) -> str:
-        subject = f"the backups of cluster {self.cluster} are"
+    def describe(self, stack: str | None = None) -> str:
+        """Return the result as a sentence. `stack` is the only one that was checked, if any."""
+        subject = f"the backups of {f'stack {stack} in ' if stack else ''}cluster {self.cluster} are"
         if not self.losses:
             if self.inventory is None:
                 return f"{subject} not provably complete, because they have no inventory"

@@ -226,6 +226,16 @@ def test_a_point_that_is_absent_with_all_its_objects_is_reported_until_a_user_gi
     copy.verify()
 
 
+def test_a_manifest_that_was_damaged_before_any_inventory_named_it_fails(copy):
+    point = run(copy.back_up, "shop", records=False)
+    next(copy.root.rglob(f"shop.{point.id}")).write_bytes(b"damaged")
+    for _ in range(2):
+        run(record_inventory, copy.open(), copy.state)
+        assert copy.verify(passes=False).count(f"recovery point {point.id} of stack shop is damaged") == 1
+    assert copy.run("prune", "--delete", point.id).exit_code == 0
+    copy.verify()
+
+
 def test_lost_states_wal_and_clusters_stay_in_later_inventories_until_the_loss_is_accepted(copy):
     run(copy.back_up, "db", with_wal=True)
     own, lost = copy.root / "clusters" / copy.cluster, copy.lineage.earlier_ids[0]
