@@ -310,6 +310,14 @@ class Run:
         await self._converge(find_untruth)
         await self._expect("can-be-restored", "deploy prune")
         await self._converge(find_untruth)
+        await self._check_repository()
+
+    async def _check_repository(self) -> None:
+        """No fault of a history touches the backup repository, so it must have all that its inventory names."""
+        await self._user.get("/backups/stacks", check="true")
+        for alert in await self._user.list("/alerts", consistent="true"):
+            if alert["kind"] in ("backup-incomplete", "backup-damaged"):
+                self._record.fail("can-be-restored", alert["message"])
         await self._remove_all()
         await self._converge(find_leftover)
 
