@@ -20,6 +20,7 @@ from consensus.store.state import State
 _ALLOWED_REQUESTS = frozenset(
     {
         "PUT /stacks/{stack_name}",
+        "POST /stacks/{stack_name}/mounts",
         "POST /stacks/{stack_name}/revert",
         "GET /stacks/{stack_name}/variables",
         "GET /stacks/{stack_name}/deploys",
