@@ -31,6 +31,7 @@ volumes.py                 volumes; volume_data.py: their data; backup_schedules
 backups.py                 stack backups and their recovery points; backup_policy.py: the backup policy
 volume_copies.py           volume replication; volume_moves.py: live migration of volumes
 host_path_moves.py         moves of host paths and hostpath volumes
+volume_shares.py           makes a project's folder on a node the data of its volume
 volume_files.py            individual files in a volume
 database_logins.py         connection details and the URL of a stack's managed database
 databases.py               databases: replication, point-in-time recovery and major upgrades

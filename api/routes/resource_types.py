@@ -87,6 +87,7 @@ from api.routes import (
     volume_data,
     volume_files,
     volume_moves,
+    volume_shares,
     volume_undo,
     volumes,
 )
@@ -130,6 +131,7 @@ MODULES = (
     volume_data,
     host_path_moves,
     volume_moves,
+    volume_shares,
     volume_undo,
     mount_homes,
     volume_files,

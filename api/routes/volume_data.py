@@ -51,6 +51,7 @@ from consensus.queries.volumes.copy_records import (
     list_tasks_blocking_data_replacement,
     tracks_volume_copies,
 )
+from consensus.queries.volumes.folder_shares import find_share_in_progress
 from consensus.queries.volumes.host_path_homes import list_volume_users
 from consensus.queries.volumes.host_path_moves import warn_of_paths_elsewhere
 from consensus.queries.volumes.volume_groups import can_have_pool
@@ -135,8 +136,11 @@ class DataAnswer(Struct, frozen=True, kw_only=True, omit_defaults=True):
 async def catch_up_before_volume_write(call: Call, volume: str) -> None:
     """Catch up with the Raft leader before writing files to a replicated volume. Raises Unavailable.
 
-    If this node had missed a failover, the files would go to the former writer and be lost.
+    If this node had missed a failover, the files would go to the former writer and be lost. They would also be lost
+    while the volume's files are being copied to its folder, which raises Conflict.
     """
+    if (row := call.state.volumes.get(volume)) is not None and (share := find_share_in_progress(call.state, row)):
+        raise Conflict(f"{share.title} is in progress: try again when it has finished")
     if volume in call.state.group_by_volume:
         await call.services.catch_up.catch_up_before_write()
 

@@ -78,6 +78,7 @@ user.py                     users, API keys and revoked tokens
 volume.py                   volumes; anonymous_volume.py: anonymous volumes
 mount_sources.py            the mounted sources whose home a volume is
 host_path_home.py           the nodes that have the files of written host paths; host_path_move.py: their moves
+folder_share.py             replaces a volume's data with the folder that it was made from
 container_file_transfer.py  copies files from a replica's container into new volumes
 volume_data_replacement.py  replaces a volume's data; volume_copy_tracking.py: tracks the copies of that data
 volume_group.py             replicated volumes; volume_writer_change.py: their handovers and failovers
@@ -116,6 +117,7 @@ from consensus.apply import (
     deployment,
     domain,
     floating_address,
+    folder_share,
     generic_rows,
     global_app,
     host_path_home,
@@ -236,6 +238,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.RecordSources: mount_sources.record,
     commands.BindSource: mount_sources.bind,
     commands.SeparateSource: mount_sources.separate,
+    commands.ShareVolume: folder_share.share,
     commands.ResetVolume: volume_data_replacement.reset,
     commands.RestoreKeptCopy: volume_data_replacement.restore_kept,
     commands.ClaimCopy: volume_data_replacement.claim_copy_for_node,

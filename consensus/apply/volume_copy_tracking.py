@@ -436,7 +436,7 @@ def _record_found_copy(draft: Draft, node_id: str, found: FoundCopy) -> None:
     if not copy.expires and copy.base is None:
         severity = Severity.CRITICAL if copy.reason == "newer" else Severity.WARNING
         alert.raise_alert_of_kind(
-            draft, AlertKind.COPY_KEPT, key, severity, f"kept-copy/{key}", describe_kept_copy(copy)
+            draft, AlertKind.COPY_KEPT, key, severity, f"kept-copy/{key}", describe_kept_copy(state, copy)
         )
     _update_volume_missing_alert(draft, copy.volume)
 

@@ -15,7 +15,7 @@ from consensus.apply.migration_records import set_volume_records
 from consensus.apply.task import delete_task_record, mark_for_removal
 from consensus.apply.volume import bind_unbound_volumes, create_missing_volumes, used_by
 from consensus.commands import BindVolume, ClaimCopy, EndDumpLoad, ResetVolume, RestoreKeptCopy, UndoVolume
-from consensus.log.feature_levels import HOST_PATH_HOMES, HOST_PATH_MOVES, RESTORED_LINES
+from consensus.log.feature_levels import HOST_PATH_HOMES, HOST_PATH_MOVES, RESTORED_LINES, SOURCE_HOMES
 from consensus.model.event import EventType
 from consensus.model.migration_record import MigrationRecords
 from consensus.model.namespace import format_for_command, strip_namespace
@@ -132,6 +132,8 @@ def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
         )
     if copy.is_partial:
         return conflict(explain_unusable_partial_copy(copy))
+    if volume.type == "hostpath" and state.feature_level >= SOURCE_HOMES:
+        return conflict(f"volume {strip_namespace(volume.name)!r} is the folder {volume.path}, which has no undo")
     if loading := legacy_conflicts.explain_dump_load_conflict(state, volume):
         return conflict(f"{loading}: wait for its end")
     if problem := explain_restart_blocker(state, volume.name, copy.node_id):

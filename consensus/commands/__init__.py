@@ -313,6 +313,7 @@ from consensus.commands.volume import (
     RestoreKeptCopy,
     SealMountOptions,
     SeparateSource,
+    ShareVolume,
     UndoVolume,
 )
 from consensus.commands.volume_group import (
@@ -604,6 +605,7 @@ AnyCommand = (
     | RecordSources
     | BindSource
     | SeparateSource
+    | ShareVolume
     | AdvanceRestore
     | BeginFetch
     | BeginRestore

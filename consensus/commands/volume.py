@@ -9,6 +9,7 @@ from __future__ import annotations
 from consensus.commands.base import Command
 from consensus.model.migration_record import MigrationRecords
 from consensus.model.mount_source import MountSource, Separation
+from consensus.model.ownership import Person
 from consensus.model.volume import Volume
 from consensus.model.volume_copies import Comparison, CopyName, DumpLoad, FoundCopy
 from consensus.model.volume_group import VolumePolicy
@@ -63,6 +64,22 @@ class SeparateSource(Command, frozen=True):
 
     name: str
     separation: Separation
+
+
+class ShareVolume(Command, frozen=True, kw_only=True):
+    """Make the directory `path` of a node, which has received a local volume's files, that volume's data.
+
+    Rejected unless `operation` still holds the volume's tasks, and `copied` is still the engine name of its data, which
+    is retained. `parts` are the mounted paths in the directory. Backups read it on behalf of `person`.
+    """
+
+    name: str
+    operation: str
+    copied: str
+    node_id: str
+    path: str
+    parts: tuple[str, ...]
+    person: Person
 
 
 class BindVolume(Command, frozen=True):

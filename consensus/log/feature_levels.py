@@ -205,6 +205,7 @@ from consensus.commands.volume import (
     RestoreKeptCopy,
     SealMountOptions,
     SeparateSource,
+    ShareVolume,
     UndoVolume,
 )
 from consensus.commands.volume_group import (
@@ -259,6 +260,7 @@ from consensus.model.join_token import JoinToken
 from consensus.model.mounts import DataMount, ScratchMount, VolumeMount
 from consensus.model.network_policy import NetworkPolicy, Selector
 from consensus.model.node import NodeCondition
+from consensus.model.operation import Operation
 from consensus.model.overlay_network import Network
 from consensus.model.ownership import Ownership
 from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
@@ -677,6 +679,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     SealMountOptions: 4,
     **dict.fromkeys((RecordSources, BindSource, SeparateSource), SOURCE_HOMES),
     PinHostKey: DEPLOY_KEYS,
+    ShareVolume: SOURCE_HOMES,
     StopApp: 4,
     BeginSecondFactor: 4,
     ConfirmSecondFactor: 4,
@@ -827,6 +830,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Placement, "migrates"): MIGRATION_RECORDS,
     (ReportPaths, "kinds"): HOST_PATH_HOMES,
     (PathRestore, "former_home"): HOST_PATH_HOMES,
+    (Operation, "holds_tasks"): SOURCE_HOMES,
     (Volume, "migrations"): MIGRATION_RECORDS,
     (Volume, "sources"): SOURCE_HOMES,
     (Volume, "separations"): SOURCE_HOMES,

@@ -70,6 +70,7 @@ class Operation(Struct, frozen=True, kw_only=True, omit_defaults=True):
         stack: the affected stack, or "". `volume` is the key of the volume whose data the operation replaces, or "".
         node_id: the node to which the data is written.
         driver: the node that runs the operation. `boot_id` identifies that node's daemon process.
+        holds_tasks: whether tasks that mount `volume` stay pending until the operation ends.
     """
 
     id: str
@@ -83,3 +84,4 @@ class Operation(Struct, frozen=True, kw_only=True, omit_defaults=True):
     boot_id: str
     since_s: float = 0.0
     is_waiting: bool = False
+    holds_tasks: bool = False

@@ -123,6 +123,7 @@ _ROWS: dict[type[commands.Command], tuple[str, str]] = {
     commands.BindVolume: ("volumes", "name"),
     commands.BindSource: ("volumes", "name"),
     commands.SeparateSource: ("volumes", "name"),
+    commands.ShareVolume: ("volumes", "name"),
     commands.DeleteVolume: ("volumes", "name"),
     commands.ResetVolume: ("volumes", "name"),
     commands.UndoVolume: ("volumes", "name"),

@@ -11,6 +11,7 @@ layers/                   data in containers' writable layers: detection, and tr
 mirrors/                  replicates volumes to other nodes with btrfs snapshots
 mounting/                 preparation of a container's mounts before it starts
 pool/                     this node's storage pool: a btrfs file system in which each pooled volume is a subvolume
+sharing/                  puts a volume's files into its project's folder on this node
 sync/                     synchronisation of a client's folder into a volume
 file_access.py            lists, reads and writes individual files in a volume that containers may be using
 copy_reconciler.py        syncs the cluster's records of volume copies with this node's engine, and deletes discarded

@@ -82,6 +82,7 @@ from runtime.usage_history.usage import Usage, UsageQuery, UsageSeries
 from runtime.volumes import gateway as volumes
 from runtime.volumes.mirrors.services import MIRROR_STATUS
 from runtime.volumes.mounting.host_paths import FIND_PATHS
+from runtime.volumes.sharing.service import CHECK_FOLDER, FINISH_SHARE, MERGE_INTO_FOLDER
 from tests.api.fake_addresses import FakeAddresses
 from tests.api.fake_charts import FakeCharts
 from tests.api.fake_databases import FakeDatabases
@@ -333,6 +334,7 @@ class FakeNodes:
             READ_LOG: self._fail,
             POLL_ONCE: self._fail,
             FIND_PATHS: self._fail,
+            **dict.fromkeys((CHECK_FOLDER, MERGE_INTO_FOLDER, FINISH_SHARE), self._list_nothing),
             FIND_PROJECT: self._fail,
             FIND_VOLUMES: self._fail,
             START_UPGRADE: self._fail,
@@ -367,6 +369,9 @@ class FakeNodes:
 
     async def _check_reboot(self, node_id: str, request: list[str]) -> RebootBlockers:
         return RebootBlockers([], [])
+
+    async def _list_nothing(self, node_id: str, request: Any) -> list[Any]:
+        return []
 
     async def _fail(self, node_id: str, request: Any) -> Any:
         raise NodeUnreachable(f"node {node_id} does not respond: timeout")

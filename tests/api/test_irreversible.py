@@ -58,6 +58,7 @@ TABLE = (
         "the replaced data, specs and secrets, for 7 days",
         "backup undo",
     ),
+    Row((f"POST {ONE}/share", "ShareVolume"), "the volume's data, and the files that differ", "volume kept restore"),
     Row(("BindAdoptedVolumes",), "the replaced data, without an end", "volume undo"),
     Row(("ClaimAnonymousVolumes",), "all data: it replaces only the record of a copy that is not yet created", ""),
     Row(("EndDumpLoad",), "what a failed restore has left, while the old data comes back", "volume kept restore"),

@@ -27,6 +27,7 @@ from api.openapi.examples import make_example
 from api.resources.route import Route
 from consensus import commands
 from consensus.model.deployment import DeploymentAction
+from consensus.model.mount_source import MountSource, Place, SourceOrigin
 from consensus.model.volume_copies import Comparison, make_unique_engine_name
 from runtime.ssrf_protection import UserUrlGuard
 from runtime.volumes.mounting.host_paths import FIND_PATHS
@@ -263,6 +264,14 @@ async def _leave_file_behind(world: PopulatedWorld) -> None:
     await world.do(commands.ReportComparisons("node-1", {world.values["copy"]: Comparison(missing=1)}))
 
 
+async def _deploy_volume_from_node(world: PopulatedWorld) -> None:
+    node, place = world.fsm.state.nodes["node-1"], Place(path="/srv/shared")
+    await world.do(commands.ReportFacts(node.id, node.boot_id, node.facts, machine="one"))
+    await world.send("POST", "/volumes/create", {"name": "new"})
+    source = MountSource(path="../shared", origins=(SourceOrigin(machine="one", place=place, project=place),))
+    await world.do(commands.RecordSources("default", {"new": (source,)}))
+
+
 _FILE = Case(query={"path": "/data"})
 _CASES = {
     "POST /deploy": Case({"name": "new", "image": "web:1", "replicas": 2}),
@@ -353,6 +362,7 @@ _CASES = {
     "DELETE /volumes/{volume_name}/move": Case(
         name="data", before=[_propose(commands.BeginHandover("data", "node-2", "move"))]
     ),
+    "POST /volumes/{volume_name}/share": Case({}, "new", before=[_deploy_volume_from_node]),
     "POST /volumes/{volume_name}/undo": Case({}, before=[_replace_data]),
     "GET /volumes/{volume_name}/file": _FILE,
     "PUT /volumes/{volume_name}/file": _FILE,

@@ -5,7 +5,7 @@ A live copy is the data that containers use. A kept copy is replaced data that i
 
 from __future__ import annotations
 
-from consensus.log.feature_levels import VOLUME_COPIES
+from consensus.log.feature_levels import SOURCE_HOMES, VOLUME_COPIES
 from consensus.model.alert import AlertKind
 from consensus.model.namespace import strip_namespace
 from consensus.model.node import NodeStatus
@@ -125,13 +125,16 @@ def describe_why_kept(copy: KeptCopy) -> str:
     return REASONS[copy.reason] if copy.undo is None else f"the data from before {copy.undo.cause}"
 
 
-def describe_kept_copy(copy: KeptCopy) -> str:
+def describe_kept_copy(state: State, copy: KeptCopy) -> str:
     """Return a message that reports a kept copy and lists the commands to read, restore or delete it."""
     name, rest = strip_namespace(copy.volume), f"-n {copy.namespace}"
+    volume = state.volumes.get(copy.volume)
+    is_folder = state.feature_level >= SOURCE_HOMES and volume is not None and volume.type == "hostpath"
+    target = f" --volume {name}-old" if is_folder else ""
     return (
         f"node {copy.node_id} has a copy of volume {name} that is not in use ({describe_why_kept(copy)}):"
         f" read it with `hivemind volume kept backup {copy.id} {name}.backup {rest}`,"
-        f" use it with `hivemind volume kept restore {copy.id} {rest}`,"
+        f" use it with `hivemind volume kept restore {copy.id}{target} {rest}`,"
         f" or delete it with `hivemind volume kept rm {copy.id} {rest}`"
     )
 

@@ -146,6 +146,18 @@ class SyncVolumeMethods(SyncOperations):
         """
         return typed(self.delete(f"/volumes/{path_part(name)}/move"), models.Done)
 
+    def share_volume(
+        self, name: str, *, node: str | None = None, accept_losses: bool | None = None, dry_run: bool | None = None
+    ) -> models.SharedVolume:
+        """Make the folder from which a volume was deployed its live data, so that other projects can mount it.
+
+        The folder must be on a node. The volume's containers stop while its files are copied there, and the volume
+        becomes a hostpath volume. Its previous data and all files that differ are kept. Repeating an interrupted
+        request finishes it.
+        """
+        body = given({"node": node, "accept_losses": accept_losses, "dry_run": dry_run})
+        return typed(self.post(f"/volumes/{path_part(name)}/share", body), models.SharedVolume)
+
     def preview_replacement(
         self,
         name: str,

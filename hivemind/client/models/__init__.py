@@ -445,6 +445,8 @@ from hivemind.client.models.volumes import (
     Promotion,
     RecoveredFiles,
     Replacement,
+    SetAsideFiles,
+    SharedVolume,
     UnreplicatedCounts,
 )
 
@@ -661,8 +663,10 @@ __all__ = [
     "SecretDetail",
     "SecurityPolicy",
     "Service",
+    "SetAsideFiles",
     "Setting",
     "Severities",
+    "SharedVolume",
     "SignOnChoice",
     "SignOnChoices",
     "SignOnFlow",

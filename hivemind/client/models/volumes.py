@@ -38,6 +38,37 @@ class HostPathMoved(Struct, frozen=True, kw_only=True):
     warnings: list[str] = field(default_factory=list)
 
 
+class SetAsideFiles(Struct, frozen=True, kw_only=True):
+    """A directory on the node with versions of files that are not in the shared folder.
+
+    Attributes:
+        files: the first 20 of the `total` relative paths.
+    """
+
+    directory: str
+    files: list[str]
+    total: int
+
+
+class SharedVolume(Struct, frozen=True, kw_only=True):
+    """The folder that is a volume's data.
+
+    Attributes:
+        losses: the protections that end, and the files that do not stay live.
+        kept_copy: the retained copy of the volume's previous data, or "".
+        set_aside: the files that differed between the folder and the volume.
+    """
+
+    name: str
+    node_id: str
+    path: str
+    message: str
+    losses: list[str] = field(default_factory=list)
+    kept_copy: str = ""
+    set_aside: list[SetAsideFiles] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+
+
 class Replacement(Struct, frozen=True, kw_only=True):
     """A preview of how a restore, rollback, reset or undo would affect a volume's data.
 

@@ -69,6 +69,7 @@ from runtime.volumes.pool.growth import GrowthPolicy
 from runtime.volumes.pool.location import get_pool_directory
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.pool.report import make_pool_reporter
+from runtime.volumes.sharing.service import FolderShares
 
 
 class ContainerComponents:
@@ -226,6 +227,7 @@ class ContainerComponents:
         )
         self.backup_slots = self.backup_runner.slots
         host_paths = HostPathAccess(lambda: fsm.state, core.engine, config.data_dir, is_local=core.engine_is_local)
+        FolderShares(core.nodes, host_paths, lambda: fsm.state).serve()
         capture_deps = CaptureDeps(
             node_id=node_id,
             engine=core.engine,

@@ -35,6 +35,7 @@ from consensus.model.task_wait_reasons import (
 from consensus.queries.backups.restores import is_task_blocked_by_restore
 from consensus.queries.nodes.stranded_tasks import explain_stranded_task
 from consensus.queries.stacks.operation_conflicts import find_migration_conflict
+from consensus.queries.volumes.folder_shares import find_share_holding_task
 from consensus.queries.volumes.pool_moves import map_tasks_awaiting_volume_moves
 from consensus.queries.volumes.single_writer_rule import (
     find_contested_volume,
@@ -108,11 +109,8 @@ def plan(
             state, [decision for decision in held if _changes_pending_message(state, decision)]
         )
         pending = [(task, wish) for task, wish in pending if task.id not in moving]
-    if claims := {task.id: claim for task, _ in pending if (claim := find_migration_conflict(state, task))}:
-        held = [
-            _make_waiting_placement(state.tasks[key], AwaitsOperation(claim.describe()))
-            for key, claim in claims.items()
-        ]
+    if claims := {task.id: title for task, _ in pending if (title := _name_awaited_operation(state, task))}:
+        held = [_make_waiting_placement(state.tasks[key], AwaitsOperation(title)) for key, title in claims.items()]
         commands += _make_place_commands(
             state, [decision for decision in held if _changes_pending_message(state, decision)]
         )
@@ -176,6 +174,12 @@ def _with_unavailable_data_reason(state: State, task: Task, wish: PendingTask, d
     ):
         return decision
     return replace(decision, message=explain_stranded_task(state, task) or decision.message)
+
+
+def _name_awaited_operation(state: State, task: Task) -> str:
+    if (claim := find_migration_conflict(state, task)) is not None:
+        return claim.describe()
+    return "" if (share := find_share_holding_task(state, task)) is None else share.title
 
 
 def _make_waiting_placement(task: Task, wait: Wait) -> Placement:

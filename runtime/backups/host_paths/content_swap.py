@@ -18,6 +18,7 @@ from pathlib import Path
 
 from consensus.model.backup_selection import FileFilter, is_within
 from consensus.model.namespace import make_valid_name
+from consensus.model.sizes_and_durations import format_size
 from runtime.backups.host_paths.safe_access import (
     WORK_PREFIX,
     ResolvedHostPath,
@@ -25,11 +26,13 @@ from runtime.backups.host_paths.safe_access import (
     open_directory_as_proc_path,
 )
 from runtime.backups.restore.excluded_files import keep_excluded
+from runtime.node import disks
 from runtime.trees import remove_tree
+from runtime.volumes.archives.archive import contents
 from runtime.volumes.archives.xattrs import attributes
 from runtime.volumes.copying.tree_copy import apply_metadata
 from runtime.volumes.pool import btrfs
-from runtime.volumes.results import VolumeError
+from runtime.volumes.results import VolumeError, VolumeStorageFull
 
 NEW, BEFORE = "new-", "before-"
 _PARTIAL = ".partial"
@@ -54,7 +57,7 @@ class WorkDirectory:
             if is_within(self.real, real):
                 raise VolumeError(
                     f"the download has to be stored in {self.real}, where a container that mounts {source} can change"
-                    " it: stop that container's stack with `hivemind stack stop`, and restore again"
+                    " it: stop that container's stack with `hivemind stack stop`, and try again"
                 )
 
     def remove_downloads(self, *, only: str = "", but: str = "") -> None:
@@ -147,12 +150,22 @@ def open_work_directory(place: ResolvedHostPath, *, is_file: bool) -> Iterator[W
             outer.mkdir(0o700)
         path, real = stack.enter_context(open_directory_as_proc_path(outer)), posixpath.join(real, outer.name)
         if (path.stat().st_uid, stat.S_IMODE(path.stat().st_mode) & 0o077) != (os.geteuid(), 0):
-            raise VolumeError(f"other users have access to {real}: move it away, and restore again")
+            raise VolumeError(f"other users have access to {real}: move it away, and try again")
         try:
             yield WorkDirectory(place, path, real, is_file=is_file)
         finally:
             if not os.listdir(path):
                 outer.rmdir()
+
+
+def require_disk_space(new: Path, size_bytes: int, purpose: str) -> None:
+    """Raise VolumeStorageFull unless that much data fits into the directory `new`, counting what it has already."""
+    disk, needed_bytes = disks.measure_disk(new), max(0, size_bytes - contents(new).size_bytes)
+    if disks.DiskSpace(disk.total, disk.free - needed_bytes).free_to_minimum_ratio < 1:
+        raise VolumeStorageFull(
+            f"{purpose} needs {format_size(needed_bytes)} and a reserve in addition to the current data, and the file"
+            f" system has {disk}"
+        )
 
 
 def _list_mount_points() -> list[str]:

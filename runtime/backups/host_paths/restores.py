@@ -13,17 +13,14 @@ import trio
 
 from consensus.model.backup_selection import make_exclusion_filter
 from consensus.model.restore import PathRestore, Restore
-from consensus.model.sizes_and_durations import format_size
-from runtime.backups.host_paths.content_swap import BEFORE, NEW, WorkDirectory, open_work_directory
+from runtime.backups.host_paths.content_swap import BEFORE, NEW, WorkDirectory, open_work_directory, require_disk_space
 from runtime.backups.host_paths.safe_access import HostPathAccess, translate_path_errors
 from runtime.backups.repository.errors import SALVAGED, RepositoryDamaged, format_truncated_paths
 from runtime.backups.repository.restic.restoring import holds_interrupted_restore
 from runtime.backups.repository_opener import RepositoryOpener
 from runtime.backups.restore.excluded_files import warn_of_lost_excluded_files
-from runtime.node import disks
-from runtime.volumes.archives.archive import contents
 from runtime.volumes.pool import btrfs
-from runtime.volumes.results import VolumeError, VolumeStorageFull
+from runtime.volumes.results import VolumeError
 
 
 class HostPathRestorer:
@@ -64,7 +61,7 @@ class HostPathRestorer:
             lost: list[str] | None = [] if source.salvages else None
 
             async def reserve(size_bytes: int) -> None:
-                await trio.to_thread.run_sync(_require_disk_space, new, size_bytes)
+                await trio.to_thread.run_sync(require_disk_space, new, size_bytes, "the restore")
 
             await repository.restore_files(point, entry, new, lost=lost, reserve=reserve)
             if wanted.is_file and len(await trio.to_thread.run_sync(os.listdir, new)) != 1:
@@ -104,12 +101,3 @@ def _prepare_download(work: WorkDirectory, wanted: PathRestore) -> Path:
     work.remove_downloads(but=new.name if holds_interrupted_restore(new) else "")
     new.mkdir(0o700, exist_ok=True)
     return new
-
-
-def _require_disk_space(new: Path, size_bytes: int) -> None:
-    disk, needed_bytes = disks.measure_disk(new), max(0, size_bytes - contents(new).size_bytes)
-    if disks.DiskSpace(disk.total, disk.free - needed_bytes).free_to_minimum_ratio < 1:
-        raise VolumeStorageFull(
-            f"the restore needs {format_size(needed_bytes)} and a reserve in addition to the current data, and the file"
-            f" system has {disk}"
-        )

@@ -18,6 +18,7 @@ from hivemind.cli.commands.volumes.kept_copies import kept
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm_data_loss, confirm_if_interactive, may_ask
 from hivemind.cli.commands.volumes.move import move
 from hivemind.cli.commands.volumes.requests import add_backup_file_options, post_with_long_timeout
+from hivemind.cli.commands.volumes.share import share
 from hivemind.cli.commands.volumes.sources import bind, separate
 from hivemind.cli.connection.namespace_guard import run_with_namespace_guard
 from hivemind.cli.connection.session import Session, pass_session
@@ -65,6 +66,7 @@ volume.add_command(move)
 volume.add_command(bind)
 volume.add_command(separate)
 volume.add_command(promote)
+volume.add_command(share)
 volume.add_command(update)
 
 

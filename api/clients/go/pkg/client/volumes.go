@@ -114,6 +114,11 @@ func (c *Client) CancelVolumeMove(ctx context.Context, name string) (*types.Done
 	return one[types.Done](ctx, c, remove, "/volumes/"+part(name)+"/move", nil)
 }
 
+// ShareVolume makes the folder from which a volume was deployed its live data, so that other projects can mount it.
+func (c *Client) ShareVolume(ctx context.Context, name string, volumeShare *types.Share) (*types.SharedVolume, error) {
+	return one[types.SharedVolume](ctx, c, post, "/volumes/"+part(name)+"/share", volumeShare)
+}
+
 // PreviewReplacement previews which data a restore, rollback, reset or undo would replace, and whether it would be
 // retained.
 func (c *Client) PreviewReplacement(ctx context.Context, name string) (*types.Replacement, error) {

@@ -308,6 +308,39 @@ type HostPathMoved struct {
 	Warnings []string `json:"warnings"`
 }
 
+// Share is the request to share a volume's folder.
+type Share struct {
+	// Node: the node with the folder. Required only if the stack was deployed from several nodes.
+	Node string `json:"node,omitempty"`
+	// AcceptLosses: whether to proceed although the response has losses.
+	AcceptLosses bool `json:"accept_losses,omitempty"`
+	// DryRun: whether only to check the request, and list the losses.
+	DryRun bool `json:"dry_run,omitempty"`
+}
+
+// SharedVolume is the folder that is a volume's data.
+type SharedVolume struct {
+	Name    string `json:"name"`
+	NodeID  string `json:"node_id"`
+	Path    string `json:"path"`
+	Message string `json:"message"`
+	// Losses: the protections that end, and the files that do not stay live.
+	Losses []string `json:"losses"`
+	// KeptCopy: the retained copy of the volume's previous data, or "".
+	KeptCopy string `json:"kept_copy"`
+	// SetAside: the files that differed between the folder and the volume.
+	SetAside []SetAsideFiles `json:"set_aside"`
+	Warnings []string        `json:"warnings"`
+}
+
+// SetAsideFiles is a directory on the node with versions of files that are not in the shared folder.
+type SetAsideFiles struct {
+	Directory string `json:"directory"`
+	// Files: the first 20 of the Total relative paths.
+	Files []string `json:"files"`
+	Total int      `json:"total"`
+}
+
 // Replacement is a preview of how a restore, rollback, reset or undo would affect a volume's data.
 type Replacement struct {
 	Name      string `json:"name"`

@@ -1,0 +1,292 @@
+"""`hivemind volume share` on whole daemons."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from pathlib import Path
+
+import pytest
+import trio
+import yaml
+
+from consensus.commands import RecordSources
+from consensus.model.mount_source import MountSource, Place, SourceOrigin
+from consensus.outcomes import Refusal
+from hivemind.node.components import host
+from runtime.file_identity import read_file_identity
+from runtime.volumes.sharing.folder_merge import FolderMerge
+from tests.sim.cluster.test_backup_policy import Owner
+from tests.sim.cluster.test_host_path_backups import PASSWORD, read, write
+from tests.support.leaders import wait_all_voting
+from tests.support.simulated.cluster import current_node
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+def locate_mount(process, target):
+    (mount,) = (each for each in process.spec.mounts if each.target == target)
+    return Path(mount.source) if mount.kind == "bind" else process.volumes[target] / mount.sub_path
+
+
+class Server(Owner):
+    """Projects in sibling folders. Each node is a machine of its own, and the command line runs on `machine`.
+
+    By default each stack is deployed from its own laptop, which is never refused. `record` then says on which node its
+    folder is, and so can create a split as earlier versions did.
+    """
+
+    def __init__(self, simulate, home, monkeypatch, nodes=1):
+        self.cores, self.root, self.counted = {}, home / "projects", []
+        self.machine = self.stack = ""
+        start = host.HostComponents.__init__
+
+        def remember_core(components, core, *arguments, **keywords):
+            self.cores[current_node.get().number] = core
+            start(components, core, *arguments, **keywords)
+
+        monkeypatch.setattr(host.HostComponents, "__init__", remember_core)
+        monkeypatch.setattr(host, "read_machine_id", lambda: f"machine-{current_node.get().number}")
+        monkeypatch.setattr(
+            "api.formats.compose.loader.mounted_paths.read_machine_id", lambda: self.machine or f"laptop-{self.stack}"
+        )
+        super().__init__(simulate(nodes=nodes, programs={"count": self.count}), home)
+        if nodes > 2:
+            wait_all_voting(self.cluster)
+
+    async def count(self, process):
+        """Append numbers to a file, also while stopping."""
+
+        def append():
+            with (locate_mount(process, "/shared") / "numbers").open("a") as file:
+                file.write(f"{len(self.counted)}\n")
+            self.counted.append(str(len(self.counted)))
+
+        try:
+            while True:
+                append()
+                await trio.sleep(0.2)
+        finally:
+            append()
+
+    @property
+    def state(self):
+        return self.cores[self.at].fsm.state
+
+    def release(self, stack, *mounts, command=("sleep", "99999"), top=None, fails=False, **others):
+        def make_service(mounts):
+            return {"volumes": list(mounts), "image": "busybox:local", "pull_policy": "never", "command": list(command)}
+
+        self.stack = stack
+        services = {name: make_service(each) for name, each in {"web": mounts, **others}.items()}
+        write(self.root / stack, {"compose.yaml": yaml.safe_dump({"services": services, **(top or {})})})
+        return self.run("stack", "deploy", "-f", self.root / stack / "compose.yaml", stack, fails=fails)
+
+    def record(self, stack, volume, source, *, sub_path="", node=1, project=None):
+        project = self.root / (project or stack)
+        place, folder = (
+            Place(path=str(path), identity=read_file_identity(path)) for path in ((project / source).resolve(), project)
+        )
+        origin = SourceOrigin(machine=f"machine-{node}", place=place, project=folder)
+        sources = {volume: (MountSource(path=source, sub_path=sub_path, is_written=True, origins=(origin,)),)}
+        proposal = self.cluster.loop.run(self.cores[self.at].proposer.propose, RecordSources(stack, sources))
+        assert not isinstance(proposal.outcome, Refusal)
+
+    def release_shared(self, stack, **settings):
+        """Deploy a project that mounts `../shared`, and return the name of that volume."""
+        self.release(stack, "../shared:/shared", **settings)
+        volume = self.find_volume(stack)
+        self.record(stack, volume, "../shared")
+        return volume
+
+    def find_volume(self, stack, target="/shared", service="web"):
+        mounts = self.state.apps[f"{stack}/{service}"].spec.volumes
+        return next(each.name for each in mounts if each.mount_path == target).partition("/")[2]
+
+    def see(self, stack, target="/shared", service="web"):
+        """Return the path that a service has at `target`, once it runs."""
+
+        def find():
+            tasks = [task for task in self.state.list_app_tasks(f"{stack}/{service}") if task.wanted]
+            return [
+                each
+                for each in self.cluster.list_running()
+                if any(task.id in each.spec.labels.values() for task in tasks)
+            ]
+
+        wait_until(find, 120, f"a container of {stack}")
+        return locate_mount(find()[0], target)
+
+    def follow(self, text, *starts):
+        """Run the commands in a message that begin with one of `starts`, and return their output."""
+        commands = [
+            each for each in re.findall(r"`hivemind ([^`]+)`", " ".join(text.split())) if each.startswith(starts)
+        ]
+        assert commands, text
+        return "".join(self.run(*shlex.split(each)) for each in commands)
+
+
+@pytest.fixture
+def start(simulate, tmp_path, monkeypatch):
+    return lambda nodes=1: Server(simulate, tmp_path, monkeypatch, nodes)
+
+
+def read_set_aside(answer):
+    return {
+        f"{Path(each['directory']).name}/{name}": text
+        for each in answer["set_aside"]
+        for name, text in read(Path(each["directory"])).items()
+    }
+
+
+def test_a_refused_deploy_names_the_command_that_shares_the_folder(start):
+    server = start()
+    folder, server.machine = server.root / "shared", "machine-1"
+    server.release("one", "../shared:/shared")
+    write(server.see("one"), {"download": "one"})
+    server.follow(server.release("two", "../shared:/shared", fails=True), "volume share")
+    for stack in ("two", "one"):
+        server.release(stack, "../shared:/shared")
+    assert (server.see("one"), server.see("two"), read(folder)) == (folder, folder, {"download": "one"})
+
+
+def test_sharing_keeps_all_files_and_backups_and_resolves_a_split(start):
+    server = start()
+    folder = server.root / "shared"
+    write(folder, {"seed": "seed", "edited": "seed"})
+    server.init("--schedule", "off")
+    volume, _ = server.release_shared("one"), server.release_shared("two")
+    write(server.see("one"), {"from-one": "one", "both": "one"})
+    write(server.see("two"), {"from-two": "two", "both": "two"})
+    write(folder, {"edited": "user"})
+    server.run("backup", "set", "one", "--exclude", f"{volume}:*.tmp")
+    inode, old = folder.stat().st_ino, server.see("one")
+
+    first = server.read("volume", "share", volume, "-n", "one")
+    live = {"seed": "seed", "edited": "seed", "from-one": "one", "both": "one"}
+    assert (server.see("one"), folder.stat().st_ino, read(folder), read(old)) == (folder, inode, live, live)
+    assert (read_set_aside(first), first["losses"]) == ({"from-folder/edited": "user"}, [])
+    assert server.state.volumes[f"one/{volume}"].sources[-1].path == "../shared"
+    assert first["set_aside"][0]["directory"] in server.run("volume", "share", volume, "-n", "one")
+    assert server.get_status("one")["settings"]["exclude"] == [f"{folder}:*.tmp"]
+    server.read("backup", "run", "one")
+    assert server.get_status("one")["unprotected"] == []
+
+    refusal = server.run("volume", "share", volume, "-n", "two", fails=True)
+    assert read(folder) == live
+    assert "from-volume" in server.follow(refusal, "volume share")
+    assert (server.see("two"), read(folder)) == (folder, live | {"from-two": "two"})
+
+    def list_alerts():
+        return [each["message"] for each in server.read("alert", "ls") if first["kept_copy"] in each["id"]]
+
+    wait_until(list_alerts, 120, "the alert about the kept copy", poll_s=5)
+    server.follow(list_alerts()[0], "volume kept restore")
+    assert server.read("volume", "usage", f"{volume}-old", "-n", "one")["files"] == len(live)
+
+
+def test_sources_may_be_nested_or_files_and_contain_the_project(start):
+    server = start()
+    server.init("--schedule", "off")
+    project = server.root / "one"
+    write(project, {"data/db/rows": "old", "data/top": "old", "app.db": "old", "notes": "mine"})
+    server.release("one", "./data:/shared", "./data/db:/db", "./app.db:/app.db")
+    server.record("one", "data", "./data")
+    server.record("one", "data", "./data/db", sub_path="db")
+    file = server.find_volume("one", "/app.db")
+    server.record("one", file, "./app.db", sub_path=server.see("one", "/app.db").name)
+    write(server.see("one", "/db"), {"rows": "new"})
+    server.see("one", "/app.db").write_text("new")
+    server.run("volume", "share", "data", "-n", "one")
+    assert "backups no longer contain it" in server.run("volume", "share", file, "-n", "one", fails=True)
+    server.run("volume", "share", file, "-n", "one", "--yes")
+    assert [server.see("one", each) for each in ("/db", "/app.db")] == [project / "data/db", project / "app.db"]
+    assert [(project / each).read_text() for each in ("data/db/rows", "app.db", "notes")] == ["new", "new", "mine"]
+
+    server.release("two", ".:/shared")
+    volume, inode = server.find_volume("two"), (server.root / "two").stat().st_ino
+    server.record("two", volume, ".")
+    write(server.see("two"), {"log": "new"})
+    server.run("volume", "share", volume, "-n", "two")
+    assert (server.see("two").stat().st_ino, sorted(read(server.root / "two"))) == (inode, ["compose.yaml", "log"])
+
+
+def test_refusals_change_nothing_and_name_a_way_forward(start):
+    server = start(2)
+    folder = server.root / "shared"
+    write(folder, {"seed": "seed"})
+    top, share = {"volumes": {"cache": {}}}, ("volume", "share")
+    server.release("one", "../shared:/shared", "cache:/cache", top=top)
+    volume = server.find_volume("one")
+    share += (volume, "-n", "one")
+    assert "hivemind stack deploy one" in server.run(*share, fails=True)
+    assert "there is no node" in server.run(*share, "--node", "nowhere", fails=True)
+
+    server.record("one", volume, "../shared", node=2)
+    server.run("user", "create", "otto", "--password", PASSWORD, "--role", "operator")
+    with server.cluster.client(1) as client:
+        response = client.post(f"/api/volumes/{volume}/share?namespace=one", json={}, auth=("otto", PASSWORD))
+    assert (response.status_code, "nodes:update" in response.text) == (403, True)
+    write(server.see("one"), {"live": "live"})
+    refusal = server.run(*share, fails=True)
+    assert "volume cache" in refusal
+
+    server.follow(refusal, "stack stop", "volume move")
+    folder.rename(server.root / "moved")
+    assert "was moved" in server.run(*share, fails=True)
+    assert sorted(each.name for each in server.root.iterdir()) == ["moved", "one"]
+    (server.root / "moved").rename(folder)
+    server.follow(refusal, "volume share", "stack start")
+    assert (server.see("one"), read(folder)) == (folder, {"seed": "seed", "live": "live"})
+
+
+def test_no_write_is_lost_when_the_copy_from_another_node_is_interrupted(start, monkeypatch):
+    server = start(3)
+    folder = server.root / "shared"
+    write(folder, {"seed": "seed"})
+    server.release("one", "../shared:/shared", command=["count"])
+    volume = server.find_volume("one")
+    server.record("one", volume, "../shared", node=2)
+    share, old = ("volume", "share", volume, "-n", "one"), server.see("one")
+    server.at = 3
+
+    execute = FolderMerge._execute
+
+    def require_running_on_old_data():
+        count = len(server.counted)
+        wait_until(lambda: len(server.counted) > count + 2, 180, "more writes")
+        assert server.see("one") == old
+
+    def fail_after_numbers(self, path, *arguments):
+        execute(self, path, *arguments)
+        if path == "numbers":
+            raise OSError(5, "Input/output error")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(FolderMerge, "_execute", fail_after_numbers)
+        assert "repeat the command" in server.run(*share, fails=True)
+    require_running_on_old_data()
+
+    # The node with the folder dies, and then the node that serves the request.
+    for number in (2, 3):
+
+        def kill_afterwards(self, path, *arguments, number=number):
+            execute(self, path, *arguments)
+            if path == "numbers":
+                trio.from_thread.run_sync(server.cluster.node(number).begin_kill)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(FolderMerge, "_execute", kill_afterwards)
+            server.run(*share, fails=True)
+        server.cluster.node(number).wait()
+        server.cluster.node(number).start()
+        require_running_on_old_data()
+        wait_all_voting(server.cluster)
+        wait_until(lambda: not server.state.operations, 120, "the end of the operation")
+
+    server.run(*share)
+    assert server.see("one") == folder
+    server.run("stack", "stop", "one")
+    assert (folder / "numbers").read_text().split() == server.counted
+    assert [each.name for each in (server.root / ".hivemind-restore-shared").iterdir()] == [f"shared-one.{volume}"]
