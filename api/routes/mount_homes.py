@@ -74,7 +74,7 @@ async def bind_source(call: Call) -> Response:
     stack, source = parse_stack_name(call.path["stack_name"]), _normalise_source(body.source)
     call.identity.authorise_in_namespace(RequiredPermission(Access.OPERATE, "volumes:update"), stack)
     sub_path = spell_path_source(body.sub_path).removeprefix("./") if body.sub_path else "."
-    if sub_path.split("/")[0] in ("", "..") or "\0" in sub_path or not (sub_path == "." or is_path_source(source)):
+    if sub_path.split("/")[0] in ("", "..") or not (sub_path == "." or is_path_source(source)):
         raise InvalidRequest(
             f"sub_path: expected a path inside the volume, and none for a named volume, got {body.sub_path[:80]!r}"
         )
@@ -105,8 +105,6 @@ async def separate_source(call: Call) -> Response:
 
 
 def _normalise_source(source: str) -> str:
-    if "\0" in source:
-        raise InvalidRequest("source: expected a path or the key of a volume, without a null character")
     return spell_path_source(source) if is_path_source(source) or "/" in source else source.lower()
 
 

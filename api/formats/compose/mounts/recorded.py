@@ -60,9 +60,11 @@ class RecordedHomes:
     def find_record(self, source: str) -> HomeRecord | None:
         """Return the record of exactly this source."""
         found = self._current.get(source) or self._find_usable_former_record(source)
-        # A missing file was taken for a folder, as Docker does. A volume's root cannot be mounted as the real file.
-        is_misread = found is not None and not found.source.sub_path and self._facts.get_source(source).kind == "file"
-        return None if is_misread else found
+        return found if found is not None and self._can_hold(found.make_home(), source) else None
+
+    def _can_hold(self, home: SourceHome, source: str) -> bool:
+        """Return False for a file and a volume's root, which was made while the file was missing, as Docker does."""
+        return bool(home.sub_path) or self._facts.get_source(source).kind != "file"
 
     def find_read_only_copy(self, source: str) -> SourceHome | None:
         found = self._copies.get(source)
@@ -85,7 +87,9 @@ class RecordedHomes:
             (inner, each)
             for top, inner in list_parents(path)
             for each in self._by_origin.get(top, ())
-            if (not inner or each.source.is_written) and not _is_separate(each, source)
+            if (not inner or each.source.is_written)
+            and not _is_separate(each, source)
+            and self._can_hold(each.make_home(inner), source)
         )
 
     def find_by_node_path(self, path: str, node_machines: Collection[str]) -> SourceHome | None:

@@ -1,0 +1,65 @@
+"""The routes that resolve bind mounts, and store decisions about their data."""
+
+from __future__ import annotations
+
+import pytest
+
+from consensus.commands import CreateVolume, RecordSources
+from consensus.model.mount_source import MountSource, Place, SourceOrigin
+from consensus.model.volume import Volume
+from tests.api.permissions.team import Team
+
+FACTS = {
+    "folder": "/srv/shop",
+    "mounts": [{"service": "web", "target": "/m", "source": "../media"}],
+    "origins": {"machine": "server", "project": "/srv/shop", "paths": {"../media": "/srv/media"}},
+}
+
+
+async def test_only_the_volumes_that_a_user_may_read_are_compared(world):
+    team = await Team().start(world)
+    origin = SourceOrigin(machine="server", place=Place(path="/srv/media"), project=Place(path="/srv/films"))
+    await world.propose(CreateVolume(Volume(name="media", namespace="films", created_at_s=0.0)))
+    await world.propose(
+        RecordSources("films", {"media": (MountSource(path="../media", is_written=True, origins=(origin,)),)})
+    )
+    request = ("POST", "/stacks/shop/mounts", FACTS)
+    assert "volume media of stack films" in await team.refuse(team.admin, request, 409)
+    assert (await team.send(team.member, request))["homes"] == {"../media": {"volume": "media"}}
+    await team.refuse(team.member, ("POST", "/stacks/films/mounts", FACTS))
+    await team.refuse(team.member, ("POST", "/stacks/films/sources", {"source": "./a", "volume": "media"}))
+
+
+async def test_a_member_cannot_claim_that_a_folder_of_a_node_is_shared(world):
+    team = await Team().start(world)
+    home = {"volume": "etc", "host_path": "/etc", "node_id": "node-1"}
+    compose = {
+        "services": {"web": {"image": "web:1", "volumes": [{"source": "etc", "target": "/m"}]}},
+        "volumes": {"etc": {}},
+        "x-hivemind-mounts": [{"service": "web", "target": "/m", "source": "../etc", "home": home}],
+    }
+    await team.refuse(team.member, ("PUT", "/stacks/shop", {"compose": compose}))
+    assert not world.fsm.state.volumes
+
+
+@pytest.mark.parametrize(
+    ("body", "status", "message"),
+    [
+        ({"sub_path": "../other"}, 400, "sub_path: expected a path inside the volume"),
+        ({"sub_path": "/etc"}, 400, "sub_path: expected a path inside the volume"),
+        ({"source": "named", "sub_path": "db"}, 400, "none for a named volume"),
+        ({"source": "./a\0"}, 400, "source"),
+        ({"create": False}, 404, "there is no volume 'data' in stack 'shop'"),
+    ],
+)
+async def test_a_wrong_binding_changes_nothing(admin, world, body, status, message):
+    request = {"source": "./data", "volume": "data", "create": True, **body}
+    got, error = await admin.send("POST", "/stacks/shop/sources", request)
+    assert (got, message in error["message"], dict(world.fsm.state.volumes)) == (status, True, {})
+
+
+async def test_spellings_of_a_source_are_one_source(admin, world):
+    for spelling in ("./data/", "data/", "./x/../data"):
+        body = {"source": spelling, "volume": "files", "create": True}
+        assert (await admin.send("POST", "/stacks/shop/sources", body))[0] == 200
+    assert [each.path for each in world.fsm.state.volumes["shop/files"].sources] == ["./data"]

@@ -1,0 +1,176 @@
+"""Every way to deploy uses the recorded homes: the dashboard's requests, older clients, `compose run` and restores."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import shutil
+from contextlib import chdir
+
+import pytest
+
+from hivemind.terminal.notes_and_exit_codes import ExitCode
+from tests.support.simulated.cluster import SimulatedCluster
+from tests.support.simulated.compose_projects import ComposeProject
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+NUMBERS = itertools.count(1)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with SimulatedCluster(nodes=1, data_dir=tmp_path_factory.mktemp("cluster")) as started:
+        yield started
+
+
+@pytest.fixture
+def shop(cluster, tmp_path):
+    """A deployed project, whose service has written the file `new` to `./data`."""
+    project = ComposeProject(cluster, f"shop{next(NUMBERS)}", tmp_path / "shop")
+    (project.folder / "data").mkdir()
+    (project.folder / "data/old").write_text("local")
+    deploy(project, "./data:/d")
+    (project.locate_new("web", "/d") / "new").write_text("written")
+    yield project
+    cluster.cli(1, "stack", "rm", project.name)
+
+
+def mount(project, *mounts):
+    project.services["web"] = {"image": "app", "command": ["sleep", "86400"], "volumes": list(mounts)}
+
+
+def deploy(project, *mounts, code=0):
+    mount(project, *mounts)
+    done = project.run("deploy")
+    assert done.returncode == code, done.stderr
+    return done.stderr
+
+
+def run(project, *words):
+    done = project.cluster.cli(1, *map(str, words))
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def send(project, method, path, body):
+    with project.cluster.client(1) as client:
+        response = client.request(method, f"/api/stacks/{project.name}{path}", json=body)
+    return response.status_code, response.json().get("data") or response.json()["error"]
+
+
+def parse(project, *mounts):
+    """Return the deploy request that the dashboard makes of an edited file."""
+    mount(project, *mounts)
+    file = json.dumps({"services": project.services, "volumes": project.volumes})
+    _, read = send(project, "POST", "/compose", {"file": file})
+    return {"compose": read["compose"], "source": read["source"], "atomic": True}
+
+
+def put(project, body):
+    status, answer = send(project, "PUT", "", body)
+    assert status == 200, answer
+    run(project, "stack", "wait", project.name)
+
+
+def list_files(project, target="/d"):
+    return sorted(each.name for each in project.locate_new("web", target).iterdir())
+
+
+def list_volumes(project):
+    return run(project, "volume", "ls", "-n", project.name, "-q").split()
+
+
+def test_the_dashboard_is_refused_a_renamed_folder_until_it_is_bound(shop):
+    status, error = send(shop, "PUT", "", parse(shop, "./storage:/d"))
+    assert (status, list_volumes(shop)) == (409, ["data"])
+    run(shop, *error["next_steps"][0]["command"])
+    put(shop, parse(shop, "./storage:/d"))
+    assert (list_files(shop), list_volumes(shop)) == (["new", "old"], ["data"])
+
+
+def test_a_deploy_whose_home_was_bound_anew_meanwhile_is_refused(shop):
+    outdated = parse(shop, "./data:/d")
+    run(shop, "volume", "bind", "other", "./data", "-n", shop.name, "--create")
+    status, error = send(shop, "PUT", "", outdated)
+    assert (status, "has changed since the mounts were resolved" in error["message"]) == (409, True)
+
+
+def test_a_named_volume_and_a_folder_exchange_their_data_only_on_request(shop):
+    shop.volumes["files"] = {}
+    for source in ("files", "./again"):
+        assert f"volume bind data {source} " in deploy(shop, f"{source}:/d", code=ExitCode.CONFLICT)
+        run(shop, "volume", "bind", "data", source, "-n", shop.name)
+        deploy(shop, f"{source}:/d")
+        assert list_files(shop) == ["new", "old"]
+
+
+def test_a_one_off_container_does_not_make_a_second_home(shop):
+    shutil.copytree(shop.folder / "data", shop.folder / "storage")
+    mount(shop, "./storage:/d")
+    (shop.folder / "compose.yaml").write_text(json.dumps({"name": shop.name, "services": shop.services}))
+    with chdir(shop.folder):
+        done = shop.cluster.cli(1, "compose", "run", "--rm", "web", "true")
+    assert "has written data" in done.stderr, done.stderr
+    assert (done.returncode != 0, list_volumes(shop)) == (True, ["data"])
+
+
+def test_a_file_that_was_missing_at_first_replaces_the_folder_made_for_it(shop):
+    deploy(shop, "./data:/d", "./app.conf:/app.conf")
+    (shop.folder / "app.conf").write_text("a = 1")
+    deploy(shop, "./data:/d", "./app.conf:/app.conf")
+    with shop.cluster.client(1) as client:
+        app = client.get(f"/api/apps/web?namespace={shop.name}").json()["data"]
+    assert [each["target"] for each in app["configs"]] == ["/app.conf"]
+
+
+def test_the_leader_records_what_an_older_client_has_deployed(cluster, tmp_path):
+    project = ComposeProject(cluster, "older", tmp_path / "older")
+    project.volumes["cache"] = {}
+    body = parse(project, "./data:/d", "./data/db:/db:ro", "cache:/c")
+    del body["compose"]["x-hivemind-mounts"]
+    put(project, body)
+
+    def resolve():
+        mounts = [
+            {"service": "new", "target": "/db", "source": "./data/db", "read_only": True},
+            {"service": "new", "target": "/cache", "source": "./cache"},
+        ]
+        homes = send(project, "POST", "/mounts", {"mounts": mounts})[1]["homes"]
+        return homes["./data/db"], homes["./cache"]["volume"] == "cache"
+
+    wait_until(lambda: resolve() == ({"volume": "data", "sub_path": "db"}, False), 30, lambda: str(resolve()))
+
+
+def test_a_restore_of_a_deleted_stack_brings_back_the_homes(shop, tmp_path):
+    (shop.folder / "data").rename(shop.folder / "storage")
+    deploy(shop, "./storage:/d")
+    (tmp_path / "repository").mkdir()
+    (tmp_path / "passphrase").write_text("a long passphrase for this test")
+    run(shop, "backup", "init", tmp_path / "repository", "--passphrase-file", tmp_path / "passphrase")
+    run(shop, "backup", "run", shop.name)
+    run(shop, "stack", "rm", shop.name, "--volumes")
+    run(shop, "backup", "restore", shop.name, "--yes")
+    deploy(shop, "./storage:/d")
+    assert (list_files(shop), list_volumes(shop)) == (["new", "old"], ["data"])
+
+
+def test_a_writer_shares_the_folder_that_an_earlier_project_only_reads(cluster, tmp_path):
+    reader, writer = (ComposeProject(cluster, name, tmp_path / name) for name in ("reader", "writer"))
+    (tmp_path / "media").mkdir()
+    (tmp_path / "media/film").write_text("small enough for a config file")
+    deploy(reader, "../media:/m:ro")
+    assert "stack reader has a copy of ../media: deploy that stack again" in deploy(writer, "../media:/m")
+    deploy(reader, "../media:/m:ro")
+    for project in (reader, writer):
+        assert [each.source for one in project.list_new() for each in one.spec.mounts if each.target == "/m"] == [
+            str(tmp_path / "media")
+        ]
+
+
+def test_a_host_path_that_is_the_old_copy_of_another_stack_s_folder_is_refused(shop, cluster, tmp_path):
+    backup = ComposeProject(cluster, f"{shop.name}-backup", tmp_path / "backup")
+    output = deploy(backup, f"{shop.folder}/data:/b:ro", code=ExitCode.CONFLICT)
+    assert f"its data is in volume data of stack {shop.name}" in output
+    assert f"has only an old copy of {shop.folder}/data" in deploy(backup, f"{shop.folder}:/b:ro")
