@@ -28,7 +28,7 @@ from consensus.model.job_run import JobRunStatus
 from consensus.model.join_token import JoinToken
 from consensus.model.login_provider import GroupMapping, LoginProvider
 from consensus.model.mount_source import MountSource, Separation
-from consensus.model.mounts import DataMount, VolumeMount
+from consensus.model.mounts import BindMount, DataMount, VolumeMount
 from consensus.model.node import NodeStatus, Taint
 from consensus.model.overlay_network import Encryption, OverlayMode, OverlayReport, OverlayStatus
 from consensus.model.ownership import Ownership, Person
@@ -57,6 +57,7 @@ from tests.consensus.making import ADMIN, CLUSTER, facts, spec
 _NODES = ("n1", "n2", "n3", "n4")
 _APPS = ("web", "api", "db")
 _JOBS = ("backup", "report", "db")
+_HOST_PATHS = ("/media", "/media/films", "/srv")
 _VOLUMES = ("v1", "v2")
 _COPIES = ("copy-1", "copy-2")
 _DATA = ("password", "token")
@@ -96,6 +97,9 @@ def _spec(rng: random.Random) -> AppSpec:
         priority_class=rng.choice([None, None, "high-priority", "low-priority"]),
         volumes=[VolumeMount(rng.choice(_VOLUMES), "/data")] if rng.random() < 0.3 else [],
         secrets=[DataMount(name=rng.choice(_DATA), version=rng.choice([None, 1]))] if rng.random() < 0.3 else [],
+        binds=[BindMount(host_path=rng.choice(_HOST_PATHS), mount_path="/host", read_only=rng.random() < 0.3)]
+        if rng.random() < 0.3
+        else [],
         configs=[DataMount(name=rng.choice(_DATA))] if rng.random() < 0.2 else [],
         depends_on=[Dependency(app=rng.choice(_APPS))] if rng.random() < 0.2 else [],
         min_available=rng.choice([None, None, 1, "50%"]),
@@ -323,6 +327,8 @@ _OFTEN: list[_Maker] = [
     _report,
     lambda rng, state: c.RemoveTasks(_some_tasks(rng, state)),
     lambda rng, state: c.RescheduleTasks(_some_tasks(rng, state)),
+    lambda rng, state: c.AllowHostPathFailover(rng.choice(_NODES), _some_tasks(rng, state)),
+    lambda rng, _: c.MoveHostPath(rng.choice(_HOST_PATHS), rng.choice(_NODES)),
     lambda rng, state: c.MoveTask(rng.choice([*sorted(state.tasks), "gone"]), rng.choice(_NODES), "why"),
     lambda rng, state: c.CancelMove(rng.choice([*sorted(state.moves), "gone"])),
     lambda rng, _: c.CreateTasks(rng.choice(_APPS), [rng.randint(1, 5) for _ in range(rng.randint(0, 3))]),

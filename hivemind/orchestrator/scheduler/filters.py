@@ -358,7 +358,8 @@ class HasFilesInHostPaths:
         )
 
     def describe_rejection(self, count: int) -> str:
-        return f"{count} without files in {' or '.join(sorted(self._paths))}, which not all nodes have checked yet"
+        paths = " or ".join(sorted(self._paths))
+        return f"{count} without files in {paths}, which not all nodes have checked yet (a file there ends the wait)"
 
 
 class RejectAllForVolumeNameConflict:

@@ -36,10 +36,16 @@ def classify_path(path: str, mounts: str) -> PathKind:
         if mount is not None and mount.file_system in _NETWORK_FILE_SYSTEMS:
             return "homeless"
         if stat.S_ISDIR(found.st_mode):
-            return "files" if _has_files(path) else "empty"
+            return "files" if _has_mounts(path, mounts) or _has_files(path) else "empty"
     except OSError:
         return "files"
     return "files" if stat.S_ISREG(found.st_mode) else "homeless"
+
+
+def _has_mounts(directory: str, mounts: str) -> bool:
+    """Return whether something is mounted below a directory. Searching there could hang on an unreachable server."""
+    prefix = os.path.realpath(directory).replace(" ", "\\040") + "/"
+    return any(line.split(" ")[4].startswith(prefix) for line in mounts.splitlines())
 
 
 def _has_files(directory: str) -> bool:

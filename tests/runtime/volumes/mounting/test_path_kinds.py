@@ -23,3 +23,9 @@ def test_a_network_file_system_has_no_home(tmp_path: Path, file_system: str, kin
     device = tmp_path.stat().st_dev
     mounts = f"36 35 {os.major(device)}:{os.minor(device)} / /mnt rw - {file_system} nas:/export rw\n"
     assert classify_path(str(tmp_path), mounts) == kind
+
+
+def test_a_directory_with_a_mount_below_it_is_not_searched(tmp_path: Path) -> None:
+    (tmp_path / "my disks/nas").mkdir(parents=True)
+    mounts = f"36 35 0:999 / {tmp_path}/my\\040disks/nas rw - nfs4 nas:/export rw\n"
+    assert classify_path(f"{tmp_path}/my disks", mounts) == "files"
