@@ -10,7 +10,7 @@ from functools import cache
 
 from msgspec import Struct
 
-from consensus.commands import AnyCommand, Batch, ChangeSettings, ForgetRuns
+from consensus.commands import AnyCommand, Batch, ChangeSettings, ForgetRuns, MoveHostPath
 from consensus.model.namespace import DEFAULT, qualify_name, split
 
 _MAX_OBJECTS = 20
@@ -39,6 +39,8 @@ def _find_object_name(value: Struct) -> str:
         return ", ".join(sorted(value.values))
     if isinstance(value, ForgetRuns):
         return ", ".join(value.run_ids)
+    if isinstance(value, MoveHostPath):
+        return f"{value.path} to {value.node_id}"
     fields = value.__struct_fields__
     for field in (*_NAMING_FIELDS, *(each for each in fields if each.endswith("_id"))):
         if field in fields and (name := getattr(value, field)) and isinstance(name, str):

@@ -15,6 +15,7 @@ from shlex import quote
 
 from consensus.log.feature_levels import HOST_PATH_HOMES
 from consensus.model.affinity import make_affinity_labels, parse_affinity
+from consensus.model.app_spec import AppSpec
 from consensus.model.backup_selection import is_within
 from consensus.model.host_path_home import HostPathHome, can_have_home, list_overlap_terms
 from consensus.model.mounts import normalize_path
@@ -254,16 +255,16 @@ class NodePreferences:
         return self._by_path[path]
 
 
-def depends_on_local_files(state: State, task: Task) -> bool:
-    """Return whether a placed task may see other files in its host paths on another node, although it is one service.
+def depends_on_local_files(state: State, spec: AppSpec, tasks: Collection[Task]) -> bool:
+    """Return whether the placed replicas of an app would miss the files of its host paths on another node.
 
     The replicas of an app with several are interchangeable, unless they read what another workload writes.
     """
-    node = state.nodes[str(task.node_id)]
     return any(
-        node.find_path_kind(path) != "homeless"
-        and (not has_several_replicas(state, task.app) or (not writes and bool(list_overlapping_homes(state, path))))
-        for path, writes in map_data_paths(state, state.resolve_task_spec(task)).items()
+        state.nodes[str(task.node_id)].find_path_kind(path) != "homeless"
+        for path, writes in map_data_paths(state, spec).items()
+        if spec.max_replicas <= 1 or (not writes and list_overlapping_homes(state, path))
+        for task in tasks
     )
 
 

@@ -295,11 +295,10 @@ class Balancer:
         # With a single replica and no health check, there is no way to know when the replacement is ready for requests.
         if len(tasks) == 1 and tasks[0].status.health is Health.NONE:
             return False
-        return len(tasks) == spec.replicas and all(
-            task.serving
-            and not (state.is_outdated(task) or self._move_failed_recently(task) or depends_on_local_files(state, task))
-            for task in tasks
+        is_settled = len(tasks) == spec.replicas and all(
+            task.serving and not state.is_outdated(task) and not self._move_failed_recently(task) for task in tasks
         )
+        return is_settled and not depends_on_local_files(state, spec, tasks)
 
     def _list_local_volumes(self, app: App) -> frozenset[str]:
         volumes = (self._state.volumes.get(mount.name) for mount in app.spec.all_volume_mounts)
