@@ -300,7 +300,9 @@ class Run:
                 await self._correct(kind)
         if lacks_data or not self._site.availability.is_serving or may_be_mixed(record, trio.current_time()):
             await self._repair(lacks_data=lacks_data)
-        await self._expect("can-be-restored", "backup; rm volumes")
+        await self._expect("can-be-restored", "backup")
+        await self._check_repository()
+        await self._expect("can-be-restored", "rm volumes")
         await _wait(lambda: not (record.list_running() or record.list_added()), _CONVERGENCE_S)
         await self._expect("can-be-restored", "restore last")
         await self._site.send_request()
@@ -310,14 +312,6 @@ class Run:
         await self._converge(find_untruth)
         await self._expect("can-be-restored", "deploy prune")
         await self._converge(find_untruth)
-        await self._check_repository()
-
-    async def _check_repository(self) -> None:
-        """No fault of a history touches the backup repository, so it must have all that its inventory names."""
-        await self._user.get("/backups/stacks", check="true")
-        for alert in await self._user.list("/alerts", consistent="true"):
-            if alert["kind"] in ("backup-incomplete", "backup-damaged"):
-                self._record.fail("can-be-restored", alert["message"])
         await self._remove_all()
         await self._converge(find_leftover)
 
@@ -335,6 +329,13 @@ class Run:
                 await self._user.request("DELETE", f"/volumes/{volume['name']}", query={"force": True})
         await self._expect("deploy-repairs", "deploy prune")
         await self._settle()
+
+    async def _check_repository(self) -> None:
+        """No fault of a history touches the backup repository, so it must have all that its inventory names."""
+        await self._user.get("/backups/stacks", check="true")
+        for alert in await self._user.list("/alerts", consistent="true"):
+            if alert["kind"] in ("backup-incomplete", "backup-damaged"):
+                self._record.fail("can-be-restored", alert["message"])
 
     async def _remove_all(self) -> None:
         user = self._user
