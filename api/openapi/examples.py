@@ -13,6 +13,7 @@ import msgspec
 from msgspec import inspect
 
 from api.deploy_engine.settings_patch import StackSettingsChange
+from api.formats.compose.mounts.facts import ProjectFacts
 from api.views.address import NewAddressBody
 from api.views.namespace import NamespaceItem
 from api.views.next_step import NextStep
@@ -222,6 +223,11 @@ _REPLICATION: dict[str, Any] = {
 }
 _EXAMPLES_BY_TYPE: Mapping[type[msgspec.Struct], dict[str, Any]] = {
     NextStep: {"action": "start", "text": "Start the stopped services.", "command": ["stack", "start", "shop"]},
+    ProjectFacts: {
+        "folder": "/srv/shop",
+        "mounts": [{"service": "web", "target": "/app/uploads", "source": "./uploads"}],
+        "sources": {"./uploads": {"kind": "folder", "has_files": True}},
+    },
     ReplicationView: _REPLICATION,
     VolumeCopyView: _COPIES[1],
     AppSpec: _APP,

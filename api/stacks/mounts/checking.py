@@ -60,7 +60,9 @@ async def check_deployed_mounts(
 
     def check() -> CheckedMounts:
         mounts = msgspec.convert(compose.get(MOUNTS_KEY), list[ProjectMount] | None, strict=False)
-        known = None if mounts is None else replace(facts or ProjectFacts(folder=_DEEP_FOLDER), mounts=mounts)
+        known = (
+            None if mounts is None else replace(facts or ProjectFacts(folder=_DEEP_FOLDER, mounts=[]), mounts=mounts)
+        )
         specs = map_spec_mounts(wanted.workloads, {**wanted.volumes, **map_stack_volumes(state, stack)})
         review = MountReview(state, stack, known, may_read, specs, wanted.volumes)
         if not is_exempt and (refusal := next(review.list_refusals(), None)) is not None:

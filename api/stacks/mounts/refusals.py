@@ -59,7 +59,7 @@ class MountReview:
         declared: Mapping[str, Volume] = {},
     ) -> None:
         self._state, self._stack, self._may_read, self._declared = state, stack, may_read, declared
-        self._knows_sources, self._facts = facts is not None, facts or ProjectFacts()
+        self._knows_sources, self._facts = facts is not None, facts or ProjectFacts(mounts=[])
         self._volumes = map_stack_volumes(state, stack)
         self._recorded = RecordedHomes(self._volumes, self._facts)
         self._running = map_spec_mounts(list_stack_specs(state, stack), self._volumes)

@@ -134,9 +134,9 @@ class SyncStackMethods(SyncOperations):
     def resolve_mounts(
         self,
         name: str,
+        mounts: Sequence[Mapping[str, Any]],
         *,
         folder: str | None = None,
-        mounts: Sequence[Mapping[str, Any]] | None = None,
         sources: Mapping[str, Mapping[str, Any]] | None = None,
         declared: Sequence[str] | None = None,
         can_copy: bool | None = None,
@@ -149,8 +149,8 @@ class SyncStackMethods(SyncOperations):
         """
         body = given(
             {
-                "folder": folder,
                 "mounts": mounts,
+                "folder": folder,
                 "sources": sources,
                 "declared": declared,
                 "can_copy": can_copy,

@@ -145,7 +145,7 @@ class ProjectFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid
     """
 
     folder: AbsolutePath = "/project"
-    mounts: Annotated[list[ProjectMount], Meta(max_length=MAX_MOUNTS)] = []
+    mounts: Annotated[list[ProjectMount], Meta(max_length=MAX_MOUNTS)]
     sources: dict[SourcePath, SourceFacts] = {}
     declared: list[str] = []
     can_copy: bool = True

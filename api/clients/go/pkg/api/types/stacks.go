@@ -449,7 +449,7 @@ type ProjectFacts struct {
 	// Folder: the project's folder, to which the sources are relative.
 	Folder string `json:"folder,omitempty"`
 	// Mounts: the bind mounts of all services.
-	Mounts []ProjectMount `json:"mounts,omitempty"`
+	Mounts []ProjectMount `json:"mounts"`
 	// Sources: the facts about each relative source.
 	Sources map[string]SourceFacts `json:"sources,omitempty"`
 	// Declared: the keys of the project's named volumes, in lower case.
