@@ -1,7 +1,7 @@
 """Records the homes of host paths: at a placement, a failover, a move, the removal of a node and an upgrade.
 
 `consensus.queries.volumes.host_path_homes` has the rule that placement follows. Whenever a path comes into use on a
-further node, the alert `host-path-split` says so. It stays until it is acknowledged or the path is moved.
+further node, the alert `host-path-split` says so. It stays until it is acknowledged or the split has ended.
 """
 
 from __future__ import annotations
@@ -83,10 +83,16 @@ def _add_user(draft: Draft, home: HostPathHome, owner: str, node_id: str) -> Non
         changed = replace(changed, users={**_select_existing_users(state, home), owner: node_id})
     if node_id not in home.node_ids:
         changed = replace(changed, other_nodes=tuple(sorted((*home.other_nodes, node_id))))
-    if changed != home:
-        draft.put(changed)
-        if node_id not in home.node_ids or (former_id is not None and node_id != home.node_id):
-            report_split(draft, changed)
+    is_unused = former_id in home.other_nodes and former_id not in changed.users.values()
+    if is_unused and state.nodes[str(former_id)].find_path_kind(home.path) == "empty":
+        changed = replace(changed, other_nodes=tuple(each for each in changed.other_nodes if each != former_id))
+    if changed == home:
+        return
+    draft.put(changed)
+    if home.other_nodes and not changed.other_nodes:
+        resolve_alert(draft, home.path)
+    elif node_id not in home.node_ids or (former_id is not None and node_id != home.node_id):
+        report_split(draft, changed)
 
 
 def _select_existing_users(state: State, home: HostPathHome) -> dict[str, str]:

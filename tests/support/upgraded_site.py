@@ -1,4 +1,4 @@
-"""Real daemons that start as version 0.7.0, and a user's commands for their stacks before and after an upgrade."""
+"""Real daemons that start as a released version, and a user's commands for their stacks before and after an upgrade."""
 
 from __future__ import annotations
 
@@ -99,15 +99,17 @@ class UpgradedSite:
 
 
 @contextmanager
-def open_released_site(folder: Path, *, nodes: int, docker_host: str | None = None) -> Iterator[UpgradedSite]:
-    """Without `docker_host`, the nodes use the process engine."""
+def open_released_site(
+    folder: Path, *, nodes: int, docker_host: str | None = None, level: int = 7
+) -> Iterator[UpgradedSite]:
+    """Start the release of feature level `level`. Without `docker_host`, the nodes use the process engine."""
     with Cluster(
         data_dir=folder / "cluster",
         nodes=nodes,
         runtime="docker" if docker_host else "process",
         docker_host=docker_host,
         options=["--lost-after", "120s", "--overlay", "off"],
-        program=released_program(folder / "released", RELEASES[7]),
+        program=released_program(folder / "released", RELEASES[level]),
         executed=True,
     ) as cluster:
         wait_all_voting(cluster)

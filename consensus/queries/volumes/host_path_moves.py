@@ -111,7 +111,8 @@ def _explain_stay(state: State, spec: WorkloadSpec, path: str, node_id: str, mov
         # A stopped app at the home may follow, or neither its affinity nor its path could be changed first.
         is_at_home = find_home_node(state, path, spec.name) == find_home_node(state, path)
         if _list_active_tasks(state, spec.name, path, node_id) or not is_at_home:
-            return f"its node affinity or tenant excludes node {node_id}"
+            advice = "; it follows once it is stopped" if is_at_home else ""
+            return f"its node affinity or tenant excludes node {node_id}{advice}"
     return ""
 
 

@@ -262,3 +262,15 @@ def test_a_restore_does_not_wait_for_the_host_path_of_a_lost_node(site: Site) ->
 
 def test_a_node_pool_keeps_the_home(site: Site) -> None:
     assert explain_why_node_is_kept(site.state, site.state.nodes["n3"], ()) == "it has the files of host path /media"
+
+
+@pytest.mark.parametrize(("kind", "node_id"), [("empty", "n3"), ("files", "n1")])
+def test_an_earlier_reader_joins_the_writer_unless_it_has_files(kind: PathKind, node_id: str) -> None:
+    site = Site()
+    site.kinds["n1", "/media"] = kind
+    site.start_on("n1", deploy("backup", "/media:ro"))
+    site.run(deploy("web", "/media", node_affinity="node.id == n3"))
+    assert "n1 (default/backup), n3 (default/web)" in site.list_alerts()[0]
+    site.run(c.RestartApp("backup"))
+    assert site.nodes_of("backup") == [node_id]
+    assert bool(site.list_alerts()) is (kind == "files")

@@ -123,3 +123,14 @@ def test_a_restore_on_another_node_moves_the_home(is_lost: bool, others: str) ->
     draft = Draft(site.state, index=site.fsm.index + 1, time_s=2000.0, command_id=CommandId("restore", 1))
     host_path_move.record_restore(draft, "a", PathRestore(path="/media", node_id="n1"))
     assert [find_home_node(draft.state, "/media", name) for name in ("a/web", "b/web")] == ["n1", others]
+
+
+def test_a_path_moves_before_the_affinity_of_its_stopped_app_changes() -> None:
+    site = Site()
+    site.run(deploy("web", "/media", node_affinity="node.id == n3"))
+    assert "its node affinity or tenant excludes node n1" in get_refusal(site, c.MoveHostPath("/media", "n1"))
+    site.run(c.StopApp("web"))
+    (warning,) = list_move_warnings(site.state, plan_path_move(site.state, "/media", "n1"))
+    assert warning == "default/web cannot start until its node affinity allows node n1"
+    site.run(c.MoveHostPath("/media", "n1"), c.DeleteApp("web"), deploy("web", "/media", node_affinity="node.id == n1"))
+    assert site.nodes_of("web") == ["n1"]
