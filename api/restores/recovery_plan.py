@@ -83,7 +83,9 @@ def plan_recovery(state: State, found: Sequence[FoundSources]) -> RecoveryPlan:
             nodes |= dict.fromkeys(find_comounted_volumes(state, key), source.node_id)
         passed = (one for one in each.sources if source is None or one.rank > source.rank)
         problems = (*each.problems, *(_explain_passed_source(one, nodes.get(key, "")) for one in passed))
-        items.append(RecoveryItem(lost=each.lost, source=source, problems=problems, is_blocked=each.is_uncertain))
+        items.append(
+            RecoveryItem(lost=each.lost, source=source, problems=problems, is_blocked=each.unreadable_at_s > 0)
+        )
     items += _list_intact_promoted_volumes(state, items, promotions)
     items += [_plan_host_path(state, each, nodes) for each in found if each.lost.volume is None]
     placed = (
@@ -97,8 +99,10 @@ def _choose_source(found: FoundSources, node_id: str) -> Source | None:
     """Return the best source that the node can use. `node_id` is "" for any node."""
     usable = (each for each in found.sources if not node_id or each.node_id in ("", node_id))
     best = max(usable, key=lambda each: each.rank, default=None)
-    # An older source must not replace one that is only unreadable for now. A replica is at most seconds behind.
-    return None if best is None or (found.is_uncertain and not (best.kind == "replica" or best.is_lossless)) else best
+    if best is None or best.kind == "replica" or best.is_lossless:
+        return best
+    # An older source must not replace one that is only unreadable for now.
+    return best if best.at_s >= found.unreadable_at_s else None
 
 
 def _explain_passed_source(source: Source, node_id: str) -> str:
@@ -139,7 +143,9 @@ def _plan_host_path(state: State, found: FoundSources, nodes: dict[str, str]) ->
     """Choose a node for a host path, and add the volumes that are mounted with it to `nodes`."""
     lost, source = found.lost, _choose_source(found, "")
     if source is None:
-        return RecoveryItem(lost=lost, source=None, problems=tuple(found.problems), is_blocked=found.is_uncertain)
+        return RecoveryItem(
+            lost=lost, source=None, problems=tuple(found.problems), is_blocked=found.unreadable_at_s > 0
+        )
     users = list_data_users(state, lost.stack, [lost.name])
     keys = {
         find_volume_key(state, lost.stack, strip_namespace(m.name)) for spec in users for m in spec.all_volume_mounts

@@ -19,8 +19,8 @@ from api.http.errors import Conflict, NotFound
 from api.restores.default_point_checks import is_owned_by_same_tenant
 from api.restores.selected_volumes import explain_other_major_version, select_volumes
 from api.restores.submission import LoadedRecoveryPoint, load_recovery_point
-from consensus.model.backup import BackupSchedule, DirectoryTarget
-from consensus.model.backup_policy import POLICY_ARCHIVE
+from consensus.model.backup import BackupResult, BackupSchedule, DirectoryTarget
+from consensus.model.backup_policy import POLICY_ARCHIVE, PointResult
 from consensus.model.namespace import strip_namespace
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.restore import BackupReference, VolumeRestore
@@ -28,7 +28,7 @@ from consensus.model.volume import Volume
 from consensus.model.volume_copies import KeptCopy
 from consensus.queries.backups.backup_checks import list_damaged_points
 from consensus.queries.backups.lost_data import LostData, is_unused, list_usable_kept_copies
-from consensus.queries.backups.recovery_options import format_wal_restore_command
+from consensus.queries.backups.recovery_options import format_wal_restore_command, is_known_only_from_backup
 from consensus.queries.backups.stack_backups import find_last_backup_of_volume, get_stack_backup_state
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
 from consensus.queries.volumes.databases import (
@@ -90,17 +90,17 @@ class FoundSources(Struct, kw_only=True):
 
     Attributes:
         problems: why sources that may exist cannot be used.
-        is_uncertain: whether such a source may become usable again, and may be newer than all of `sources`.
+        unreadable_at_s: the newest data that such a source may have once it is usable again; 0 if there is none.
     """
 
     lost: LostData
     sources: list[Source] = []
     problems: list[str] = []
-    is_uncertain: bool = False
+    unreadable_at_s: float = 0.0
 
-    def add_unreadable(self, problem: str) -> None:
+    def add_unreadable(self, problem: str, at_s: float = math.inf) -> None:
         self.problems.append(problem)
-        self.is_uncertain = True
+        self.unreadable_at_s = max(self.unreadable_at_s, at_s)
 
 
 async def find_sources(call: Call, stack: str, lost: Sequence[LostData]) -> list[FoundSources]:
@@ -218,13 +218,15 @@ async def _find_wal_archive(call: Call, volume: Volume, found: FoundSources) -> 
     )
     if database is None or database.data is None or not (names := list_readable_wal_archives(state, database.data)):
         return
-    targets = (state.backup_schedules[name].spec.target for name in names if name != POLICY_ARCHIVE)
-    is_shared = not any(isinstance(each, DirectoryTarget) for each in targets)
+    directories = {name for name in names if _is_in_directory(call, name)}
+    is_shared = directories <= {POLICY_ARCHIVE}
     asked, app = _list_reader_nodes(call, volume.namespace, is_shared=is_shared), database.app
     responses, errors = await _ask_nodes(asked, lambda node_id: call.deps.nodes.call(node_id, RANGES, app))
     restore, by_node = VolumeRestore(name=found.lost.name, source="wal", app=strip_namespace(app)), dict[str, Source]()
+    absent = list[str]()
     for node_id, response in responses.items():
-        errors += response.problems.values()
+        for name, problem in response.problems.items():
+            (absent if name in directories else errors).append(problem)
         usable = [each for each in response.ranges if each.is_latest] or [
             each for each in response.ranges if each.is_present
         ]
@@ -239,6 +241,26 @@ async def _find_wal_archive(call: Call, volume: Volume, found: FoundSources) -> 
         found.sources.append(_choose_newest(by_node, asked))
     elif errors:
         found.add_unreadable(f"the WAL archive of {restore.app} cannot be used: {errors[0]}")
+    elif absent:
+        found.problems.append(f"the WAL archive of {restore.app} cannot be used: {absent[0]}")
+
+
+def _is_in_directory(call: Call, schedule: str) -> bool:
+    """Return whether the target of a schedule, or of POLICY_ARCHIVE, is a directory.
+
+    An unreadable directory was probably lost with its node, so waiting for it would block the recovery for ever.
+    """
+    policy = call.state.backup_policy
+    if schedule == POLICY_ARCHIVE:
+        return policy is not None and isinstance(policy.access.target, DirectoryTarget)
+    return isinstance(call.state.backup_schedules[schedule].spec.target, DirectoryTarget)
+
+
+def _estimate_last_backup_s(call: Call, lost: LostData, last: BackupResult | PointResult | None) -> float:
+    """Return the time of the newest backup that an unreadable target may have, given the `last` recorded one."""
+    if lost.volume is not None and is_known_only_from_backup(call.state, lost.volume):
+        return math.inf
+    return 0.0 if last is None else last.started_at_s
 
 
 async def _find_scheduled_backup(call: Call, volume: Volume, schedule: BackupSchedule, found: FoundSources) -> None:
@@ -250,11 +272,15 @@ async def _find_scheduled_backup(call: Call, volume: Volume, schedule: BackupSch
     )
     for node_id, stored in responses.items():
         candidates = list_restore_candidates(stored, "" if spec.dump is None else spec.dump.kind, volume.restored_line)
+        name = parse_backup_name(candidates[0].name) if candidates else None
+        newest_s = 0.0 if name is None else name.began_s
         if doubt := explain_ambiguous_restore(candidates):
-            command = f"hivemind volume backup-schedule restore {strip_namespace(schedule.name)} -n {volume.namespace}"
-            found.add_unreadable(f"choose a backup of {title} with `{command} --backup NAME`: {doubt}")
+            command = (
+                f"hivemind volume backup-schedule restore {strip_namespace(schedule.name)} BACKUP -n {volume.namespace}"
+            )
+            found.add_unreadable(f"choose a backup of {title} with `{command}`: {doubt}", newest_s)
             return
-        if candidates and (name := parse_backup_name(candidates[0].name)) is not None:
+        if name is not None:
             restore = VolumeRestore(
                 name=found.lost.name,
                 source="archive" if spec.dump is None else "dump",
@@ -266,7 +292,8 @@ async def _find_scheduled_backup(call: Call, volume: Volume, schedule: BackupSch
     if by_node:
         found.sources.append(_choose_newest(by_node, asked))
     elif errors and is_shared:
-        found.add_unreadable(f"the backups of {title} cannot be listed: {errors[0]}")
+        last_s = _estimate_last_backup_s(call, found.lost, schedule.last_good)
+        found.add_unreadable(f"the backups of {title} cannot be listed: {errors[0]}", last_s)
     elif schedule.last_good is not None:
         found.problems.append(f"no available node has the backups of {title}")
 
@@ -280,7 +307,10 @@ async def _find_recovery_points(call: Call, stack: str, found: Sequence[FoundSou
             choice = await read_cluster_choice(repository, listing.points, state.cluster)
     except Conflict as error:
         for each in found:
-            each.add_unreadable(f"the backup repository cannot be read: {error.message}")
+            volume, last = each.lost.volume, get_stack_backup_state(state, stack).last_good
+            last = last if volume is None else find_last_backup_of_volume(state, volume)
+            last_s = 0.0 if _is_in_directory(call, POLICY_ARCHIVE) else _estimate_last_backup_s(call, each.lost, last)
+            each.add_unreadable(f"the backup repository cannot be read: {error.message}", last_s)
         return
     points = [each for each in choice.filter_points(listing.points) if is_owned_by_same_tenant(state, each)]
     loaded: dict[str, LoadedRecoveryPoint | str] = dict.fromkeys(

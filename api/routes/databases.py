@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Annotated
 
 import trio
@@ -37,6 +38,7 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import Name, format_for_command, strip_namespace
 from consensus.model.operation import OperationStage, OperationStep
 from consensus.model.volume import Volume
+from consensus.queries.backups.lost_data import warn_of_unused_sources
 from consensus.queries.backups.undo_copies import describe_retention
 from consensus.queries.namespace_authorization import WORKLOADS, make_namespace_lookup
 from consensus.queries.nodes.restart_during_drain import explain_restart_blocker
@@ -293,6 +295,8 @@ async def _restore_database(call: Call, body: DatabaseRestoreBody, at_s: float |
     if body.history not in (None, restored.history):
         raise Conflict(f"history: node {node_id} cannot select one, because it runs an earlier version")
     warnings = [*restored.warnings, *(_warn_about_later_backups(call, data, restored) if at_s is None else ())]
+    if body.replace and (unused := warn_of_unused_sources(call.state, call.state.volumes[data.volume], math.inf)):
+        warnings.append(unused)
     at_s = restored.until_s if at_s is None else at_s
     when = f"{format_utc(at_s)[:19].replace('T', ' ')} UTC"
     if body.dry_run:

@@ -150,7 +150,6 @@ async def recover_stack(call: Call) -> Response:
         if losses and not body.confirm:
             raise Conflict(f"{'; '.join(losses)}: confirm this with --yes (`confirm` in the API)")
     row = await _submit(call, stack, plan, dry_run=body.dry_run) if plan.sources else None
-    unrecovered = (each.lost for each in plan.items if each.source is None and not each.is_blocked)
     return Response(
         StackRecovery(
             stack=stack,
@@ -159,7 +158,7 @@ async def recover_stack(call: Call) -> Response:
             unfenced_nodes=unfenced,
             needs_confirmation=bool(losses),
             warnings=[*_warn_about_mixed_times(state, stack, plan, call.now_s), *(row.warnings if row else ())],
-            next_steps=[step for each in unrecovered for step in list_steps_without_source(state, each)],
+            next_steps=[step for each in plan.items if each.source is None for step in _list_steps(state, each)],
             restore=None if row is None or body.dry_run else make_restore_detail(call.state, row),
         )
     )
@@ -177,6 +176,14 @@ async def _submit(call: Call, stack: str, plan: RecoveryPlan, *, dry_run: bool) 
         authorise_co_mounted_volumes(call, state.volumes[key])
         promotions.setdefault(state.group_by_volume[key], PromoteCopy(key, each.node_id))
     return (await submission.admit_and_commit_restore(call, row, list(promotions.values()), dry_run=dry_run))[0]
+
+
+def _list_steps(state: State, item: RecoveryItem) -> Iterator[NextStep]:
+    if not item.is_blocked:
+        yield from list_steps_without_source(state, item.lost)
+        return
+    text = f"Resolve the problem with the source of {item.lost.title}, then recover again."
+    yield NextStep(action="recover", text=text, person="investigate", template=("stack", "recover", item.lost.stack))
 
 
 def _list_silent_nodes(state: State, stack: str) -> list[str]:

@@ -5,6 +5,7 @@ The writer is the only node on which containers mount the volume. The other node
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from typing import Annotated, Any, Literal, Protocol
 
@@ -21,13 +22,16 @@ from api.views.volume_replication import VolumeCopyView, list_volume_copy_views
 from consensus.authorization.access import Access
 from consensus.commands import PromoteCopy, SetVolumePolicy
 from consensus.encoding.timestamp import format_utc
+from consensus.log.feature_levels import PARTIAL_RESTORES
 from consensus.model.namespace import strip_namespace
 from consensus.model.sizes_and_durations import Duration, Memory, catch_parse_problems, memory_bytes
 from consensus.model.volume import Volume
 from consensus.model.volume_group import MAX_COPIES, PolicyRequest, VolumeGroup, VolumePolicy
 from consensus.outcomes import Refusal
+from consensus.queries.backups.recovery_options import find_best_recovery_option
 from consensus.queries.volumes.architecture_warnings import warn_of_cross_architecture_move
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed
+from consensus.queries.volumes.databases import list_databases_synced_to_mirror
 from consensus.queries.volumes.volume_groups import (
     find_comounted_volumes,
     find_promotable_group,
@@ -272,9 +276,22 @@ def _list_promotion_warnings(
             yield f"the replica on node {copy.node_id} has unreadable files, which `hivemind alert ls` names"
         yield from warn_of_cross_architecture_move(state, group.keys, group.writer, copy.node_id)
     newest = _find_newest_replica(_prefer_undamaged_replicas(state, group, copies))
+    yield from _warn_about_archived_commits(state, group, chosen or (newest.node_id if newest else ""))
     own = _find_newest_replica([copy for copy in copies if copy.node_id == chosen])
     if newest is not None and own is not None and newest.data_at != own.data_at:
         yield f"the replica on node {newest.node_id} is newer, with the data up to {newest.data_at}"
+
+
+def _warn_about_archived_commits(state: State, group: VolumeGroup, node_id: str) -> Iterator[str]:
+    """Yield a warning for each database whose WAL archive may have commits that the promoted replica lacks."""
+    synced = list_databases_synced_to_mirror(state, group, node_id)
+    for name in group.volumes if state.feature_level >= PARTIAL_RESTORES else ():
+        backup = find_best_recovery_option(state, state.volumes[name], without_node=True)
+        if backup is not None and backup.data_at_s == math.inf and backup.database not in synced:
+            yield (
+                f"the WAL archive of {strip_namespace(backup.database)} may have commits that the replica lacks;"
+                f" `hivemind stack recover {group.namespace}` uses the newer of the two"
+            )
 
 
 _VOLUME = RouteTargetRow("volumes", "volume_name")

@@ -131,13 +131,13 @@ async def preview_replacement(call: Call) -> Response:
         sentences += [source.remark] if source is not None and source.remark else []
     if source is not None:
         sentences.append(source.reach)
-    sentences.append(warn_of_unused_sources(state, volume, 0.0 if source is None else source.at_s))
+    sentences.append(unused := warn_of_unused_sources(state, volume, 0.0 if source is None else source.at_s))
     answer = ReplacementAnswer(
         name=strip_namespace(volume.name),
         namespace=volume.namespace,
         source=None if source is None else source.name,
         data_at=None if source is None else format_utc(source.at_s),
-        loses_data=bool(absent) or (has_data and order != "reset"),
+        loses_data=bool(absent or unused) or (has_data and order != "reset"),
         is_kept=not lack,
         message=" ".join(filter(None, sentences)),
     )

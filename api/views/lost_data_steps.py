@@ -8,6 +8,7 @@ from api.views.next_step import NextStep
 from consensus.log.feature_levels import PARTIAL_RESTORES
 from consensus.model.mounts import normalize_path
 from consensus.model.namespace import strip_namespace
+from consensus.model.restore import RestoreStatus
 from consensus.model.volume import Volume
 from consensus.queries.apps.lost_replicas import list_superseded_replicas
 from consensus.queries.backups.lost_data import (
@@ -17,10 +18,12 @@ from consensus.queries.backups.lost_data import (
     is_volume_lost,
     list_lost_data,
 )
-from consensus.queries.backups.restores import find_restore_in_progress, list_data_users
+from consensus.queries.backups.restores import find_newest_restore, find_restore_in_progress, list_data_users
 from consensus.queries.volumes.copy_records import is_node_lost_or_removed, list_tasks_using_volume
 from consensus.store.state import State
 from consensus.store.tables import list_keys
+
+_LOSES = "the writes that the newest replica or backup lacks, which the command shows first"
 
 
 def choose_lost_data_steps(state: State, stack: str) -> list[NextStep] | None:
@@ -57,12 +60,18 @@ def _make_recovery_step(state: State, stack: str, lost: list[LostData]) -> NextS
     if state.feature_level < PARTIAL_RESTORES:
         text = f"Recover {titles}, as the volume's details describe."
         return NextStep(action="view_alerts", text=text, person="investigate")
+    last = find_newest_restore(state, stack)
+    if last is not None and last.is_recovery and last.status is RestoreStatus.FAILED and not last.failures:
+        text = f"The recovery of {titles} has failed. Remove the cause that restore {last.number} names, and repeat it."
+        return NextStep(
+            action="recover", text=text, person="investigate", template=("stack", "recover", stack), loses=_LOSES
+        )
     away = sorted({each.node_id for each in lost if is_node_lost_or_removed(state, each.node_id)})
     return NextStep(
         action="recover",
         text=f"{f'Unless node {away[0]} can be started, recover' if away else 'Recover'} {titles}.",
         command=("stack", "recover", stack),
-        loses="the writes that the newest replica or backup lacks, which the command shows first",
+        loses=_LOSES,
     )
 
 

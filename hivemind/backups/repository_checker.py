@@ -217,8 +217,8 @@ class BackupChecker:
         """Return when a restore of the stack last failed to fetch each recovery point, if checks can be recorded."""
         state, found = self._fsm.state, dict[str, float]()
         for each in list_restores(state, stack) if state.feature_level >= RECORDED_CHECKS else ():
-            if each.status is RestoreStatus.FAILED and each.source.point and not each.is_fetched:
-                found[each.source.point] = max(each.finished_at_s or 0.0, found.get(each.source.point, 0.0))
+            for point in each.points if each.status is RestoreStatus.FAILED and not each.is_fetched else ():
+                found[point] = max(each.finished_at_s or 0.0, found.get(point, 0.0))
         return found
 
     def _is_check_due(self, row: StackBackup, own: Collection[str]) -> bool:

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from consensus import commands
+from consensus.model.backup import DirectoryTarget
 from consensus.model.database import DataFacts
 from consensus.model.node import NodeStatus
 from consensus.model.restore import RestoreStatus
@@ -99,9 +100,48 @@ async def test_an_older_source_is_not_used_while_a_newer_one_may_only_be_unreada
     world.databases.problems = {"nightly": "the bucket does not respond"}
     await world.lose("node-1")
     found = await plan(admin)
-    assert (found["data"][0]["source"], found["next_steps"]) == (None, [])
+    assert (found["data"][0]["source"], found["next_steps"][0]["person"]) == (None, "investigate")
     assert "the bucket does not respond" in found["data"][0]["problems"][0]
     assert (await admin.send("POST", PATH, {"confirm": True}))[0] == 409
+
+
+async def test_an_archive_in_a_directory_of_the_lost_node_blocks_nothing(world: CopyWorld, admin: Client) -> None:
+    await add_database(world, "none")
+    await schedule(world, "local", DirectoryTarget(path="/backups"))
+    await schedule(world, "dumps", is_dump=True)
+    store_backup(world, "dumps", NOW_S - 3600, "postgres")
+    world.databases.problems = {"local": "/backups does not exist"}
+    await world.lose("node-1")
+    (found,) = (await plan(admin))["data"]
+    assert (found["source"], "/backups does not exist" in found["problems"][0]) == ("backup", True)
+
+
+async def test_the_released_commands_name_the_newer_source(world: CopyWorld, admin: Client) -> None:
+    await add_database(world, "lagging")
+    await schedule(world, "nightly")
+    await world.do(commands.BeginBackup("nightly", 1))
+    await world.do(commands.EndBackup("nightly", 1, stored="base"))
+    await world.lose("node-1")
+    world.databases.until_s = NOW_S - 20
+    requests = (
+        ("POST", "/databases/db/restore", {"to": "latest", "replace": True, "dry_run": True}),
+        ("POST", "/volumes/data/promote", {"dry_run": True}),
+        ("GET", "/volumes/data/replacement?by=reset", None),
+    )
+    for request in requests:
+        status, response = await admin.send(*request)
+        assert (status, "`hivemind stack recover default`" in str(response)) == (200, True), response
+
+
+async def test_a_failed_recovery_is_not_simply_advised_again(world: CopyWorld, admin: Client) -> None:
+    await add_database(world, "lagging")
+    await world.lose("node-1")
+    await admin.send("POST", PATH, {"confirm": True})
+    await world.delay_failover("data", "its disk is full")
+    row = find_newest_restore(world.fsm.state, "default")
+    await world.do(decide_restore_step(world.fsm.state, row, NOW_S))
+    (step,) = (await admin.get("/volumes/data"))["next_steps"]
+    assert (step["person"], step["template"]) == ("investigate", ["stack", "recover", "default"])
 
 
 async def test_a_replica_is_used_while_the_backups_are_unreadable(world: CopyWorld, admin: Client) -> None:

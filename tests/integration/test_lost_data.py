@@ -7,6 +7,8 @@ import tarfile
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.reader import Reader
 from tests.support.cluster import Cluster
@@ -76,3 +78,36 @@ def test_the_machine_with_the_database_dies_and_returns(tmp_path: Path) -> None:
         follow(missing)
         wait_until(lambda: container("running"), 60, "the start on an empty volume")
         assert not list(directory(third.name).iterdir())
+
+
+@pytest.mark.soak
+def test_a_dump_that_failed_to_load_is_recovered_again(tmp_path: Path) -> None:
+    (target := tmp_path / "target").mkdir()
+    loaded, repaired = tmp_path / "loaded", tmp_path / "repaired"
+    with Cluster(nodes=1, data_dir=tmp_path / "cluster") as cluster:
+
+        def run(*words: object, fails: bool = False) -> str:
+            done = cluster.cli(1, *map(str, words))
+            assert bool(done.returncode) == fails, done.stdout + done.stderr
+            return done.stdout + done.stderr
+
+        def read_volume() -> Any:
+            with cluster.client(1) as client:
+                return client.get("/api/volumes/data").json()["data"]
+
+        run("run", "--name", "db", "-v", "data:/data", "hivemind/whoami")
+        commands = "--dump-command", "echo rows", "--restore-command", f"cat > {loaded} && test -e {repaired}"
+        options = "--volume", "data", "--schedule", "@yearly", "--directory", target
+        run("volume", "backup-schedule", "create", "dumps", *options, *commands)
+        run("volume", "backup-schedule", "run", "dumps", "--wait")
+        (folder,) = cluster.data_dir.glob("*/engine/volumes/*-data-*")
+        shutil.rmtree(folder)
+        (step,) = wait_until(lambda: read_volume()["next_steps"], 90, "the advice", poll_s=1)
+
+        assert "run `hivemind stack recover default`" in run(*step["command"], "--yes", fails=True)
+        repaired.touch()
+        loaded.unlink()
+        assert "of schedule dumps" in run(*step["command"], "--yes")
+        assert (loaded.read_text(), read_volume()["status"]) == ("rows\n", "present")
+        assert "no lost data" in run(*step["command"])
+        assert "running" in run("ps")

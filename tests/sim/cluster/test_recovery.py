@@ -152,6 +152,9 @@ def test_following_the_advice_recovers_the_newest_data_and_nothing_else(simulate
     shop.lose(*lost)
     if len(lost) == 1:
         shop.wait_lost(lost[0])
+        if has_backups:
+            # The newest recovery point then lacks the lost data.
+            shop.run("backup", "run", "shop", fails=2 in lost)
     else:
         commands = shop.recover_quorum()
         assert commands.count(["stack", "recover", "shop"]) == len(expected) - 1
@@ -258,3 +261,30 @@ def test_missing_data_comes_from_the_newer_of_a_volume_backup_and_a_recovery_poi
     found = {name: (shop.locate(name) / "version").read_text() for name in names}
     assert found == {"uploads": "third", "rows": "second", "cache": "fourth"}
     assert (len(shop.cluster.list_running()), list_advice()) == (3, [])
+
+
+def test_a_bind_mount_and_a_volume_of_one_service_are_recovered_on_one_node(simulate, tmp_path):
+    shop = Owner(cluster := simulate(nodes=3, seed=1), tmp_path)
+    wait_all_voting(cluster)
+    (path := tmp_path / "srv/media").mkdir(parents=True)
+    shop.run("volume", "create", "uploads", "--node", cluster.node(2).name, "-n", "shop")
+    web = SERVICE | {"volumes": ["uploads:/data", f"{path}:/media"]}
+    (tmp_path / "project").mkdir()
+    file = tmp_path / "project/compose.yaml"
+    file.write_text(yaml.safe_dump({"services": {"web": web}, "volumes": {"uploads": {"external": True}}}))
+    shop.run("stack", "deploy", "-f", file, "shop")
+    for folder in (path, cluster.list_running()[0].volumes["/data"]):
+        (folder / "version").write_text("saved")
+    shop.init("--schedule", "off")
+    shop.run("backup", "set", "shop", "--include", path)
+    shop.run("backup", "run", "shop")
+    Faults(cluster).power_off(2)
+    (path / "version").unlink()
+    (step,) = wait_until(lambda: shop.read("stack", "info", "shop")["next_steps"], 120, "the advice", poll_s=5)
+    shop.run("node", "rm", cluster.node(2).name, "--force")
+
+    assert f"Host path {path}" in shop.run(*step["command"], "--yes")
+    (process,) = cluster.list_running()
+    assert [(each / "version").read_text() for each in (path, process.volumes["/data"])] == ["saved"] * 2
+    assert shop.read("stack", "info", "shop")["next_steps"] == []
+    assert shop.read("backup", "run", "shop")[0]["status"] == "succeeded"
