@@ -1,5 +1,8 @@
 """A stack is backed up, restored and brought back after its deletion, all in the dashboard."""
 
+import json
+import shutil
+
 import pytest
 from playwright.sync_api import expect
 
@@ -79,4 +82,28 @@ def test_backup_restore_and_undo(open_page, cluster, tmp_path):
     expect(main).not_to_contain_text("pinned")
     confirm(page, "Verify")
     expect(main.locator(".facts")).to_contain_text("data verified")
+    assert faults(page) == []
+
+
+def test_a_missing_volume_is_recovered_from_the_stacks_page(open_page, cluster, tmp_path):
+    def run(*words):
+        done = cluster.cli(1, *map(str, words))
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    project = {"services": {"web": service(1) | {"volumes": ["files:/data"]}}, "volumes": {"files": {}}}
+    (file := tmp_path / "compose.yaml").write_text(json.dumps(project))
+    (target := tmp_path / "target").mkdir()
+    run("stack", "deploy", "-f", file, "album")
+    options = "--volume", "files", "--schedule", "@yearly", "--directory", target, "-n", "album"
+    run("volume", "backup-schedule", "create", "nightly", *options)
+    run("volume", "backup-schedule", "run", "nightly", "-n", "album", "--wait")
+    (folder,) = cluster.data_dir.glob("*/engine/volumes/*-files-IN-album-*")
+    shutil.rmtree(folder)
+    # A backup looks for the data at once, whereas the node does so only every 30 s.
+    assert cluster.cli(1, "volume", "backup-schedule", "run", "nightly", "-n", "album", "--wait").returncode
+
+    expect(open_page("volumes/files?namespace=album").get_by_role("button", name="Recover")).to_be_visible()
+    page = open_page("stacks/album")
+    confirm(page, "Recover", "of schedule nightly")
+    expect(page.get_by_role("main")).to_contain_text("succeeded restore 1")
     assert faults(page) == []
