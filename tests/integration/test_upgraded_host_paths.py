@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.released import RELEASES
 from tests.support.upgraded_site import IDLE, open_released_site
 
 pytestmark = pytest.mark.soak
@@ -13,7 +14,7 @@ def test_an_upgrade_records_where_services_write(tmp_path):
     media, split = tmp_path / "media", tmp_path / "split"
     media.mkdir()
     split.mkdir()
-    with open_released_site(tmp_path, nodes=3, level=8) as site:
+    with open_released_site(tmp_path, nodes=3, release=RELEASES[8]) as site:
         names = [node.name for node in site.cluster.nodes]
 
         def make_service(path, node=""):

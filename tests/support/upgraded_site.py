@@ -100,16 +100,16 @@ class UpgradedSite:
 
 @contextmanager
 def open_released_site(
-    folder: Path, *, nodes: int, docker_host: str | None = None, level: int = 7
+    folder: Path, *, nodes: int, docker_host: str | None = None, release: str = RELEASES[7]
 ) -> Iterator[UpgradedSite]:
-    """Start the release of feature level `level`. Without `docker_host`, the nodes use the process engine."""
+    """Start the nodes as `release`. Without `docker_host`, the nodes use the process engine."""
     with Cluster(
         data_dir=folder / "cluster",
         nodes=nodes,
         runtime="docker" if docker_host else "process",
         docker_host=docker_host,
         options=["--lost-after", "120s", "--overlay", "off"],
-        program=released_program(folder / "released", RELEASES[level]),
+        program=released_program(folder / "released", release),
         executed=True,
     ) as cluster:
         wait_all_voting(cluster)
